@@ -12,9 +12,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use protocol::NodeId;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Answer, Join, Operation, Refused, TokenHash, WorkerKey, WorkerList};
-use security::{Grant, Keyring, audit, unix_time, worker_id};
+use security::{IssuedCredentials, Keyring, audit, unix_time, worker_id};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
 use crate::client::ClientHandle;
@@ -81,11 +81,11 @@ async fn admit(
     request: &CredentialsRequest,
     client: &ClientHandle,
     keyring: &Keyring,
-) -> Result<Grant, CredentialsError> {
+) -> Result<IssuedCredentials, CredentialsError> {
     let CredentialsRequest { from, key, name, token, .. } = request;
     let node = NodeId(worker_id(key));
     let join = Join { node, key: WorkerKey(*key), name: name.clone(), token: token.map(TokenHash), at: unix_time() };
-    let since = match client.call(Work::Write(Operation::Join(join)), TIMEOUT).await {
+    let since = match client.call(CallWork::Write(Operation::Join(join)), TIMEOUT).await {
         Ok(Answer::Joined { since }) => since,
         Ok(Answer::Refused(why @ (Refused::Invalid(_) | Refused::Quota(_) | Refused::TooLarge { .. }))) => {
             return Err(CredentialsError::Refused(why.to_string()));
@@ -98,7 +98,7 @@ async fn admit(
     let grant = grant.ok_or_else(|| CredentialsError::NoAnswer("this member cannot issue certificates".into()))?;
     if token.is_some() {
         let (node, name, address) = (node.to_string(), name.clone(), from.to_string());
-        audit::record(&audit::Event::WorkerAdmitted { node, name, address });
+        audit::record(&audit::AuditEvent::WorkerAdmitted { node, name, address });
     }
     Ok(grant)
 }

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use protocol::SessionId;
-use protocol::client::{CALLS_MAX, CallError, Client as Machine, Input, Loss, Validity, Work};
+use protocol::client::{CALLS_MAX, CallError, CallWork, Client as Machine, Input, SessionLoss, Validity};
 use protocol::effects::Event;
 use protocol::state::{Answer, ClientEnd, OpenSession, Operation};
 use ractor::ActorCell;
@@ -58,7 +58,8 @@ impl ClientHandle {
     /// Starts the actor under this supervisor.
     pub(crate) async fn spawn(driver: MachineDriver<Machine>, supervisor: ActorCell) -> Self {
         let calls = Arc::new(Calls { places: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
-        let client = Client { driver, waiting: BTreeMap::new(), sessions: Sessions::default(), calls: calls.clone() };
+        let client =
+            ClientActor { driver, waiting: BTreeMap::new(), sessions: KeptSessions::default(), calls: calls.clone() };
         Self { mailbox: Mailbox::spawn(client, supervisor).await, calls }
     }
 
@@ -69,8 +70,8 @@ impl ClientHandle {
     /// # Errors
     ///
     /// [`CallError`] if there is no answer. An [`Answer::Refused`] is an answer.
-    pub fn call(&self, work: Work, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
-        self.ask(work, timeout, Reply::Answer)
+    pub fn call(&self, work: CallWork, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
+        self.ask(work, timeout, ReplySender::Answer)
     }
 
     /// Opens a session and keeps it alive. If the cluster refuses the session, its answer is returned instead.
@@ -85,7 +86,7 @@ impl ClientHandle {
         opening: OpenSession,
         timeout: Duration,
     ) -> Result<Result<KeptSession, Answer>, CallError> {
-        self.ask(Work::Keep(opening), timeout, Reply::Session).await
+        self.ask(CallWork::Keep(opening), timeout, ReplySender::Session).await
     }
 
     /// Ends a session in the background. For the application it has ended at once.
@@ -106,9 +107,9 @@ impl ClientHandle {
 
     async fn ask<T>(
         &self,
-        work: Work,
+        work: CallWork,
         timeout: Duration,
-        reply: fn(oneshot::Sender<Result<T, CallError>>) -> Reply,
+        reply: fn(oneshot::Sender<Result<T, CallError>>) -> ReplySender,
     ) -> Result<T, CallError> {
         let _place = self.calls.places.try_acquire().map_err(|_| CallError::Busy)?;
         let call = self.calls.next_number();
@@ -148,11 +149,11 @@ pub(crate) enum Message {
         /// Its number, with which it can be forgotten.
         call: u64,
         /// The operation or query.
-        work: Work,
+        work: CallWork,
         /// The time after which the call fails.
         timeout: Duration,
         /// Receives the result.
-        reply: Reply,
+        reply: ReplySender,
     },
     /// Ends a session that the application does not need any more.
     End(SessionId),
@@ -161,7 +162,7 @@ pub(crate) enum Message {
 }
 
 /// Receiver of the result of a call.
-pub(crate) enum Reply {
+pub(crate) enum ReplySender {
     /// The caller wants the answer as it is.
     Answer(oneshot::Sender<Result<Answer, CallError>>),
     /// The caller opens a session.
@@ -169,22 +170,22 @@ pub(crate) enum Reply {
 }
 
 /// The actor.
-struct Client {
+struct ClientActor {
     driver: MachineDriver<Machine>,
-    waiting: BTreeMap<u64, Reply>,
-    sessions: Sessions,
+    waiting: BTreeMap<u64, ReplySender>,
+    sessions: KeptSessions,
     calls: Arc<Calls>,
 }
 
 /// The sessions that the client keeps alive.
 #[derive(Default)]
-struct Sessions {
+struct KeptSessions {
     validity: HashMap<SessionId, watch::Sender<Validity>>,
     /// Sessions that were opened after their caller had stopped waiting.
     orphans: Vec<SessionId>,
 }
 
-impl Recipient for Client {
+impl Recipient for ClientActor {
     type Message = Message;
     const NAME: &'static str = "client";
 
@@ -209,12 +210,12 @@ impl Recipient for Client {
     }
 }
 
-impl Client {
+impl ClientActor {
     fn step(&mut self, input: Input) {
         if let Input::Forget { call } = input {
             match self.waiting.get(&call) {
                 // The session may be open already. Its id is in the answer, and is needed to end it.
-                Some(Reply::Session(_)) => return,
+                Some(ReplySender::Session(_)) => return,
                 _ => drop(self.waiting.remove(&call)),
             }
         }
@@ -242,12 +243,12 @@ impl Client {
     fn end(&mut self, session: SessionId) {
         // No caller waits for the answer. If the request is lost, the session expires, because it is not renewed any
         // more.
-        let work = Work::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
+        let work = CallWork::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
         self.step(Input::Call { call: self.calls.next_number(), work, timeout: END_TIMEOUT });
     }
 }
 
-impl Sessions {
+impl KeptSessions {
     fn set(&mut self, session: SessionId, validity: Validity) {
         self.validity.entry(session).or_insert_with(|| watch::Sender::new(validity)).send_replace(validity);
         if matches!(validity, Validity::Ended(_)) {
@@ -255,10 +256,10 @@ impl Sessions {
         }
     }
 
-    fn complete(&mut self, reply: Reply, result: Result<Answer, CallError>, clock: &Clock) {
+    fn complete(&mut self, reply: ReplySender, result: Result<Answer, CallError>, clock: &Clock) {
         match reply {
-            Reply::Answer(reply) => drop(reply.send(result)),
-            Reply::Session(reply) => {
+            ReplySender::Answer(reply) => drop(reply.send(result)),
+            ReplySender::Session(reply) => {
                 let opened = result.map(|answer| match answer {
                     Answer::Registered(id) => Ok(self.kept(id, clock.clone())),
                     refused => Err(refused),
@@ -272,10 +273,10 @@ impl Sessions {
 
     fn kept(&mut self, id: SessionId, clock: Clock) -> KeptSession {
         // The event `Kept` comes before the call completes.
-        let validity = self
-            .validity
-            .get(&id)
-            .map_or_else(|| watch::Sender::new(Validity::Ended(Loss::Silence)).subscribe(), watch::Sender::subscribe);
+        let validity = self.validity.get(&id).map_or_else(
+            || watch::Sender::new(Validity::Ended(SessionLoss::Silence)).subscribe(),
+            watch::Sender::subscribe,
+        );
         KeptSession { id, validity, clock }
     }
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use protocol::effects::{Local, Part};
+use protocol::effects::{LocalInput, Part};
 use protocol::link_plan::LinkPlan;
 use protocol::sorting::CollectTree as _;
 use protocol::{Incarnation, NodeId, replica};
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 
 use crate::fatal::Fatal;
 use crate::join_names::{self, JoinAddresses, JoinNames};
-use crate::links::{Role, Target};
+use crate::links::{DialTarget, LinkRole};
 use crate::outbound::Outbound;
 
 /// An update about a member. It does not depend on the gossip protocol.
@@ -213,7 +213,9 @@ impl State {
                     self.tell_member(node, member, false);
                 }
             }
-            MemberUpdate::Suspected(node) => self.outbound.deliver(Local::Replica(replica::Input::Suspected { node })),
+            MemberUpdate::Suspected(node) => {
+                self.outbound.deliver(LocalInput::Replica(replica::Input::Suspected { node }))
+            }
             MemberUpdate::Down { node, .. } => {
                 self.on_gone(node);
                 self.outbound.links().close_if_silent(node, SILENCE);
@@ -221,11 +223,11 @@ impl State {
             MemberUpdate::Left(node) => self.on_gone(node),
             MemberUpdate::Forgotten(node) => {
                 self.on_gone(node);
-                self.outbound.deliver(Local::Replica(replica::Input::Forgotten { node }));
+                self.outbound.deliver(LocalInput::Replica(replica::Input::Forgotten { node }));
             }
             MemberUpdate::Foreign(node) => self.on_gone(node),
             MemberUpdate::Doubled => self.on_doubled(),
-            MemberUpdate::ClusterExists => self.outbound.deliver(Local::Replica(replica::Input::ClusterExists)),
+            MemberUpdate::ClusterExists => self.outbound.deliver(LocalInput::Replica(replica::Input::ClusterExists)),
         }
     }
 
@@ -249,7 +251,7 @@ impl State {
     /// Handles a second process with the identity of this node. The other nodes keep a link to only one of the two, and
     /// the one without a link must stop.
     fn on_doubled(&self) {
-        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == Role::Node);
+        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == LinkRole::Node);
         if is_linked {
             return tracing::warn!(
                 target: "actors::members",
@@ -265,7 +267,7 @@ impl State {
 
     fn tell_member(&self, node: NodeId, member: Acquaintance, is_alive: bool) {
         let Acquaintance { link: address, is_ephemeral, is_observer, name, .. } = member;
-        self.outbound.deliver(Local::Replica(replica::Input::Member {
+        self.outbound.deliver(LocalInput::Replica(replica::Input::Member {
             node,
             address,
             name,
@@ -286,13 +288,13 @@ impl State {
     fn on_identified(&mut self, addr: SocketAddr, node: NodeId) {
         self.identified.insert(addr, node);
         for (place, _) in self.names.chosen().filter(|(_, chosen)| *chosen == addr) {
-            self.outbound.deliver(Local::Replica(replica::Input::Resolved { place, node }));
+            self.outbound.deliver(LocalInput::Replica(replica::Input::Resolved { place, node }));
         }
     }
 
     /// Starts the lookups that are due.
     fn look_up(&mut self, myself: &ActorRef<Message>) {
-        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == Role::Node);
+        let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == LinkRole::Node);
         let pause = if is_linked && self.is_in_cluster { LOOK_UP_SELDOM } else { LOOK_UP_AGAIN };
         let answering = self.answering();
         for (place, name) in self.names.due(Instant::now(), pause, &answering) {
@@ -309,7 +311,7 @@ impl State {
         let answering = self.answering();
         let Some(addr) = self.names.on_answer(place, answer, Instant::now(), &answering) else { return };
         if let Some(&node) = self.identified.get(&addr) {
-            self.outbound.deliver(Local::Replica(replica::Input::Resolved { place, node }));
+            self.outbound.deliver(LocalInput::Replica(replica::Input::Resolved { place, node }));
         }
         self.note_join_list();
     }
@@ -331,7 +333,7 @@ impl State {
         if let Some(targets) = self.plan.take_targets() {
             let listed: BTreeSet<SocketAddr> = self.names.chosen().map(|(_, addr)| addr).collect_tree();
             self.identified.retain(|addr, _| targets.contains_key(addr) || listed.contains(addr));
-            links.set_targets(targets.into_iter().map(|(addr, node)| Target { addr, node }).collect());
+            links.set_targets(targets.into_iter().map(|(addr, node)| DialTarget { addr, node }).collect());
         }
         self.plan.take_needless().into_iter().for_each(|node| links.close(node));
     }

@@ -9,7 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use protocol::effects::{Authority, Event, Local, Part, Role};
+use protocol::effects::{Event, LocalInput, MasterAuthority, Part, Role};
 use protocol::replica::{Errand, HEAVY_COST, Input, Replica, Stats, Status};
 use protocol::state::{Outlook, State, WorkerList};
 use protocol::{ClusterId, Epoch, NodeId};
@@ -68,7 +68,7 @@ pub struct KnownMaster {
     /// The leader of the epoch, if it is known.
     pub leader: Option<NodeId>,
     /// On the master: the time until which no other node can be master.
-    pub authority: Option<Authority>,
+    pub authority: Option<MasterAuthority>,
     /// The cluster of this node.
     pub cluster: ClusterId,
     /// The role of this node in the log: voter, learner or none.
@@ -86,7 +86,7 @@ impl KnownMaster {
 }
 
 /// The actor.
-pub(crate) struct Election {
+pub(crate) struct ElectionActor {
     driver: MachineDriver<Replica>,
     views: Views,
     /// The voters that were seen last.
@@ -96,7 +96,7 @@ pub(crate) struct Election {
     archive: ArchiveHandle,
 }
 
-impl Recipient for Election {
+impl Recipient for ElectionActor {
     type Message = Message;
     const NAME: &'static str = "election";
 
@@ -140,7 +140,7 @@ impl Recipient for Election {
     }
 }
 
-impl Election {
+impl ElectionActor {
     pub(crate) fn new(
         mut driver: MachineDriver<Replica>,
         views: Views,
@@ -178,7 +178,7 @@ impl Election {
         let (outbound, fatal) = (self.driver.outbound.clone(), self.views.fatal.clone());
         let run = move |errand: Errand| {
             if let Some(applied) = fatal.catch("the thread for a heavy entry", || errand.run()).flatten() {
-                outbound.deliver(Local::Replica(Input::Applied(applied)));
+                outbound.deliver(LocalInput::Replica(Input::Applied(applied)));
             }
         };
         // A thread that cannot start drops its closure, so the errand follows through a channel.
@@ -204,7 +204,7 @@ impl Election {
         let is_first = std::mem::replace(&mut self.voters, voters.clone()).is_empty();
         if !is_first && self.views.mastership.borrow().role == Role::Leader {
             let voters = self.voters.iter().map(ToString::to_string).collect();
-            audit::record(&audit::Event::VotersChanged { voters });
+            audit::record(&audit::AuditEvent::VotersChanged { voters });
         }
     }
 }

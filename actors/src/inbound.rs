@@ -11,9 +11,9 @@
 use std::net::SocketAddr;
 
 use protocol::client::{self, Request, Response};
-use protocol::effects::Local;
+use protocol::effects::LocalInput;
 use protocol::message::Body;
-use protocol::permission::{self, Sender};
+use protocol::permission::{self, SenderKind};
 use protocol::state::{Answer, Refused};
 use protocol::{ClusterId, NodeId, route};
 use ractor::ActorRef;
@@ -21,7 +21,7 @@ use tokio::sync::watch;
 
 use crate::connector;
 use crate::election::Views;
-use crate::links::{Class, Closed, Inbox, LinkEvent, Peer, Refusal, Role};
+use crate::links::{Closed, Inbox, LinkEvent, LinkRole, MessageClass, Peer, Refusal};
 use crate::outbound::Outbound;
 use crate::router::Router;
 
@@ -36,9 +36,9 @@ pub(crate) enum ProcessKind {
 }
 
 /// Closes the router when the links end, or when the thread of the actors does.
-struct Closing(Router);
+struct CloseRouterOnDrop(Router);
 
-impl Drop for Closing {
+impl Drop for CloseRouterOnDrop {
     fn drop(&mut self) {
         self.0.close();
     }
@@ -52,18 +52,20 @@ pub(crate) async fn run(
     connector: Option<ActorRef<connector::Message>>,
     mut kind: ProcessKind,
 ) {
-    let router = Closing(outbound.router().clone());
+    let router = CloseRouterOnDrop(outbound.router().clone());
     let mut cluster = ClusterId::NONE;
     while let Some((event, credit)) = inbox.take().await {
         // A node has no links to another cluster, but an outside client follows its addresses.
         if !matches!(kind, ProcessKind::Node(_)) {
             let before = std::mem::replace(&mut cluster, outbound.links().peers_cluster());
             if before != cluster && before != ClusterId::NONE {
-                outbound.deliver(Local::Client(client::Input::ClusterReplaced));
+                outbound.deliver(LocalInput::Client(client::Input::ClusterReplaced));
             }
         }
         match event {
-            LinkEvent::Message { peer, class: Class::Application, body } => router.0.receive(peer, &body, credit),
+            LinkEvent::Message { peer, class: MessageClass::Application, body } => {
+                router.0.receive(peer, &body, credit)
+            }
             LinkEvent::Message { peer, body, .. } => match Body::decode(&body) {
                 Ok(body) if !permission::may_send(sender(peer.role), peer.node, &body) => refuse(&outbound, peer, body),
                 Ok(body) => outbound.deliver_held(route::receive(peer.node, peer.incarnation, node, body), credit),
@@ -87,9 +89,9 @@ pub(crate) async fn run(
                     let _ = connector.cast(connector::Message::LinkUp(peer.node));
                 }
                 let inputs = match peer.role {
-                    Role::Node => route::link_up(peer.node, peer.incarnation, true),
-                    Role::Worker => route::worker_up(peer.node, peer.incarnation),
-                    Role::Client => Vec::new(),
+                    LinkRole::Node => route::link_up(peer.node, peer.incarnation, true),
+                    LinkRole::Worker => route::worker_up(peer.node, peer.incarnation),
+                    LinkRole::Client => Vec::new(),
                 };
                 inputs.into_iter().for_each(|local| outbound.deliver(local));
             }
@@ -117,7 +119,7 @@ pub(crate) async fn run(
                 }
             }
             LinkEvent::Refused { addr, why } => kind.on_refused(node, addr, &why),
-            LinkEvent::Writable { node, class: Class::Application } => router.0.on_writable(node),
+            LinkEvent::Writable { node, class: MessageClass::Application } => router.0.on_writable(node),
             LinkEvent::Writable { node, .. } => route::writable(node).into_iter().for_each(|it| outbound.deliver(it)),
         }
     }
@@ -133,11 +135,11 @@ fn refuse(outbound: &Outbound, peer: Peer, body: Body) {
     }
 }
 
-fn sender(role: Role) -> Sender {
+fn sender(role: LinkRole) -> SenderKind {
     match role {
-        Role::Node => Sender::Member,
-        Role::Worker => Sender::Worker,
-        Role::Client => Sender::Client,
+        LinkRole::Node => SenderKind::Member,
+        LinkRole::Worker => SenderKind::Worker,
+        LinkRole::Client => SenderKind::Client,
     }
 }
 

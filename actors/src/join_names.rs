@@ -28,12 +28,12 @@ pub struct JoinAddresses {
 
 /// The entries of the join list.
 pub(crate) struct JoinNames {
-    entries: Vec<Entry>,
+    entries: Vec<JoinListEntry>,
     known: watch::Sender<JoinAddresses>,
 }
 
 /// One entry of the join list: an address, or a name with its lookups.
-struct Entry {
+struct JoinListEntry {
     text: String,
     is_name: bool,
     /// The address to connect to.
@@ -51,7 +51,7 @@ struct Entry {
 impl JoinNames {
     /// Creates the entries of this list. `known` shows their addresses.
     pub(crate) fn new(list: Vec<String>, known: watch::Sender<JoinAddresses>) -> Self {
-        let names = Self { entries: list.into_iter().map(Entry::new).collect(), known };
+        let names = Self { entries: list.into_iter().map(JoinListEntry::new).collect(), known };
         names.publish();
         names
     }
@@ -74,7 +74,7 @@ impl JoinNames {
         pause: Duration,
         answering: &BTreeSet<SocketAddr>,
     ) -> Vec<(usize, String)> {
-        let is_due = |entry: &Entry| {
+        let is_due = |entry: &JoinListEntry| {
             entry.is_name
                 && !entry.is_in_progress
                 && entry.began.is_none_or(|began| now.duration_since(began) >= pause)
@@ -130,7 +130,7 @@ impl JoinNames {
     }
 }
 
-impl Entry {
+impl JoinListEntry {
     fn new(text: String) -> Self {
         let addr: Option<SocketAddr> = text.parse().ok();
         Self {

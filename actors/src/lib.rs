@@ -46,12 +46,12 @@ pub use links::throttle::Throttle;
 #[doc(hidden)]
 pub use mailbox::gather_calls_of_this_thread;
 pub use node_runtime::{
-    MembershipFeed, NodeRuntime, Notes, Probe, Settings, StartError, Storage, Traces, Transport, WorkerFeed,
+    MembershipFeed, NodeRuntime, NoteFiles, Settings, StartError, StatusReader, Storage, Traces, Transport, WorkerFeed,
 };
 pub use remote::{Remote, RemoteSettings};
 pub use task_history::HistorySettings;
 pub use tree_feed::TreeFeed;
-pub use worker::{Done, Executor, WorkerLease};
+pub use worker::{Executor, ResultReporter, WorkerLease};
 
 /// A future that is compiled in this crate. Each crate that awaits an `async fn` compiles all that it starts, too.
 pub type Boxed<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -14,7 +14,7 @@
 
 use std::{io, mem};
 
-use protocol::effects::{Effects, Event, Local};
+use protocol::effects::{Effects, Event, LocalInput};
 use protocol::gate::DiskGate;
 use protocol::{Nanos, client, master, replica, worker};
 
@@ -27,7 +27,7 @@ pub(crate) trait Machine: Send + 'static {
     /// The input of the state machine.
     type Input: Send + 'static;
     /// Makes the input "a deadline may have passed" for this state machine.
-    const TICK: fn() -> Local;
+    const TICK: fn() -> LocalInput;
 
     /// Reads the wall clock before a step, if the machine needs the date.
     fn read_date(&mut self, _: &Clock) {}
@@ -125,7 +125,7 @@ macro_rules! machine {
     ($machine:ty, $input:ty, $local:ident $(, $set_date:ident)?) => {
         impl Machine for $machine {
             type Input = $input;
-            const TICK: fn() -> Local = || Local::$local(<$input>::Tick);
+            const TICK: fn() -> LocalInput = || LocalInput::$local(<$input>::Tick);
 
             $(fn read_date(&mut self, clock: &Clock) {
                 self.$set_date(clock.date());

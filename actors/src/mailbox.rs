@@ -40,13 +40,17 @@ pub(crate) trait Recipient: Send + 'static {
 
 /// The sending end of a mailbox. Cheap to clone.
 pub(crate) struct Mailbox<M> {
-    waiting: Arc<Waiting<M>>,
+    waiting: Arc<QueuedMessages<M>>,
 }
 
 impl<M: Send + 'static> Mailbox<M> {
     /// Starts an actor under this supervisor, and returns its mailbox.
     pub(crate) async fn spawn<R: Recipient<Message = M>>(recipient: R, supervisor: ActorCell) -> Self {
-        let waiting = Arc::new(Waiting(Mutex::new(Some(Queue { messages: Vec::new(), is_woken: false, waker: None }))));
+        let waiting = Arc::new(QueuedMessages(Mutex::new(Some(MailboxQueue {
+            messages: Vec::new(),
+            is_woken: false,
+            waker: None,
+        }))));
         let state = State { recipient: Box::new(recipient), waiting: waiting.clone(), taken: Vec::new() };
         let name = child_name(&supervisor, R::NAME);
         let spawned = Actor::spawn_linked(Some(name), Batching(PhantomData), state, supervisor).await;
@@ -72,7 +76,7 @@ impl<M: Send + 'static> Mailbox<M> {
         true
     }
 
-    fn wake(mut waiting: MutexGuard<'_, Option<Queue<M>>>) {
+    fn wake(mut waiting: MutexGuard<'_, Option<MailboxQueue<M>>>) {
         let Some(queue) = waiting.as_mut().filter(|queue| !queue.messages.is_empty()) else { return };
         queue.is_woken = true;
         if let Some(waker) = queue.waker.take() {
@@ -113,9 +117,9 @@ thread_local! {
 }
 
 /// The messages that the actor has not taken yet, or `None` after its end.
-struct Waiting<M>(Mutex<Option<Queue<M>>>);
+struct QueuedMessages<M>(Mutex<Option<MailboxQueue<M>>>);
 
-struct Queue<M> {
+struct MailboxQueue<M> {
     messages: Vec<M>,
     /// True if the actor was told of these messages.
     is_woken: bool,
@@ -123,7 +127,7 @@ struct Queue<M> {
     waker: Option<Waker>,
 }
 
-impl<M> Waiting<M> {
+impl<M> QueuedMessages<M> {
     /// Exchanges the messages for the empty list `taken`, as soon as the actor is told of them.
     fn poll_take(&self, cx: &Context<'_>, taken: &mut Vec<M>) -> Poll<()> {
         let mut waiting = self.0.lock();
@@ -148,7 +152,7 @@ struct Batching<R>(PhantomData<fn() -> R>);
 struct State<R: Recipient> {
     /// Without the box, an unoptimised build has a copy in each of the many stack frames that start an actor.
     recipient: Box<R>,
-    waiting: Arc<Waiting<R::Message>>,
+    waiting: Arc<QueuedMessages<R::Message>>,
     /// The messages that are being handled. The two lists take turns, so neither is allocated again.
     taken: Vec<R::Message>,
 }

@@ -11,13 +11,13 @@ use crate::mailbox::Recipient;
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 /// The actor.
-pub(crate) struct Master {
+pub(crate) struct MasterActor {
     driver: MachineDriver<Mastership>,
     /// The results since the last other input of this batch. Alone, the first one would get a log entry of its own.
     results: Vec<Input>,
 }
 
-impl Recipient for Master {
+impl Recipient for MasterActor {
     type Message = Message;
     const NAME: &'static str = "master";
 
@@ -36,7 +36,7 @@ impl Recipient for Master {
     }
 }
 
-impl Master {
+impl MasterActor {
     pub(crate) fn new(driver: MachineDriver<Mastership>) -> Self {
         Self { driver, results: Vec::new() }
     }

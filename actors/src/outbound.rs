@@ -11,8 +11,8 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use protocol::durable::Persist;
-use protocol::effects::Local;
-use protocol::image::Work;
+use protocol::effects::LocalInput;
+use protocol::image::ImageWork;
 use protocol::message::Body;
 use protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker};
 
@@ -36,11 +36,11 @@ struct Inner {
     links: Arc<dyn Links>,
     router: Router,
     store: Option<StoreHandle>,
-    routes: OnceLock<Routes>,
+    routes: OnceLock<LocalActors>,
 }
 
 /// The actors of this process. An outside client has only `client`.
-pub(crate) struct Routes {
+pub(crate) struct LocalActors {
     pub(crate) election: Option<Mailbox<election::Message>>,
     pub(crate) master: Option<Mailbox<master_actor::Message>>,
     pub(crate) worker: Option<Mailbox<worker_actor::Message>>,
@@ -60,7 +60,7 @@ impl Outbound {
     }
 
     /// Sets the actors that receive inputs. Until then, inputs are dropped.
-    pub(crate) fn connect(&self, routes: Routes) {
+    pub(crate) fn connect(&self, routes: LocalActors) {
         assert!(self.inner.routes.set(routes).is_ok(), "the actors of a process are started once");
     }
 
@@ -86,14 +86,14 @@ impl Outbound {
 
     /// Passes work on images to the store, after the batches that it already has. The store cuts a saved state into
     /// chunks, one at a time.
-    pub(crate) fn image(&self, work: Work) {
+    pub(crate) fn image(&self, work: ImageWork) {
         let store = self.inner.store.as_ref().expect("only a replica has images, and it has a store");
         match work {
-            Work::Save { meta, state } => store.save(meta, state.image()),
-            Work::Read { to, last, place } => store.read(to, last, place),
-            Work::Forget { last } => store.forget(last),
-            Work::Version(version) => store.note_version(version),
-            Work::Stage { last, turn, place, chunk } => store.stage(turn, last, place, chunk),
+            ImageWork::Save { meta, state } => store.save(meta, state.image()),
+            ImageWork::Read { to, last, place } => store.read(to, last, place),
+            ImageWork::Forget { last } => store.forget(last),
+            ImageWork::Version(version) => store.note_version(version),
+            ImageWork::Stage { last, turn, place, chunk } => store.stage(turn, last, place, chunk),
         }
     }
 
@@ -141,27 +141,27 @@ impl Outbound {
 
     /// Delivers an input to its state machine, if this process has it and it is still running.
     #[inline]
-    pub(crate) fn deliver(&self, local: Local) {
+    pub(crate) fn deliver(&self, local: LocalInput) {
         self.deliver_held(local, Credit::default());
     }
 
     /// Delivers an input from a peer. The peer gets its credit back when the input has been handled.
-    pub(crate) fn deliver_held(&self, local: Local, credit: Credit) {
+    pub(crate) fn deliver_held(&self, local: LocalInput, credit: Credit) {
         let Some(routes) = self.inner.routes.get() else { return };
         match local {
-            Local::Replica(input) => cast(routes.election.as_ref(), election::Message::Step(input, credit)),
-            Local::Master(input) => cast(routes.master.as_ref(), master_actor::Message(input, credit)),
-            Local::Worker(input) => cast(routes.worker.as_ref(), worker_actor::Message(input, credit)),
-            Local::Client(input) => cast(Some(&routes.client), client_actor::Message::Step(input, credit)),
+            LocalInput::Replica(input) => cast(routes.election.as_ref(), election::Message::Step(input, credit)),
+            LocalInput::Master(input) => cast(routes.master.as_ref(), master_actor::Message(input, credit)),
+            LocalInput::Worker(input) => cast(routes.worker.as_ref(), worker_actor::Message(input, credit)),
+            LocalInput::Client(input) => cast(Some(&routes.client), client_actor::Message::Step(input, credit)),
         }
     }
 
     /// Sends every state machine its first input, so that it sets its timer.
     pub(crate) fn wake_all(&self) {
-        self.deliver(Local::Replica(replica::Input::Tick));
-        self.deliver(Local::Master(master::Input::Tick));
-        self.deliver(Local::Worker(worker::Input::Tick));
-        self.deliver(Local::Client(client::Input::Tick));
+        self.deliver(LocalInput::Replica(replica::Input::Tick));
+        self.deliver(LocalInput::Master(master::Input::Tick));
+        self.deliver(LocalInput::Worker(worker::Input::Tick));
+        self.deliver(LocalInput::Client(client::Input::Tick));
     }
 }
 

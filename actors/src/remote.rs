@@ -16,11 +16,11 @@ use crate::actor_thread::{ActorThread, Built};
 use crate::client::ClientHandle;
 use crate::links::cluster::{StoredAnswer, StoredQuestion};
 use crate::links::memory::Hub;
-use crate::links::{self, Links, Target, cluster};
+use crate::links::{self, DialTarget, Links, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::node_runtime::{StartError, client_config};
-use crate::outbound::{Outbound, Routes};
-use crate::supervisor::{Stopping, Supervisor};
+use crate::outbound::{LocalActors, Outbound};
+use crate::supervisor::{ShutdownFlag, Supervisor};
 use crate::{Boxed, clock, inbound, join_names};
 
 /// Settings of an outside client.
@@ -42,7 +42,7 @@ pub struct RemoteSettings {
 
 /// A running client. If it is dropped, it closes its links, and its session expires.
 pub struct Remote {
-    parts: Parts,
+    parts: RemoteParts,
     actor_thread: ActorThread,
 }
 
@@ -120,35 +120,35 @@ impl Remote {
 }
 
 #[derive(Clone)]
-struct Parts {
+struct RemoteParts {
     outbound: Outbound,
     client: ClientHandle,
     refusal: watch::Sender<Option<String>>,
 }
 
-struct Inside {
-    parts: Parts,
+struct RemoteThreadParts {
+    parts: RemoteParts,
     links: Arc<dyn Links>,
-    supervisor: ActorRef<Stopping>,
+    supervisor: ActorRef<ShutdownFlag>,
 }
 
-impl Built for Inside {
-    type Outside = Parts;
+impl Built for RemoteThreadParts {
+    type Outside = RemoteParts;
 
-    fn outside(&self) -> Parts {
+    fn outside(&self) -> RemoteParts {
         self.parts.clone()
     }
 }
 
-async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
+async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError> {
     let node = NodeId(rand::random_range(1..=u64::MAX));
     let incarnation = Incarnation(clock::unix_ms());
-    let identity = links::Identity {
+    let identity = links::LinkIdentity {
         cluster_name: settings.cluster,
         cluster: ClusterId::NONE,
         node,
         incarnation,
-        role: links::Role::Client,
+        role: links::LinkRole::Client,
     };
     let tls = settings.keyring.map(|keyring| cluster::encryption(keyring, &identity));
     let config = cluster::Config {
@@ -176,30 +176,30 @@ async fn begin(settings: RemoteSettings) -> Result<Inside, StartError> {
     let machine = client::Client::new(client_config(node, false, settings.profile, clock::now()));
     let client = ClientHandle::spawn(MachineDriver::new(machine, outbound.clone())?, supervisor.get_cell()).await;
     let refusal = watch::Sender::new(None);
-    outbound.connect(Routes { election: None, master: None, worker: None, client: client.mailbox.clone() });
+    outbound.connect(LocalActors { election: None, master: None, worker: None, client: client.mailbox.clone() });
     let inbound = inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone()));
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
-    Targets::start(Arc::clone(&links), settings.nodes);
+    NamedAddresses::start(Arc::clone(&links), settings.nodes);
     // The process belongs to the application, so only the client stops. Its calls then fail instead of waiting, and it
     // renews no sessions whose answers it cannot hear.
     let parent = supervisor.clone();
     tokio::spawn(async move { parent.stop(Some(fatal.raised().await)) });
-    Ok(Inside { parts: Parts { outbound, client, refusal }, links, supervisor })
+    Ok(RemoteThreadParts { parts: RemoteParts { outbound, client, refusal }, links, supervisor })
 }
 
-async fn end(inside: Inside) {
-    let _ = inside.supervisor.cast(Stopping);
+async fn end(inside: RemoteThreadParts) {
+    let _ = inside.supervisor.cast(ShutdownFlag);
     inside.links.shutdown().await;
     let _ = inside.supervisor.stop_and_wait(None, Some(Duration::from_secs(2))).await;
 }
 
 /// The addresses that the client dials, by name.
-struct Targets {
+struct NamedAddresses {
     links: Arc<dyn Links>,
     names: Mutex<BTreeMap<String, Vec<SocketAddr>>>,
 }
 
-impl Targets {
+impl NamedAddresses {
     /// Dials the known addresses, and follows the names until the runtime ends. A slow lookup delays no other name.
     fn start(links: Arc<dyn Links>, names: BTreeMap<String, Vec<SocketAddr>>) {
         let targets = Arc::new(Self { links, names: Mutex::new(names) });
@@ -222,7 +222,8 @@ impl Targets {
     }
 
     fn dial(&self) {
-        self.links.set_targets(self.names.lock().values().flatten().map(|&addr| Target { addr, node: None }).collect());
+        self.links
+            .set_targets(self.names.lock().values().flatten().map(|&addr| DialTarget { addr, node: None }).collect());
     }
 }
 
@@ -243,7 +244,7 @@ mod tests {
         let [(client, _inbox), mut moved, mut new] = [1, 2, 3].map(|node| hub.join(identity(node), None));
         let old = SocketAddr::from((Ipv4Addr::LOCALHOST, 9));
         let names = [(moved.0.address().to_string(), vec![old]), (new.0.address().to_string(), Vec::new())];
-        Targets::start(Arc::new(client), names.into());
+        NamedAddresses::start(Arc::new(client), names.into());
         up(&mut moved.1).await;
         up(&mut new.1).await;
     }

@@ -16,14 +16,14 @@ use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::sharding::{Endpoint, Frame, Request};
+use protocol::sharding::{Endpoint, Request, ShardFrame};
 use protocol::{NodeId, wire};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 use self::shutdown::Shutdown;
-use crate::links::{Class, Credit, Links, Peer, Role, SendError};
+use crate::links::{Credit, LinkRole, Links, MessageClass, Peer, SendError};
 
 /// The router of one process. Clones share it.
 #[derive(Clone)]
@@ -37,12 +37,12 @@ pub struct Port {
 
 /// The frames and news for one endpoint. The windows of the links and of the senders limit their number. It ends when
 /// the links do.
-pub type Deliveries = mpsc::UnboundedReceiver<Delivery>;
+pub type Deliveries = mpsc::UnboundedReceiver<RouterDelivery>;
 
 /// An item of [`Deliveries`].
-pub enum Delivery {
+pub enum RouterDelivery {
     /// A frame from an endpoint, with the credit of the link over which it came.
-    Frame(Endpoint, Frame, Credit),
+    Frame(Endpoint, ShardFrame, Credit),
     /// The link to a node has ended.
     Disconnected(NodeId),
 }
@@ -66,7 +66,7 @@ pub(crate) struct Packet {
     hops: u8,
     /// True if a router has sent it in the name of `from`, because it could not reach that endpoint.
     is_bounce: bool,
-    frame: Frame,
+    frame: ShardFrame,
 }
 
 struct Tables {
@@ -74,23 +74,23 @@ struct Tables {
     links: Weak<dyn Links>,
     runtime: Option<Handle>,
     /// `None` when the links have ended.
-    ports: Option<HashMap<u64, mpsc::UnboundedSender<Delivery>>>,
+    ports: Option<HashMap<u64, mpsc::UnboundedSender<RouterDelivery>>>,
     /// The packets that wait for credit, by peer.
-    queues: HashMap<NodeId, Queue>,
+    queues: HashMap<NodeId, DeliveryQueue>,
     /// The peer that relays the frames for each node without a link.
     relays: HashMap<NodeId, NodeId>,
     shutdown: Shutdown,
 }
 
 #[derive(Default)]
-struct Queue {
+struct DeliveryQueue {
     packets: VecDeque<Bytes>,
     bytes: usize,
 }
 
 /// The reason why a link has not taken a packet.
 #[derive(PartialEq, Eq)]
-enum Unsent {
+enum SendFailure {
     NoLink,
     Full,
 }
@@ -122,7 +122,7 @@ impl Router {
 
     /// Handles a message of the application class.
     pub(crate) fn receive(&self, peer: Peer, body: &[u8], credit: Credit) {
-        match wire::decode(body, wire::MAX_MESSAGE).ok().filter(|_| peer.role != Role::Worker) {
+        match wire::decode(body, wire::MAX_MESSAGE).ok().filter(|_| peer.role != LinkRole::Worker) {
             Some(RouterMessage::Packet(packet)) => self.0.lock().receive(peer.node, packet, credit),
             Some(RouterMessage::Leaving) => self.0.lock().on_leaving(peer),
             Some(RouterMessage::LeavingConfirmed) => self.0.lock().shutdown.on_confirmed(peer.node),
@@ -135,7 +135,7 @@ impl Router {
         let tables = &mut *self.0.lock();
         let (Some(links), Some(queue)) = (tables.links.upgrade(), tables.queues.get_mut(&peer)) else { return };
         while let Some(packet) = queue.packets.front() {
-            if links.send(peer, Class::Application, packet.clone()) == Err(SendError::Busy) {
+            if links.send(peer, MessageClass::Application, packet.clone()) == Err(SendError::Busy) {
                 return;
             }
             queue.bytes -= packet.len();
@@ -151,7 +151,7 @@ impl Router {
         tables.shutdown.on_link_down(peer.node);
         tables.relays.retain(|_, relay| *relay != peer.node);
         for port in tables.ports.iter().flat_map(HashMap::values).filter(|_| peer.role.is_node()) {
-            let _ = port.send(Delivery::Disconnected(peer.node));
+            let _ = port.send(RouterDelivery::Disconnected(peer.node));
         }
     }
 
@@ -169,7 +169,7 @@ impl Port {
     }
 
     /// Sends a frame without waiting.
-    pub fn send(&self, to: Endpoint, frame: Frame) {
+    pub fn send(&self, to: Endpoint, frame: ShardFrame) {
         let packet = Packet { from: self.address, to, hops: 0, is_bounce: false, frame };
         self.router.0.lock().route(packet, None, Credit::default());
     }
@@ -185,7 +185,7 @@ impl Drop for Port {
 
 impl Packet {
     fn is_batch(&self) -> bool {
-        matches!(self.frame, Frame::Request(Request::Deliver(_) | Request::DeliverWith(..)))
+        matches!(self.frame, ShardFrame::Request(Request::Deliver(_) | Request::DeliverWith(..)))
     }
 }
 
@@ -197,7 +197,7 @@ impl Tables {
             if let Some(next) = self.peers_after(Some(peer)).first() {
                 self.set_relay(origin, *next);
             }
-        } else if origin != peer && matches!(packet.frame, Frame::Request(_)) {
+        } else if origin != peer && matches!(packet.frame, ShardFrame::Request(_)) {
             self.set_relay(origin, peer);
         }
         self.shutdown.on_packet(peer, &packet, self.node);
@@ -214,7 +214,7 @@ impl Tables {
             self.ports.as_ref().and_then(|ports| ports.get(&packet.to.port)).filter(|port| !port.is_closed())
         {
             // If the endpoint closes at this very moment, the sender will ask about the frame.
-            let _ = port.send(Delivery::Frame(packet.from, packet.frame, credit));
+            let _ = port.send(RouterDelivery::Frame(packet.from, packet.frame, credit));
             return;
         }
         if let Some(frame) = packet.frame.bounce() {
@@ -239,7 +239,7 @@ impl Tables {
         let known_relay = self.relays.get(&node).copied().filter(|relay| may_relay(self, *relay));
         for peer in [node].into_iter().chain(known_relay) {
             match self.put(peer, &bytes, limit) {
-                Err(Unsent::NoLink) => {}
+                Err(SendFailure::NoLink) => {}
                 put => return put.is_ok(),
             }
         }
@@ -250,16 +250,17 @@ impl Tables {
         true
     }
 
-    fn put(&mut self, peer: NodeId, packet: &Bytes, limit: usize) -> Result<(), Unsent> {
+    fn put(&mut self, peer: NodeId, packet: &Bytes, limit: usize) -> Result<(), SendFailure> {
         if !self.queues.contains_key(&peer) {
-            match self.links.upgrade().ok_or(Unsent::NoLink)?.send(peer, Class::Application, packet.clone()) {
+            match self.links.upgrade().ok_or(SendFailure::NoLink)?.send(peer, MessageClass::Application, packet.clone())
+            {
                 Err(SendError::Busy) => {}
-                sent => return sent.map_err(|_| Unsent::NoLink),
+                sent => return sent.map_err(|_| SendFailure::NoLink),
             }
         }
         let queue = self.queues.entry(peer).or_default();
         if queue.bytes >= limit {
-            return Err(Unsent::Full);
+            return Err(SendFailure::Full);
         }
         queue.bytes += packet.len();
         queue.packets.push_back(packet.clone());
@@ -272,7 +273,7 @@ impl Tables {
 
     /// Returns the peers that may relay, in a circle that begins after `last`, or else at a place of this node's own.
     fn peers_after(&self, last: Option<NodeId>) -> Vec<NodeId> {
-        let mut peers = Vec::from_iter(self.peers().filter(|peer| peer.role == Role::Node).map(|peer| peer.node));
+        let mut peers = Vec::from_iter(self.peers().filter(|peer| peer.role == LinkRole::Node).map(|peer| peer.node));
         peers.sort_unstable();
         let first = peers.partition_point(|peer| *peer <= last.unwrap_or(self.node));
         peers.rotate_left(first);

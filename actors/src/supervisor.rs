@@ -18,9 +18,9 @@ use crate::fatal::Fatal;
 pub(crate) struct Supervisor;
 
 /// Tells the supervisor that the node stops on purpose, so that its actors may end.
-pub(crate) struct Stopping;
+pub(crate) struct ShutdownFlag;
 
-impl ractor::Message for Stopping {}
+impl ractor::Message for ShutdownFlag {}
 
 pub(crate) struct State {
     fatal: Fatal,
@@ -29,7 +29,7 @@ pub(crate) struct State {
 
 impl Supervisor {
     /// Starts a supervisor that raises `fatal` when one of its children ends.
-    pub(crate) async fn start(kind: &str, node: NodeId, fatal: Fatal) -> ActorRef<Stopping> {
+    pub(crate) async fn start(kind: &str, node: NodeId, fatal: Fatal) -> ActorRef<ShutdownFlag> {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let name = format!("tenure.{kind}/{node}.{}", NEXT.fetch_add(1, Ordering::Relaxed));
         Self::spawn(Some(name), Self, fatal).await.expect("the name is unique, and the start cannot fail").0
@@ -38,22 +38,27 @@ impl Supervisor {
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for Supervisor {
-    type Msg = Stopping;
+    type Msg = ShutdownFlag;
     type State = State;
     type Arguments = Fatal;
 
-    async fn pre_start(&self, _: ActorRef<Stopping>, fatal: Fatal) -> Result<State, ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<ShutdownFlag>, fatal: Fatal) -> Result<State, ActorProcessingErr> {
         Ok(State { fatal, is_stopping: false })
     }
 
-    async fn handle(&self, _: ActorRef<Stopping>, _: Stopping, state: &mut State) -> Result<(), ActorProcessingErr> {
+    async fn handle(
+        &self,
+        _: ActorRef<ShutdownFlag>,
+        _: ShutdownFlag,
+        state: &mut State,
+    ) -> Result<(), ActorProcessingErr> {
         state.is_stopping = true;
         Ok(())
     }
 
     async fn handle_supervisor_evt(
         &self,
-        myself: ActorRef<Stopping>,
+        myself: ActorRef<ShutdownFlag>,
         event: SupervisionEvent,
         state: &mut State,
     ) -> Result<(), ActorProcessingErr> {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::effects::Role;
 use protocol::replica::{Compaction, Status};
 use protocol::state::{
@@ -18,7 +18,7 @@ use ractor::{ActorCell, registry};
 
 use crate::links::memory::Hub;
 use crate::supervisor::Supervisor;
-use crate::{Clock, Done, Executor, Fatal, NodeRuntime, Notes, Settings, Storage, Transport};
+use crate::{Clock, Executor, Fatal, NodeRuntime, NoteFiles, ResultReporter, Settings, Storage, Transport};
 use protocol::version::{Build, Version};
 
 /// Returns the payload of each attempt as its result.
@@ -26,7 +26,7 @@ use protocol::version::{Build, Version};
 struct Echo;
 
 impl Executor for Echo {
-    fn start(&self, run: Run, done: Done) {
+    fn start(&self, run: Run, done: ResultReporter) {
         done.finish(Outcome::done(run.grant.payload));
     }
 
@@ -36,11 +36,11 @@ impl Executor for Echo {
 /// Attempts that end only when they are stopped.
 #[derive(Clone, Default)]
 struct Endless {
-    running: Arc<Mutex<BTreeMap<Fence, Done>>>,
+    running: Arc<Mutex<BTreeMap<Fence, ResultReporter>>>,
 }
 
 impl Executor for Endless {
-    fn start(&self, run: Run, done: Done) {
+    fn start(&self, run: Run, done: ResultReporter) {
         self.running.lock().insert(run.grant.fence, done);
     }
 
@@ -54,7 +54,7 @@ impl Executor for Endless {
 struct Panicking;
 
 impl Executor for Panicking {
-    fn start(&self, _: Run, _: Done) {
+    fn start(&self, _: Run, _: ResultReporter) {
         panic!("a bug");
     }
 
@@ -72,7 +72,7 @@ fn settings(hub: &Hub, place: usize, count: usize) -> Settings {
         is_join_recalled: false,
         gpu_ids: Vec::new(),
         had_others: false,
-        notes: Notes::default(),
+        notes: NoteFiles::default(),
         known: Vec::new(),
         voters: None,
         profile: CALM,
@@ -107,11 +107,11 @@ async fn cluster_of<E: Executor + Clone>(hub: Hub, count: usize, executor: E) ->
 
 async fn put(node: &NodeRuntime, key: &str, value: &str) -> Answer {
     let operation = Operation::Put(Put::new(key, value.to_owned()));
-    node.client().call(Work::Write(operation), TIMEOUT).await.expect("a quorum is here")
+    node.client().call(CallWork::Write(operation), TIMEOUT).await.expect("a quorum is here")
 }
 
 async fn get(node: &NodeRuntime, key: &str) -> Option<String> {
-    let query = Work::Read(Query::Get(key.into()), Consistency::Linearizable);
+    let query = CallWork::Read(Query::Get(key.into()), Consistency::Linearizable);
     match node.client().call(query, TIMEOUT).await.expect("a quorum is here") {
         Answer::Value { found, .. } => found.map(|value| String::from_utf8(value.value.to_vec()).expect("text")),
         other => panic!("{other:?}"),
@@ -120,9 +120,9 @@ async fn get(node: &NodeRuntime, key: &str) -> Option<String> {
 
 async fn run_task(node: &NodeRuntime, payload: &str) -> TaskState {
     let task = TaskSpec::new("echo", payload.to_owned());
-    let submitted = node.client().call(Work::Write(Operation::Submit(vec![task])), TIMEOUT).await;
+    let submitted = node.client().call(CallWork::Write(Operation::Submit(vec![task])), TIMEOUT).await;
     let Ok(Answer::Submitted(tasks)) = submitted else { panic!("{submitted:?}") };
-    let query = Work::Read(Query::Await(tasks[0].task), Consistency::Linearizable);
+    let query = CallWork::Read(Query::Await(tasks[0].task), Consistency::Linearizable);
     match node.client().call(query, TIMEOUT).await {
         Ok(Answer::Task(view)) => view.state,
         other => panic!("{other:?}"),
@@ -142,7 +142,7 @@ async fn one_node_alone_runs_a_task() {
 async fn a_node_that_has_no_time_to_drain_gives_back_what_runs_and_nobody_takes_it_for_dead() {
     let endless = Endless::default();
     let (_hub, mut nodes) = cluster_of(Hub::new(), 3, endless.clone()).await;
-    let submit = Work::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
+    let submit = CallWork::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
     let Ok(Answer::Submitted(tasks)) = nodes[0].client().call(submit, TIMEOUT).await else { panic!("not submitted") };
     let first = granted(&nodes[0], tasks[0].task, 1).await;
     while endless.running.lock().is_empty() {
@@ -170,7 +170,7 @@ async fn granted(node: &NodeRuntime, task: TaskId, attempt: u32) -> NodeId {
 }
 
 async fn view(node: &NodeRuntime, task: TaskId) -> TaskView {
-    let query = Work::Read(Query::Task(task), Consistency::Linearizable);
+    let query = CallWork::Read(Query::Task(task), Consistency::Linearizable);
     match node.client().call(query, TIMEOUT).await {
         Ok(Answer::Task(view)) => *view,
         other => panic!("{other:?}"),
@@ -261,7 +261,7 @@ async fn the_end_of_any_actor_stops_the_node_and_names_the_actor() {
 #[tokio::test]
 async fn a_panic_stops_the_node_and_names_the_actor() {
     let (_hub, nodes) = cluster_of(Hub::new(), 1, Panicking).await;
-    let submit = Work::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
+    let submit = CallWork::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));
     nodes[0].client().call(submit, TIMEOUT).await.expect("the other actors still run");
     let why = tokio::time::timeout(TIMEOUT, nodes[0].fatal()).await.expect("the node is told");
     assert_eq!(why, format!("actor {}/worker failed: a bug", supervisor_name(&nodes[0])));

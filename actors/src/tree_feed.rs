@@ -14,12 +14,12 @@ pub struct TreeFeed(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingChanges>,
     is_urgent: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct PendingChanges {
     news: Option<TreeNews>,
     /// True if the reader wants each change at once.
     is_eager: bool,

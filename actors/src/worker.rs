@@ -4,9 +4,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::effects::{Event, Local};
+use protocol::effects::{Event, LocalInput};
 use protocol::state::Outcome;
-use protocol::worker::{AbortCause, Address, Input, Loan, News, Run, Workers as Machine};
+use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, Input, Loan, Run, Workers as Machine};
 use protocol::{Fence, Nanos, SessionId};
 use tokio::sync::watch;
 
@@ -20,13 +20,13 @@ use crate::outbound::Outbound;
 /// heartbeats.
 pub trait Executor: Send + Sync + 'static {
     /// Starts an attempt and reports through `done` how it ended.
-    fn start(&self, run: Run, done: Done);
+    fn start(&self, run: Run, done: ResultReporter);
     /// Stops an attempt. A failure that it reports later is ignored. A success may still be recorded.
     fn abort(&self, fence: Fence, why: AbortCause);
     /// Passes an attempt on to an outside worker. An executor that registers none need not implement this.
-    fn relay(&self, _worker: Address, _run: Run, _done: Done) {}
+    fn relay(&self, _worker: Address, _run: Run, _done: ResultReporter) {}
     /// Handles other news of an outside worker.
-    fn hear(&self, _worker: Address, _news: News) {}
+    fn hear(&self, _worker: Address, _news: ExternalWorkerEvent) {}
     /// Notes the present lease of the node's own worker.
     fn note_lease(&self, _lease: WorkerLease) {}
 }
@@ -49,12 +49,12 @@ impl WorkerLease {
 }
 
 /// Reports the result of one attempt. If it is dropped without a result, the attempt has failed.
-pub struct Done {
+pub struct ResultReporter {
     fence: Fence,
     outbound: Option<Outbound>,
 }
 
-impl Done {
+impl ResultReporter {
     /// Reports how the attempt ended.
     pub fn finish(mut self, outcome: Outcome) {
         self.report(|| outcome);
@@ -65,18 +65,18 @@ impl Done {
         let (fence, outbound) = (self.fence, self.outbound.clone());
         move |is_waiting| {
             let loan = if is_waiting { Loan::ToChildren } else { Loan::None };
-            outbound.iter().for_each(|outbound| outbound.deliver(Local::Worker(Input::Lend { fence, loan })));
+            outbound.iter().for_each(|outbound| outbound.deliver(LocalInput::Worker(Input::Lend { fence, loan })));
         }
     }
 
     fn report(&mut self, outcome: impl FnOnce() -> Outcome) {
         if let Some(outbound) = self.outbound.take() {
-            outbound.deliver(Local::Worker(Input::Finished { fence: self.fence, outcome: outcome() }));
+            outbound.deliver(LocalInput::Worker(Input::Finished { fence: self.fence, outcome: outcome() }));
         }
     }
 }
 
-impl Drop for Done {
+impl Drop for ResultReporter {
     fn drop(&mut self) {
         self.report(|| Outcome::Failed {
             message: "the handler ended without a result".into(),
@@ -90,7 +90,7 @@ impl Drop for Done {
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 /// The actor.
-pub(crate) struct Worker {
+pub(crate) struct WorkerActor {
     pub(crate) driver: MachineDriver<Machine>,
     pub(crate) executor: Arc<dyn Executor>,
     /// Becomes true when a drained worker holds no attempts and has sent its leave message.
@@ -107,7 +107,7 @@ pub(crate) struct Duty {
     pub(crate) running: usize,
 }
 
-impl Recipient for Worker {
+impl Recipient for WorkerActor {
     type Message = Message;
     const NAME: &'static str = "worker";
 
@@ -116,11 +116,11 @@ impl Recipient for Worker {
         self.driver.step(input, |event| match event {
             Event::Start(run) => {
                 tracing::debug!(attempt = %run.grant.attempt, fence = %run.grant.fence, kind = run.grant.kind, "starts");
-                let done = Done { fence: run.grant.fence, outbound: Some(outbound.clone()) };
+                let done = ResultReporter { fence: run.grant.fence, outbound: Some(outbound.clone()) };
                 executor.start(run, done);
             }
-            Event::Outside(worker, News::Start(run)) => {
-                let done = Done { fence: run.grant.fence, outbound: Some(outbound.clone()) };
+            Event::Outside(worker, ExternalWorkerEvent::Start(run)) => {
+                let done = ResultReporter { fence: run.grant.fence, outbound: Some(outbound.clone()) };
                 executor.relay(worker, run, done);
             }
             Event::Outside(worker, news) => executor.hear(worker, news),

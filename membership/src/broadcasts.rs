@@ -105,7 +105,7 @@ pub(crate) struct SharedBroadcasts(Arc<Mutex<Broadcasts>>);
 
 /// Identifies items of which a newer one replaces an older one in foca's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Key {
+pub(crate) enum BroadcastKey {
     Master,
     Tags(NodeId),
     Leave(NodeId),
@@ -120,17 +120,17 @@ impl SharedBroadcasts {
 }
 
 impl foca::BroadcastHandler<Identity> for SharedBroadcasts {
-    type Key = Key;
+    type Key = BroadcastKey;
     type Error = Infallible;
 
-    fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<Key>, Infallible> {
+    fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<BroadcastKey>, Infallible> {
         let mut broadcasts = self.lock();
         let key = broadcasts.post(data);
         Ok(key.filter(|key| broadcasts.reserve(*key)))
     }
 }
 
-impl foca::Invalidates for Key {
+impl foca::Invalidates for BroadcastKey {
     fn invalidates(&self, other: &Self) -> bool {
         self == other
     }
@@ -138,7 +138,7 @@ impl foca::Invalidates for Key {
 
 impl Broadcasts {
     /// Adds an item. Returns `Some` if it is new.
-    pub(crate) fn post(&mut self, data: &[u8]) -> Option<Key> {
+    pub(crate) fn post(&mut self, data: &[u8]) -> Option<BroadcastKey> {
         match wire::decode(data, MAX_ITEM) {
             Ok(Item::Tags { node, incarnation, .. }) if self.is_buried(node, incarnation) => None,
             Ok(Item::Removed { name }) => self.post_removed(name),
@@ -223,33 +223,33 @@ impl Broadcasts {
 
     /// Returns true if foca's queue has capacity for a new item. foca walks its queue for every packet, and sends each
     /// item many times. Push-pull spreads a large number of items at a lower cost.
-    fn reserve(&mut self, key: Key) -> bool {
+    fn reserve(&mut self, key: BroadcastKey) -> bool {
         let fits = match key {
-            Key::Master => true,
-            Key::Tags(node) if !self.holds_log(node) => self.backlog < TAGS_BACKLOG,
-            Key::Tags(_) | Key::Leave(_) | Key::Removed(_) => self.backlog < MAX_BACKLOG,
+            BroadcastKey::Master => true,
+            BroadcastKey::Tags(node) if !self.holds_log(node) => self.backlog < TAGS_BACKLOG,
+            BroadcastKey::Tags(_) | BroadcastKey::Leave(_) | BroadcastKey::Removed(_) => self.backlog < MAX_BACKLOG,
         };
         self.backlog += usize::from(fits);
         self.has_withheld |= !fits;
         fits
     }
 
-    fn post_removed(&mut self, name: Identity) -> Option<Key> {
+    fn post_removed(&mut self, name: Identity) -> Option<BroadcastKey> {
         if self.is_removed(&name) || self.is_buried(name.node, name.incarnation) || self.removed.len() >= MAX_OWNERS {
             return None;
         }
         self.removed.insert(name.node, name.incarnation);
         self.removals.push(name);
-        Some(Key::Removed(name.node))
+        Some(BroadcastKey::Removed(name.node))
     }
 
-    fn post_master(&mut self, epoch: Epoch, node: NodeId) -> Option<Key> {
+    fn post_master(&mut self, epoch: Epoch, node: NodeId) -> Option<BroadcastKey> {
         if self.master.is_some_and(|(known, _)| known >= epoch) {
             return None;
         }
         self.master = Some((epoch, node));
         self.is_master_news = true;
-        Some(Key::Master)
+        Some(BroadcastKey::Master)
     }
 
     fn post_tags(
@@ -259,7 +259,7 @@ impl Broadcasts {
         version: u64,
         encoded: &[u8],
         item: &[u8],
-    ) -> Option<Key> {
+    ) -> Option<BroadcastKey> {
         let is_old =
             self.tags.get(&node).is_some_and(|known| (known.incarnation, known.version) >= (incarnation, version));
         if is_old || (!self.tags.contains_key(&node) && self.tags.len() >= MAX_OWNERS) {
@@ -273,10 +273,10 @@ impl Broadcasts {
         let tagged = Tagged { incarnation, version, tags: Arc::new(tags), item: item.clone() };
         self.tags.insert(node, intern(self.interner.as_deref(), item, tagged));
         self.changed.insert(node);
-        Some(Key::Tags(node))
+        Some(BroadcastKey::Tags(node))
     }
 
-    fn post_leave(&mut self, node: NodeId, incarnation: Incarnation) -> Option<Key> {
+    fn post_leave(&mut self, node: NodeId, incarnation: Incarnation) -> Option<BroadcastKey> {
         if self.is_buried(node, incarnation) {
             self.tombstones.insert(node, Tombstone::left(incarnation));
             return None;
@@ -287,7 +287,7 @@ impl Broadcasts {
         }
         self.leaving.insert(node, incarnation);
         self.farewells.insert(node);
-        Some(Key::Leave(node))
+        Some(BroadcastKey::Leave(node))
     }
 }
 
@@ -334,9 +334,9 @@ mod tests {
     #[test]
     fn only_news_spreads_on() {
         let mut broadcasts = Broadcasts::default();
-        assert_eq!(broadcasts.post(&tags(1, 5, "old")), Some(Key::Tags(NodeId(1))));
+        assert_eq!(broadcasts.post(&tags(1, 5, "old")), Some(BroadcastKey::Tags(NodeId(1))));
         assert_eq!(broadcasts.post(&tags(1, 5, "old")), None);
-        assert_eq!(broadcasts.post(&tags(2, 5, "new")), Some(Key::Tags(NodeId(1))));
+        assert_eq!(broadcasts.post(&tags(2, 5, "new")), Some(BroadcastKey::Tags(NodeId(1))));
         assert_eq!(broadcasts.post(&tags(9, 4, "earlier run")), None);
         assert_eq!(broadcasts.tags(NodeId(1), Incarnation(5)).unwrap()["label"], "new");
         assert_eq!(broadcasts.tags(NodeId(1), Incarnation(6)), None);

@@ -22,7 +22,7 @@ use crate::engine::{CheckedTags, Engine, Setup, TagsTooLong};
 use crate::member::{Event, View};
 use crate::sealing::Sealing;
 use crate::stats::Stats;
-use crate::udp::{Command, Driver, Shown, wake_address};
+use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 
 /// A handle to a running membership. It is cheap to clone.
 ///
@@ -62,8 +62,8 @@ pub struct EventStream {
 struct Inner {
     addr: SocketAddr,
     clock: Instant,
-    commands: Sender<Command>,
-    shown: Arc<Shown>,
+    commands: Sender<UdpCommand>,
+    shown: Arc<PublishedView>,
     /// Sends empty datagrams to the thread's socket.
     waker: UdpSocket,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -88,12 +88,12 @@ impl Membership {
         let seed = rand::random();
         let setup = Setup { node, incarnation, cluster, addr, link, seeds, timing, tags, insecure, seed };
         let engine = Engine::new(setup, Nanos(0));
-        let shown = Arc::new(Shown::new(engine.view()));
+        let shown = Arc::new(PublishedView::new(engine.view()));
         let (events, stream) = mpsc::channel(EVENTS);
         events.try_send(Event::Snapshot(shown.view())).expect("a fresh queue has room");
         let (commands, orders) = channel();
         let sealing = Sealing::new(keyring, node);
-        let driver = Driver { socket, sealing, engine, clock, commands: orders, events, shown: shown.clone() };
+        let driver = UdpDriver { socket, sealing, engine, clock, commands: orders, events, shown: shown.clone() };
         let thread = std::thread::Builder::new().name("membership".into()).spawn(move || driver.run())?;
         let inner = Inner { addr, clock, commands, shown, waker, thread: Mutex::new(Some(thread)) };
         Ok((Self { inner: Arc::new(inner) }, EventStream { events: stream }))
@@ -123,33 +123,33 @@ impl Membership {
     ///
     /// [`TagsTooLong`] if the encoded tags exceed [`crate::MAX_TAGS`] bytes. The old tags stay.
     pub fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), TagsTooLong> {
-        self.inner.order(Command::Tags(CheckedTags::try_from(tags)?));
+        self.inner.order(UdpCommand::Tags(CheckedTags::try_from(tags)?));
         Ok(())
     }
 
     /// Replaces the gossip addresses of other nodes that are used to join the cluster. Without
     /// [`insecure`](Config::insecure), addresses outside loopback are not contacted.
     pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
-        self.inner.order(Command::Seeds(seeds));
+        self.inner.order(UdpCommand::Seeds(seeds));
     }
 
     /// Tells the other nodes who is master. This is a hint, and the master with the highest epoch wins.
     pub fn announce_master(&self, epoch: Epoch, node: NodeId) {
-        self.inner.order(Command::Master { epoch, node });
+        self.inner.order(UdpCommand::Master { epoch, node });
     }
 
     /// Tells all nodes that an operator has removed this member. They forget it as soon as it is absent.
     pub fn remove(&self, node: NodeId) {
-        self.inner.order(Command::Remove(node));
+        self.inner.order(UdpCommand::Remove(node));
     }
 
     /// Sends leave messages to the other nodes and stops the membership. The others then need no failed probe to
     /// notice. Returns when the messages are sent, at the latest after `within`.
     pub async fn leave(&self, within: Duration) {
         let (done, is_done) = oneshot::channel();
-        self.inner.order(Command::Leave(done));
+        self.inner.order(UdpCommand::Leave(done));
         if tokio::time::timeout(within, is_done).await.is_err() {
-            self.inner.order(Command::Stop);
+            self.inner.order(UdpCommand::Stop);
         }
     }
 
@@ -173,7 +173,7 @@ impl EventStream {
 }
 
 impl Inner {
-    fn order(&self, command: Command) {
+    fn order(&self, command: UdpCommand) {
         // Sending fails only if the thread has ended. Then the command is not needed any more.
         if self.commands.send(command).is_ok() {
             let _ = self.waker.send(&[]);
@@ -183,7 +183,7 @@ impl Inner {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        self.order(Command::Stop);
+        self.order(UdpCommand::Stop);
         let thread = self.thread.get_mut().take();
         if let Some(thread) = thread {
             // The datagram that `order` has just sent wakes the thread, so this wait is short. Afterwards the port is

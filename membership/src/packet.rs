@@ -101,7 +101,7 @@ pub(crate) enum EntryState {
 
 /// The content of a datagram.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Opened<'a> {
+pub(crate) enum OpenedDatagram<'a> {
     /// A packet of foca.
     Gossip(&'a [u8]),
     /// A message of this crate.
@@ -110,7 +110,7 @@ pub(crate) enum Opened<'a> {
 
 /// The reason why a datagram was dropped.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum DropReason {
     /// The datagram has another format or version, or cannot be decoded.
     Malformed,
     /// The datagram has another cluster name.
@@ -135,27 +135,27 @@ pub(crate) fn wrap_message(cluster: u64, message: &Message) -> Result<Vec<u8>, W
 ///
 /// # Errors
 ///
-/// [`Refused`], which the caller counts.
-pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<Opened<'_>, Refused> {
+/// [`DropReason`], which the caller counts.
+pub(crate) fn open(cluster: u64, datagram: &[u8]) -> Result<OpenedDatagram<'_>, DropReason> {
     if datagram.len() > MAX_ACCEPTED {
-        return Err(Refused::Malformed);
+        return Err(DropReason::Malformed);
     }
     let Some((envelope, body)) = datagram.split_first_chunk::<ENVELOPE>() else {
-        return Err(Refused::Malformed);
+        return Err(DropReason::Malformed);
     };
     let (head, [kind]) = envelope.split_at(ENVELOPE - 1) else {
-        return Err(Refused::Malformed);
+        return Err(DropReason::Malformed);
     };
     if head[..3] != [MAGIC[0], MAGIC[1], VERSION] {
-        return Err(Refused::Malformed);
+        return Err(DropReason::Malformed);
     }
     if head[3..] != cluster.to_be_bytes() {
-        return Err(Refused::Foreign);
+        return Err(DropReason::Foreign);
     }
     match *kind {
-        GOSSIP => Ok(Opened::Gossip(body)),
-        MESSAGE => wire::decode(body, MAX_ACCEPTED).map(Opened::Message).map_err(|_| Refused::Malformed),
-        _ => Err(Refused::Malformed),
+        GOSSIP => Ok(OpenedDatagram::Gossip(body)),
+        MESSAGE => wire::decode(body, MAX_ACCEPTED).map(OpenedDatagram::Message).map_err(|_| DropReason::Malformed),
+        _ => Err(DropReason::Malformed),
     }
 }
 
@@ -221,16 +221,16 @@ mod tests {
     #[test]
     fn a_message_comes_back_as_it_was() {
         let datagram = wrap_message(7, &message()).unwrap();
-        assert_eq!(open(7, &datagram), Ok(Opened::Message(message())));
-        assert_eq!(open(7, &wrap_gossip(7, b"xyz")), Ok(Opened::Gossip(b"xyz")));
+        assert_eq!(open(7, &datagram), Ok(OpenedDatagram::Message(message())));
+        assert_eq!(open(7, &wrap_gossip(7, b"xyz")), Ok(OpenedDatagram::Gossip(b"xyz")));
     }
 
     #[test]
     fn another_cluster_is_told_apart_from_noise() {
         let datagram = wrap_message(7, &message()).unwrap();
-        assert_eq!(open(8, &datagram), Err(Refused::Foreign));
-        assert_eq!(open(7, b"GET / HTTP/1.1\r\n\r\n"), Err(Refused::Malformed));
-        assert_eq!(open(7, &[]), Err(Refused::Malformed));
+        assert_eq!(open(8, &datagram), Err(DropReason::Foreign));
+        assert_eq!(open(7, b"GET / HTTP/1.1\r\n\r\n"), Err(DropReason::Malformed));
+        assert_eq!(open(7, &[]), Err(DropReason::Malformed));
         assert_ne!(cluster_hash("photos"), cluster_hash("videos"));
     }
 
@@ -254,7 +254,7 @@ mod tests {
         let parts = Message::Parts { sums: vec![u32::MAX; 256], wants_reply: true };
         let datagram = wrap(7, MESSAGE, &wire::encode(&parts, MAX_ACCEPTED).unwrap());
         assert!(datagram.len() > MAX_DATAGRAM);
-        assert_eq!(open(7, &datagram), Ok(Opened::Message(parts)));
+        assert_eq!(open(7, &datagram), Ok(OpenedDatagram::Message(parts)));
     }
 
     #[test]

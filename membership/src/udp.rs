@@ -28,7 +28,7 @@ use crate::sealing::Sealing;
 use crate::stats::Stats;
 
 /// A command from a handle to the thread.
-pub(crate) enum Command {
+pub(crate) enum UdpCommand {
     /// Replace the tags of this node.
     Tags(CheckedTags),
     /// Replace the seeds.
@@ -45,12 +45,12 @@ pub(crate) enum Command {
 
 /// The view and the counters that the thread publishes for the handles.
 #[derive(Debug)]
-pub(crate) struct Shown {
+pub(crate) struct PublishedView {
     view: RwLock<Arc<View>>,
     stats: RwLock<Stats>,
 }
 
-impl Shown {
+impl PublishedView {
     pub(crate) fn new(view: View) -> Self {
         Self { view: RwLock::new(Arc::new(view)), stats: RwLock::default() }
     }
@@ -65,21 +65,21 @@ impl Shown {
 }
 
 /// The state of the thread.
-pub(crate) struct Driver {
+pub(crate) struct UdpDriver {
     pub(crate) socket: UdpSocket,
     pub(crate) sealing: Sealing,
     pub(crate) engine: Engine,
     pub(crate) clock: Instant,
-    pub(crate) commands: Receiver<Command>,
+    pub(crate) commands: Receiver<UdpCommand>,
     pub(crate) events: mpsc::Sender<Event>,
-    pub(crate) shown: Arc<Shown>,
+    pub(crate) shown: Arc<PublishedView>,
 }
 
-impl Driver {
+impl UdpDriver {
     /// Runs until the leave messages are sent or the last handle is dropped.
     pub(crate) fn run(mut self) {
         let mut effects = Effects::default();
-        let mut queue = Queue::new(self.events.clone());
+        let mut queue = EventQueue::new(self.events.clone());
         let mut buffer = [0; BUFFER];
         let mut waiting = Vec::new();
         loop {
@@ -156,22 +156,22 @@ impl Driver {
     fn obey(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut Effects) -> bool {
         loop {
             let input = match self.commands.try_recv() {
-                Ok(Command::Tags(tags)) => Input::Tags(tags),
-                Ok(Command::Seeds(seeds)) => Input::Seeds(seeds),
-                Ok(Command::Master { epoch, node }) => Input::Master { epoch, node },
-                Ok(Command::Remove(node)) => Input::Remove(node),
-                Ok(Command::Leave(done)) => {
+                Ok(UdpCommand::Tags(tags)) => Input::Tags(tags),
+                Ok(UdpCommand::Seeds(seeds)) => Input::Seeds(seeds),
+                Ok(UdpCommand::Master { epoch, node }) => Input::Master { epoch, node },
+                Ok(UdpCommand::Remove(node)) => Input::Remove(node),
+                Ok(UdpCommand::Leave(done)) => {
                     waiting.push(done);
                     Input::Leave
                 }
-                Ok(Command::Stop) | Err(TryRecvError::Disconnected) => return true,
+                Ok(UdpCommand::Stop) | Err(TryRecvError::Disconnected) => return true,
                 Err(TryRecvError::Empty) => return false,
             };
             self.engine.step(self.now(), input, effects);
         }
     }
 
-    fn send(&mut self, effects: &mut Effects, queue: &mut Queue) {
+    fn send(&mut self, effects: &mut Effects, queue: &mut EventQueue) {
         for (to, datagram) in effects.sends.drain(..).filter(|(to, _)| !platform::partition::is_cut(*to)) {
             if self.socket.send_to(&self.sealing.seal(datagram), to).is_err() {
                 queue.unsent += 1;
@@ -179,7 +179,7 @@ impl Driver {
         }
     }
 
-    fn publish(&mut self, effects: &mut Effects, queue: &mut Queue) {
+    fn publish(&mut self, effects: &mut Effects, queue: &mut EventQueue) {
         let mut view = self.shown.view.write();
         self.engine.update_view(&mut view, &effects.events);
         drop(view);
@@ -200,14 +200,14 @@ impl Driver {
 }
 
 /// The queue of events for the reader, with counters for losses.
-struct Queue {
+struct EventQueue {
     events: mpsc::Sender<Event>,
     is_behind: bool,
     dropped: u64,
     unsent: u64,
 }
 
-impl Queue {
+impl EventQueue {
     fn new(events: mpsc::Sender<Event>) -> Self {
         Self { events, is_behind: false, dropped: 0, unsent: 0 }
     }
@@ -223,7 +223,7 @@ impl Queue {
 
     /// Sends a snapshot to a reader that has missed events, as soon as half of the queue is free. With less, the
     /// queue would overflow again at once, and fill with snapshots.
-    fn catch_up(&mut self, shown: &Shown) {
+    fn catch_up(&mut self, shown: &PublishedView) {
         let is_free = self.events.capacity() * 2 >= self.events.max_capacity();
         if self.is_behind && is_free && self.events.try_send(Event::Snapshot(shown.view())).is_ok() {
             self.is_behind = false;
@@ -284,9 +284,9 @@ mod tests {
 
     #[test]
     fn a_slow_reader_gets_the_whole_picture_instead_of_what_it_missed() {
-        let shown = Shown::new(view());
+        let shown = PublishedView::new(view());
         let (events, mut reader) = mpsc::channel(2);
-        let mut queue = Queue::new(events);
+        let mut queue = EventQueue::new(events);
         for _ in 0..5 {
             queue.push(Event::Isolated);
             queue.catch_up(&shown);

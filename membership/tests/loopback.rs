@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use membership::{Config, Event, EventStream, MemberState, Membership, StartError, Timing, View};
 use protocol::{Epoch, Incarnation, NodeId};
-use security::{Files, Keyring, Secret};
+use security::{Keyring, KeyringFiles, Secret};
 
 fn link(node: u64) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 10_000 + u16::try_from(node).unwrap()))
@@ -188,7 +188,7 @@ fn keyring() -> Arc<Keyring> {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, &**Secret::generate().to_text()).unwrap();
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).unwrap();
-    Keyring::open("photos", Files { secret: file.path().to_owned(), tls: None }).unwrap()
+    Keyring::open("photos", KeyringFiles { secret: file.path().to_owned(), tls: None }).unwrap()
 }
 
 #[tokio::test]

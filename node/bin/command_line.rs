@@ -185,7 +185,7 @@ pub(crate) enum Verb {
     Import(zookeeper::Import),
     /// Export keys to another system
     #[command(subcommand)]
-    Export(zookeeper::Export),
+    Export(zookeeper::ExportTarget),
     /// Read, write and watch keys in the replicated key-value store
     #[command(subcommand)]
     Kv(kv::Verb),
@@ -258,7 +258,7 @@ pub(crate) enum Verb {
     Sentinel,
     /// Hold a session and a lock until it is killed (used by `bench`)
     #[command(name = bench::primitives::VERB, hide = true)]
-    Hold(bench::primitives::Holder),
+    Hold(bench::primitives::HoldArgs),
 }
 
 // Building all verbs takes a tenth of a node's start, so this one can be built alone.

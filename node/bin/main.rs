@@ -54,10 +54,10 @@ fn main() -> ExitCode {
     }
     let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
     let command = if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() };
-    let form = help::Form::of(std::env::args_os());
+    let form = help::HelpLength::of(std::env::args_os());
     let mut command = form.apply(words::forgiving(command));
     let mut words = words::arguments(&command, std::env::args_os());
-    let settings = config::Settings::load(&command, &words);
+    let settings = config::EffectiveSettings::load(&command, &words);
     if let Ok(settings) = &settings {
         settings.complete(&mut words);
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 /// The source of a value.
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "source", rename_all = "lowercase")]
-pub(crate) enum Source {
+pub(crate) enum SettingSource {
     Flag,
     Environment { variable: String },
     File { file: String, line: usize },
@@ -19,12 +19,12 @@ pub(crate) enum Source {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Sources {
     /// The source and the first value of each such key, as it was written.
-    pub(crate) given: BTreeMap<String, (Source, String)>,
+    pub(crate) given: BTreeMap<String, (SettingSource, String)>,
     /// The flags for clients that were given to a node.
     pub(crate) client_flags: Vec<String>,
 }
 
-impl Source {
+impl SettingSource {
     /// Returns a number that is higher for the source that takes precedence.
     pub(crate) fn rank(&self) -> u8 {
         match self {
@@ -38,8 +38,8 @@ impl Source {
 
 impl Sources {
     /// Returns the source of a key.
-    pub(crate) fn of(&self, key: &str) -> &Source {
-        self.given.get(key).map_or(&Source::Default, |(source, _)| source)
+    pub(crate) fn of(&self, key: &str) -> &SettingSource {
+        self.given.get(key).map_or(&SettingSource::Default, |(source, _)| source)
     }
 
     /// Returns the value of a key as it was written, unless it is the default.
@@ -55,14 +55,14 @@ impl Sources {
     /// Returns the name of a setting as the user has written it, for messages.
     pub(crate) fn name(&self, key: &str) -> String {
         match self.of(key) {
-            Source::Flag | Source::Default => format!("--{key}"),
-            Source::Environment { variable } => variable.clone(),
-            Source::File { file, line } => format!("`{key}` in {file}:{line}"),
+            SettingSource::Flag | SettingSource::Default => format!("--{key}"),
+            SettingSource::Environment { variable } => variable.clone(),
+            SettingSource::File { file, line } => format!("`{key}` in {file}:{line}"),
         }
     }
 }
 
-impl fmt::Display for Source {
+impl fmt::Display for SettingSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Flag => f.write_str("flag"),

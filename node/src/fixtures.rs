@@ -7,7 +7,7 @@ use std::time::Duration;
 use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Answer, OpenSession, Query};
 use protocol::version::Version;
 use protocol::{Profile, Revision, SessionId};
@@ -36,9 +36,9 @@ impl Backend for Nowhere {
         std::future::ready(Some(Version::NEWEST)).boxed()
     }
 
-    fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn call(&self, work: CallWork, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         let answer = match work {
-            Work::Read(Query::Checkpoint(_), _) => Ok(Answer::Value { found: None, at: Revision(0) }),
+            CallWork::Read(Query::Checkpoint(_), _) => Ok(Answer::Value { found: None, at: Revision(0) }),
             _ => Err(Error::Busy),
         };
         std::future::ready(answer).boxed()

@@ -14,9 +14,9 @@ use crate::Fence;
 use crate::cluster::alarms::{Alarms, DiskUse};
 use crate::cluster::folder::NameFile;
 use crate::cluster::gossip;
-use crate::cluster::join_list::{Beginning, JoinList};
-use crate::cluster::member_file::{Known, MemberFile};
-use crate::cluster::node_access::Identity;
+use crate::cluster::join_list::{JoinList, StartupJoinList};
+use crate::cluster::member_file::{MemberFile, SavedMember};
+use crate::cluster::node_access::NodeIdentity;
 use crate::cluster::symptoms::{SlowDisk, Symptoms};
 use crate::files::store::StoreFault;
 
@@ -65,10 +65,10 @@ fn forms_never_change() {
 fn add_files(forms: &mut Forms) {
     let folder = tempfile::tempdir().unwrap();
     let addr = address();
-    MemberFile::new(folder.path()).write(&[Known { node: NodeId(1), gossip: addr, link: addr }]);
+    MemberFile::new(folder.path()).write(&[SavedMember { node: NodeId(1), gossip: addr, link: addr }]);
     NameFile::new(folder.path()).note("photos").write().unwrap();
     let list = JoinList { addresses: vec!["a:1".into(), "b:2".into()], voters: Some(3) };
-    Beginning::new(Some(folder.path()), list).note.expect("there is a list").write().unwrap();
+    StartupJoinList::new(Some(folder.path()), list).note.expect("there is a list").write().unwrap();
     fenced::File::open(folder.path().join("stock"), Fence(7)).unwrap().write(b"3").unwrap();
     for entry in fs::read_dir(folder.path()).unwrap() {
         let entry = entry.unwrap();
@@ -76,8 +76,8 @@ fn add_files(forms: &mut Forms) {
     }
 }
 
-fn identity() -> Identity {
-    Identity {
+fn identity() -> NodeIdentity {
+    NodeIdentity {
         node: NodeId(1),
         incarnation: Incarnation(2),
         cluster: "photos".into(),

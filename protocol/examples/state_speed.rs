@@ -8,7 +8,7 @@ use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::state::{ClusterChange, Command, MasterCommand, Operation, Outcome, Put, Restore, State, TaskSpec};
+use protocol::state::{ClusterChange, Command, ImageRestorer, MasterCommand, Operation, Outcome, Put, State, TaskSpec};
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, NodeId, Seq, SessionId, TaskId};
 
 /// The number of commands of each kind that are applied.
@@ -39,7 +39,7 @@ fn main() {
     let chunks: Vec<_> = frozen.image().collect();
     report("image, a chunk", began.elapsed(), chunks.len() as u64);
     let began = Clock::now();
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     chunks.iter().for_each(|chunk| restore.take(chunk).expect("an image is readable"));
     let restored = restore.finish().expect("an image is whole");
     report("restore, a chunk", began.elapsed(), chunks.len() as u64);

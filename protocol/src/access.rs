@@ -8,23 +8,23 @@
 //! * Every request type is matched without a wildcard. So a new request does not compile before it has a role.
 //! * Batches and transactions are judged item by item.
 //! * With a prefix, a client neither changes nor reads the objects of other names, and no answer has such a name
-//!   ([`Access::visible`]). Its lists have its own objects ([`Reading`]). It sees the nodes and the counts of the whole
-//!   cluster.
+//!   ([`Access::visible`]). Its lists have its own objects ([`CheckedRead`]). It sees the nodes and the counts of the
+//!   whole cluster.
 //! * The changes that a client causes are judged like its requests: the effects of its results ([`judge_effects`]), and
 //!   the tasks of the schedules that it starts ([`judge_schedule`]).
 //! * With a prefix, a client attaches tasks, keys and claims only to sessions whose labels begin with it.
 
+mod checked_read;
 mod jobs;
 mod operations;
 mod queries;
-mod reading;
 mod request;
 
 pub use state::access::{Access, ClientRole, EXEC, HIDDEN};
 
+pub use self::checked_read::CheckedRead;
 pub use self::jobs::{depends_on_job, judge_job};
-pub use self::reading::Reading;
-pub use self::request::{NodeRequest, Request};
+pub use self::request::{AccessRequest, NodeRequest};
 pub use crate::state::compat::{ATTACHED, attached_to};
 use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, TaskEffect};
 use crate::types::{SessionId, TaskId};
@@ -73,17 +73,17 @@ pub enum Forbidden {
 /// # Errors
 ///
 /// [`Forbidden`] if the client may not make the request.
-pub fn judge(access: &Access, request: Request<'_>) -> Result<Vec<Unnamed>, Forbidden> {
+pub fn judge(access: &Access, request: AccessRequest<'_>) -> Result<Vec<Unnamed>, Forbidden> {
     let mut judge = Judge::new(access);
     let judged = match request {
-        Request::Write(operation) => judge.operation(operation),
-        Request::Read(query) => judge.query(query),
-        Request::HandOver => judge.need(ClientRole::Operator, Scope::Everything),
-        Request::Register => judge.need(ClientRole::Submitter, Scope::Common),
-        Request::Open(opening) => judge.need(ClientRole::Submitter, Scope::Name(&opening.about.label)),
-        Request::Renew(sessions) => sessions.iter().try_for_each(|session| judge.session(*session)),
-        Request::Node(NodeRequest::Status) => judge.need(ClientRole::Observer, Scope::Common),
-        Request::Node(NodeRequest::Found) => judge.need(ClientRole::Admin, Scope::Everything),
+        AccessRequest::Write(operation) => judge.operation(operation),
+        AccessRequest::Read(query) => judge.query(query),
+        AccessRequest::HandOver => judge.need(ClientRole::Operator, AccessScope::Everything),
+        AccessRequest::Register => judge.need(ClientRole::Submitter, AccessScope::Common),
+        AccessRequest::Open(opening) => judge.need(ClientRole::Submitter, AccessScope::Name(&opening.about.label)),
+        AccessRequest::Renew(sessions) => sessions.iter().try_for_each(|session| judge.session(*session)),
+        AccessRequest::Node(NodeRequest::Status) => judge.need(ClientRole::Observer, AccessScope::Common),
+        AccessRequest::Node(NodeRequest::Found) => judge.need(ClientRole::Admin, AccessScope::Everything),
     };
     judged.map(|()| judge.unnamed)
 }
@@ -105,8 +105,10 @@ pub fn runs_commands(operation: &Operation) -> bool {
 pub fn judge_effects(access: &Access, effects: &[TaskEffect]) -> Result<(), Forbidden> {
     let judge = Judge::new(access);
     effects.iter().try_for_each(|effect| match effect {
-        TaskEffect::Put { key, .. } | TaskEffect::Delete(key) => judge.need(ClientRole::Submitter, Scope::Key(key)),
-        TaskEffect::Add { counter, .. } => judge.need(ClientRole::Submitter, Scope::Name(counter)),
+        TaskEffect::Put { key, .. } | TaskEffect::Delete(key) => {
+            judge.need(ClientRole::Submitter, AccessScope::Key(key))
+        }
+        TaskEffect::Add { counter, .. } => judge.need(ClientRole::Submitter, AccessScope::Name(counter)),
     })
 }
 
@@ -156,7 +158,7 @@ struct Judge<'a> {
 }
 
 /// The objects that a part of a request concerns.
-enum Scope<'a> {
+enum AccessScope<'a> {
     /// Nothing that belongs to a name, such as the list of nodes.
     Common,
     /// The objects with this name or prefix.
@@ -172,24 +174,26 @@ impl<'a> Judge<'a> {
         Self { access, unnamed: Vec::new(), has_command: false }
     }
 
-    fn need(&self, needed: ClientRole, scope: Scope<'_>) -> Result<(), Forbidden> {
+    fn need(&self, needed: ClientRole, scope: AccessScope<'_>) -> Result<(), Forbidden> {
         let Access { role, prefix } = self.access;
         if *role < needed {
             return Err(Forbidden::Role { needed, found: *role });
         }
         match scope {
-            Scope::Name(name) | Scope::Key(name) if !self.access.covers(name) => {
+            AccessScope::Name(name) | AccessScope::Key(name) if !self.access.covers(name) => {
                 Err(Forbidden::Name { name: name.to_owned(), prefix: prefix.clone() })
             }
-            Scope::Key(key) if !self.access.covers_key(key) => Err(Forbidden::Everything { prefix: prefix.clone() }),
-            Scope::Everything if !prefix.is_empty() => Err(Forbidden::Everything { prefix: prefix.clone() }),
-            Scope::Common | Scope::Name(_) | Scope::Key(_) | Scope::Everything => Ok(()),
+            AccessScope::Key(key) if !self.access.covers_key(key) => {
+                Err(Forbidden::Everything { prefix: prefix.clone() })
+            }
+            AccessScope::Everything if !prefix.is_empty() => Err(Forbidden::Everything { prefix: prefix.clone() }),
+            AccessScope::Common | AccessScope::Name(_) | AccessScope::Key(_) | AccessScope::Everything => Ok(()),
         }
     }
 
     /// Only a node can prove an identity, so a client that claims one must be allowed to pass every access list anyway.
     fn caller(&self, caller: &Caller) -> Result<(), Forbidden> {
-        if *caller == Caller::ANYONE { Ok(()) } else { self.need(ClientRole::Admin, Scope::Everything) }
+        if *caller == Caller::ANYONE { Ok(()) } else { self.need(ClientRole::Admin, AccessScope::Everything) }
     }
 
     fn task(&mut self, role: ClientRole, task: TaskId) -> Result<(), Forbidden> {
@@ -197,7 +201,7 @@ impl<'a> Judge<'a> {
     }
 
     fn tasks(&mut self, role: ClientRole, tasks: &[TaskId]) -> Result<(), Forbidden> {
-        self.need(role, Scope::Common)?;
+        self.need(role, AccessScope::Common)?;
         tasks.iter().try_for_each(|task| self.task(role, *task))
     }
 
@@ -206,7 +210,7 @@ impl<'a> Judge<'a> {
     }
 
     fn unnamed(&mut self, role: ClientRole, object: Unnamed) -> Result<(), Forbidden> {
-        self.need(role, Scope::Common)?;
+        self.need(role, AccessScope::Common)?;
         // The items of a batch often belong to the same session.
         if !self.access.prefix.is_empty() && self.unnamed.last() != Some(&object) {
             self.unnamed.push(object);

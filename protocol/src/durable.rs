@@ -11,7 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 pub use state::configuration::{ConfState, SnapMeta};
 
-use crate::image::{Done, Work};
+use crate::image::{ImageWork, ImageWorkDone};
 use crate::types::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
 
 /// One entry of the replicated log.
@@ -211,22 +211,24 @@ impl Durable {
     /// # Panics
     ///
     /// Panics if a chunk is staged without the one before it. That is a bug of the caller.
-    pub fn perform(&mut self, work: Work) -> Option<Done> {
+    pub fn perform(&mut self, work: ImageWork) -> Option<ImageWorkDone> {
         match work {
-            Work::Save { meta, state } => {
+            ImageWork::Save { meta, state } => {
                 let last = meta.last;
                 self.keep(meta, || state.image().collect());
-                Some(Done::Saved { last })
+                Some(ImageWorkDone::Saved { last })
             }
-            Work::Forget { last } => {
+            ImageWork::Forget { last } => {
                 self.forget(last);
                 None
             }
-            Work::Version(_) => None,
-            Work::Read { to, last, place } => Some(Done::Read { to, last, place, found: self.chunk(last, place) }),
-            Work::Stage { last, turn, place, chunk } => {
+            ImageWork::Version(_) => None,
+            ImageWork::Read { to, last, place } => {
+                Some(ImageWorkDone::Read { to, last, place, found: self.chunk(last, place) })
+            }
+            ImageWork::Stage { last, turn, place, chunk } => {
                 self.stage(last, place, chunk);
-                Some(Done::Staged { turn, place })
+                Some(ImageWorkDone::Staged { turn, place })
             }
         }
     }

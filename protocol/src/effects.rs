@@ -22,12 +22,12 @@ pub struct Effects {
     /// 1. Batches to make durable, in this order.
     pub persist: Vec<Persist>,
     /// Work on snapshot images. The store does it in this order, after the batches that it was given before.
-    pub images: Vec<image::Work>,
+    pub images: Vec<image::ImageWork>,
     /// 2. Messages to send, each when its `after` is durable.
     pub send: Vec<Outgoing>,
     /// 3. Inputs for other state machines of the same node. Each of them is an actor of its own, so they arrive with a
     ///    delay.
-    pub local: Vec<Local>,
+    pub local: Vec<LocalInput>,
     /// 4. Events for the application.
     pub publish: Vec<Event>,
 }
@@ -45,7 +45,7 @@ pub struct Outgoing {
 
 /// An input for one state machine of this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Local {
+pub enum LocalInput {
     /// To consensus and state.
     Replica(replica::Input),
     /// To the master, if this node has one.
@@ -75,7 +75,7 @@ pub enum Event {
     /// An operator removed this node from the cluster. The node should shut down when it is ready.
     Removed,
     /// The mastership that the application may see. `None` ends it.
-    Authority(Option<Authority>),
+    Authority(Option<MasterAuthority>),
     /// Start this task attempt.
     Start(worker::Run),
     /// Stop this task attempt, because its right ends.
@@ -88,7 +88,7 @@ pub enum Event {
         why: worker::AbortCause,
     },
     /// News of an outside worker at this node.
-    Outside(worker::Address, worker::News),
+    Outside(worker::Address, worker::ExternalWorkerEvent),
     /// The worker was told to drain, and it holds no attempts any more.
     Drained,
     /// A call of the local client has its result.
@@ -110,7 +110,7 @@ pub enum Event {
         /// The session.
         session: SessionId,
         /// The reason.
-        why: client::Loss,
+        why: client::SessionLoss,
     },
     /// A line for the log.
     Note(String),
@@ -152,7 +152,7 @@ pub enum Part {
 
 /// The mastership of this node, as shown to the application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Authority {
+pub struct MasterAuthority {
     /// The epoch. It also serves as the fencing token of the mastership, because every later master has a greater one.
     pub epoch: Epoch,
     /// The end of the lease by this node's clock. No other node acts as master before it.

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 
-use crate::consensus::{Message, Verdict};
+use crate::consensus::{AppendVerdict, Message};
 use crate::effects::Outgoing;
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
@@ -56,10 +56,10 @@ fn is_said_by(earlier: &Outgoing, later: &Outgoing) -> bool {
         return false;
     };
     let says_no_less = match (old.verdict, new.verdict) {
-        (Verdict::Matched(old), Verdict::Matched(new)) => old <= new,
+        (AppendVerdict::Matched(old), AppendVerdict::Matched(new)) => old <= new,
         // The leader gets a new hint with the answer to every probe.
-        (Verdict::Rejected { .. }, _) => true,
-        (Verdict::Matched(_), Verdict::Rejected { .. }) => false,
+        (AppendVerdict::Rejected { .. }, _) => true,
+        (AppendVerdict::Matched(_), AppendVerdict::Rejected { .. }) => false,
     };
     says_no_less && earlier.to == later.to && earlier.after == later.after && old.epoch == new.epoch
 }
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(gate.open(9), [outgoing(2, Some(4))]);
     }
 
-    fn reply(verdict: Verdict, sent: u64, after: u64) -> Outgoing {
+    fn reply(verdict: AppendVerdict, sent: u64, after: u64) -> Outgoing {
         let promise = std::time::Duration::ZERO;
         let reply = AppendReply { epoch: Epoch(1), verdict, sent: Nanos(sent), promise, is_eager: false };
         Outgoing { to: NodeId(1), body: Message::AppendReply(reply).into(), after: Some(after) }
@@ -96,14 +96,18 @@ mod tests {
     #[test]
     fn what_a_disk_that_hangs_holds_back_does_not_grow() {
         let mut gate = DiskGate::default();
-        let refused = Verdict::Rejected { at: Index(9), hint: crate::types::LogId::default() };
+        let refused = AppendVerdict::Rejected { at: Index(9), hint: crate::types::LogId::default() };
         for sent in 1..1_000 {
-            for verdict in [refused, Verdict::Matched(Index(7)), Verdict::Matched(Index(8))] {
+            for verdict in [refused, AppendVerdict::Matched(Index(7)), AppendVerdict::Matched(Index(8))] {
                 assert_eq!(gate.pass(reply(verdict, sent, 3)), None);
             }
-            assert_eq!(gate.pass(reply(Verdict::Matched(Index(9)), sent, 4)), None);
+            assert_eq!(gate.pass(reply(AppendVerdict::Matched(Index(9)), sent, 4)), None);
         }
-        assert_eq!(gate.open(3), [reply(Verdict::Matched(Index(8)), 999, 3)], "it need not wait for what came later");
-        assert_eq!(gate.open(4), [reply(Verdict::Matched(Index(9)), 999, 4)]);
+        assert_eq!(
+            gate.open(3),
+            [reply(AppendVerdict::Matched(Index(8)), 999, 3)],
+            "it need not wait for what came later"
+        );
+        assert_eq!(gate.open(4), [reply(AppendVerdict::Matched(Index(9)), 999, 4)]);
     }
 }

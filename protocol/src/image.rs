@@ -24,7 +24,7 @@ use crate::version::Version;
 
 /// A request to the store about images. The store handles these requests in order with its batches.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Work {
+pub enum ImageWork {
     /// Write the image of this state as the node's own snapshot. The store writes the chunks between commits, so that
     /// no batch waits for more than one chunk. The new snapshot replaces the earlier one when it is complete and
     /// durable, and the store answers then. The earlier one can still be read until it is dropped or the next snapshot
@@ -65,10 +65,10 @@ pub enum Work {
     },
 }
 
-/// The answer of the store to a piece of [`Work`]. There is no variant for errors: any failure is reported as a failure
-/// of the whole store.
+/// The answer of the store to a piece of [`ImageWork`]. There is no variant for errors: any failure is reported as a
+/// failure of the whole store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Done {
+pub enum ImageWorkDone {
     /// The node's own snapshot is durable.
     Saved {
         /// The last entry that the snapshot covers.

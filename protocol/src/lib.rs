@@ -28,7 +28,7 @@ pub mod route;
 pub mod sharding;
 pub mod worker;
 
-pub use effects::{Effects, Event, Local, Outgoing};
+pub use effects::{Effects, Event, LocalInput, Outgoing};
 pub use profile::Profile;
 pub use state;
 #[cfg(test)]

@@ -46,11 +46,11 @@ pub struct LinkPlan {
     called: Vec<NodeId>,
     round: u64,
     /// The targets that the caller has taken last.
-    taken: Targets,
+    taken: DialTargets,
 }
 
 /// Addresses to dial, each with the node that must answer there. Any node may answer at an address of the join list.
-pub type Targets = BTreeMap<SocketAddr, Option<NodeId>>;
+pub type DialTargets = BTreeMap<SocketAddr, Option<NodeId>>;
 
 impl LinkPlan {
     /// The interval between two calls of [`Self::next_round`].
@@ -116,10 +116,10 @@ impl LinkPlan {
 
     /// Returns the addresses to dial. Links to other addresses stay.
     #[must_use]
-    pub fn targets(&self) -> Targets {
+    pub fn targets(&self) -> DialTargets {
         let called = self.called.iter().filter(|_| holds_log(self.part));
         let target = |node: &NodeId| self.members.get(node).map(|(address, _)| (*address, Some(*node)));
-        let mut targets: Targets = self.holders.iter().chain(called).filter_map(target).collect();
+        let mut targets: DialTargets = self.holders.iter().chain(called).filter_map(target).collect();
         if !self.needs_holders_only() {
             // This replaces the expected node, because another one may have taken the address over.
             targets.extend(self.listed.iter().map(|address| (*address, None)));
@@ -128,7 +128,7 @@ impl LinkPlan {
     }
 
     /// Returns the addresses to dial, if they have changed since the last call.
-    pub fn take_targets(&mut self) -> Option<Targets> {
+    pub fn take_targets(&mut self) -> Option<DialTargets> {
         let targets = self.targets();
         if targets == self.taken {
             return None;

@@ -46,7 +46,7 @@ pub enum Body {
 
 /// The priority class of a message. Each link has one flow-control window per class.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Class {
+pub enum MessageClass {
     /// Votes, heartbeats, acknowledgements and session renewals of nodes. They are small, useless when late, and sent
     /// again if lost. At most 64 messages and 64 KiB are in flight. If the window is full, the message is dropped.
     Control,
@@ -72,21 +72,21 @@ impl Body {
 
     /// Returns the priority class of this message.
     #[must_use]
-    pub fn class(&self) -> Class {
+    pub fn class(&self) -> MessageClass {
         match self {
-            Self::Consensus(message) if message.is_control() || is_upkeep(message) => Class::Control,
-            Self::ToMaster(worker::ToMaster::Renew { held, .. }) if held.len() <= HELD_MAX => Class::Control,
-            Self::ToWorker(master::ToWorker::Welcome { .. }) => Class::Control,
-            Self::Founding(_) => Class::Control,
-            Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => Class::Bulk,
-            Self::Image(_) | Self::Archive(_) => Class::Control,
+            Self::Consensus(message) if message.is_control() || is_upkeep(message) => MessageClass::Control,
+            Self::ToMaster(worker::ToMaster::Renew { held, .. }) if held.len() <= HELD_MAX => MessageClass::Control,
+            Self::ToWorker(master::ToWorker::Welcome { .. }) => MessageClass::Control,
+            Self::Founding(_) => MessageClass::Control,
+            Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => MessageClass::Bulk,
+            Self::Image(_) | Self::Archive(_) => MessageClass::Control,
             Self::Response(client::Response {
                 result: Ok(Answer::FrozenChunk(_) | Answer::ArchiveFile(_)), ..
-            }) => Class::Bulk,
+            }) => MessageClass::Bulk,
             Self::Response(client::Response { result: Ok(Answer::Nodes(nodes)), .. }) if nodes.len() > LISTED_MAX => {
-                Class::Bulk
+                MessageClass::Bulk
             }
-            _ => Class::Data,
+            _ => MessageClass::Data,
         }
     }
 }
@@ -189,19 +189,19 @@ mod tests {
         let session = SessionId(u64::MAX);
         let renew = Command::Renew { sessions: vec![session; 3] };
         let write = Command::Client { session, seq: Seq(1), first_incomplete: Seq(1), operation: Operation::Close };
-        assert_eq!(append(vec![]), Class::Control);
+        assert_eq!(append(vec![]), MessageClass::Control);
         let date = Command::Date(crate::UnixTime(1));
-        assert_eq!(append(vec![vec![date, renew.clone()], vec![renew.clone(), renew.clone()]]), Class::Control);
-        assert_eq!(append(vec![vec![renew.clone()], vec![renew.clone(), write.clone()]]), Class::Data);
-        assert_eq!(append(vec![vec![write]]), Class::Data);
-        assert_eq!(append(vec![vec![Command::Renew { sessions: vec![session; 100] }]]), Class::Data);
+        assert_eq!(append(vec![vec![date, renew.clone()], vec![renew.clone(), renew.clone()]]), MessageClass::Control);
+        assert_eq!(append(vec![vec![renew.clone()], vec![renew.clone(), write.clone()]]), MessageClass::Data);
+        assert_eq!(append(vec![vec![write]]), MessageClass::Data);
+        assert_eq!(append(vec![vec![Command::Renew { sessions: vec![session; 100] }]]), MessageClass::Data);
         let renew =
             worker::ToMaster::Renew { epoch: Epoch(1), session, held: vec![], seen: Fence::default(), sent: Nanos(1) };
-        assert_eq!(Body::ToMaster(renew).class(), Class::Control);
+        assert_eq!(Body::ToMaster(renew).class(), MessageClass::Control);
     }
 
     /// Returns the priority class of an append with these entries.
-    fn append(entries: Vec<Vec<Command>>) -> Class {
+    fn append(entries: Vec<Vec<Command>>) -> MessageClass {
         let entry = |(index, commands): (u64, Vec<Command>)| Entry {
             id: LogId { epoch: Epoch(1), index: Index(index) },
             time: ClusterTime(1),

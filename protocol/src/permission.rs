@@ -18,7 +18,7 @@ use crate::{archive, consensus, founding, image, master};
 
 /// The kind of a process at the other end of a link. With a secret, its certificate proves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Sender {
+pub enum SenderKind {
     /// A node with the secret of the cluster.
     Member,
     /// A node that has joined with a token.
@@ -29,11 +29,11 @@ pub enum Sender {
 
 /// Returns true if this process may send the message. `from` is its id.
 #[must_use]
-pub fn may_send(sender: Sender, from: NodeId, message: &Body) -> bool {
+pub fn may_send(sender: SenderKind, from: NodeId, message: &Body) -> bool {
     match sender {
-        Sender::Member => true,
-        Sender::Client => matches!(message, Body::Request(_)),
-        Sender::Worker => may_worker_send(from, message),
+        SenderKind::Member => true,
+        SenderKind::Client => matches!(message, Body::Request(_)),
+        SenderKind::Worker => may_worker_send(from, message),
     }
 }
 
@@ -158,17 +158,17 @@ mod tests {
             Body::Image(image::Message::Want { last: LogId::default(), place: 0 }),
         ];
         for message in &allowed {
-            assert!(may_send(Sender::Worker, WORKER, message), "{message:?}");
+            assert!(may_send(SenderKind::Worker, WORKER, message), "{message:?}");
         }
         for message in &forbidden {
-            assert!(!may_send(Sender::Worker, WORKER, message), "{message:?}");
-            assert!(may_send(Sender::Member, WORKER, message), "{message:?}");
+            assert!(!may_send(SenderKind::Worker, WORKER, message), "{message:?}");
+            assert!(may_send(SenderKind::Member, WORKER, message), "{message:?}");
         }
     }
 
     #[test]
     fn a_process_without_a_node_only_asks() {
-        assert!(may_send(Sender::Client, WORKER, &write(Operation::Close)));
-        assert!(!may_send(Sender::Client, WORKER, &Body::Founding(founding::Message::Removed)));
+        assert!(may_send(SenderKind::Client, WORKER, &write(Operation::Close)));
+        assert!(!may_send(SenderKind::Client, WORKER, &Body::Founding(founding::Message::Removed)));
     }
 }

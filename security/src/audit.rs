@@ -25,7 +25,7 @@ use crate::tls::unix_time;
 /// An event of the audit log. Ids of nodes have 16 hexadecimal digits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "event", rename_all = "kebab-case")]
-pub enum Event {
+pub enum AuditEvent {
     /// A node has joined the members that this node sees.
     NodeJoined {
         /// Its id.
@@ -288,11 +288,11 @@ pub enum Event {
 
 /// One line of the log.
 #[derive(Serialize)]
-struct Line<'a> {
+struct AuditLine<'a> {
     /// The time in UTC.
     at: String,
     #[serde(flatten)]
-    event: &'a Event,
+    event: &'a AuditEvent,
     /// The number of refusals before this one that were not recorded.
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<u64>,
@@ -303,18 +303,18 @@ struct Line<'a> {
 
 /// A source of refusals that has a limit of its own.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum RefusalSource {
     Callers,
     Clients,
     Token(Option<String>),
 }
 
 /// The limits of the sources that were refused lately.
-struct Limits(BTreeMap<Source, Limit>);
+struct RefusalLimits(BTreeMap<RefusalSource, RefusalLimit>);
 
 /// Limits the number of refusals.
 #[derive(Default)]
-struct Limit {
+struct RefusalLimit {
     /// The beginning of the present minute.
     since: Option<Instant>,
     count: u32,
@@ -322,21 +322,21 @@ struct Limit {
 }
 
 /// Records an event.
-pub fn record(event: &Event) {
+pub fn record(event: &AuditEvent) {
     write(event, false);
 }
 
 /// Records the event of a request that the cluster may or may not have executed.
-pub fn record_unconfirmed(event: &Event) {
+pub fn record_unconfirmed(event: &AuditEvent) {
     write(event, true);
 }
 
-fn write(event: &Event, unconfirmed: bool) {
+fn write(event: &AuditEvent, unconfirmed: bool) {
     let admit = |source| LIMITS.lock().admit(source, Instant::now());
     let Some(left_out) = event.source().map_or(Some(0), admit) else { return };
     let line = line(event, unix_time(), left_out, unconfirmed);
     // Ordinary work causes thousands of these events, which would bury the other lines of a node's log.
-    if matches!(event, Event::CommandSubmitted { .. } | Event::TaskCancelled { .. }) {
+    if matches!(event, AuditEvent::CommandSubmitted { .. } | AuditEvent::TaskCancelled { .. }) {
         tracing::debug!(target: TARGET, "{line}");
     } else {
         tracing::info!(target: TARGET, "{line}");
@@ -373,31 +373,32 @@ pub fn end() {
     *FOLLOWER.lock() = None;
 }
 
-impl Event {
+impl AuditEvent {
     /// Returns the source of a refusal, or `None` for another event.
-    fn source(&self) -> Option<Source> {
+    fn source(&self) -> Option<RefusalSource> {
         match self {
-            Self::CallerRefused { .. } => Some(Source::Callers),
-            Self::ClientRefused { .. } => Some(Source::Clients),
-            Self::RequestForbidden { by, .. } => Some(Source::Token(by.clone())),
+            Self::CallerRefused { .. } => Some(RefusalSource::Callers),
+            Self::ClientRefused { .. } => Some(RefusalSource::Clients),
+            Self::RequestForbidden { by, .. } => Some(RefusalSource::Token(by.clone())),
             _ => None,
         }
     }
 }
 
-impl Limits {
+impl RefusalLimits {
     /// Passes a refusal to the limit of its source.
-    fn admit(&mut self, source: Source, now: Instant) -> Option<u64> {
+    fn admit(&mut self, source: RefusalSource, now: Instant) -> Option<u64> {
         if self.0.len() >= SOURCES_MAX && !self.0.contains_key(&source) {
             self.0.retain(|_, limit| !limit.has_expired(now));
         }
         let has_room = self.0.len() < SOURCES_MAX || self.0.contains_key(&source);
-        let source = if has_room || !matches!(source, Source::Token(_)) { source } else { Source::Token(None) };
+        let source =
+            if has_room || !matches!(source, RefusalSource::Token(_)) { source } else { RefusalSource::Token(None) };
         self.0.entry(source).or_default().admit(now)
     }
 }
 
-impl Limit {
+impl RefusalLimit {
     fn has_expired(&self, now: Instant) -> bool {
         self.since.is_none_or(|since| now >= since + Duration::from_secs(60))
     }
@@ -416,8 +417,8 @@ impl Limit {
     }
 }
 
-fn line(event: &Event, now: u64, left_out: u64, unconfirmed: bool) -> String {
-    let line = Line { at: utc(now), event, left_out: (left_out > 0).then_some(left_out), unconfirmed };
+fn line(event: &AuditEvent, now: u64, left_out: u64, unconfirmed: bool) -> String {
+    let line = AuditLine { at: utc(now), event, left_out: (left_out > 0).then_some(left_out), unconfirmed };
     serde_json::to_string(&line).expect("texts and numbers can be written")
 }
 
@@ -446,7 +447,7 @@ static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 static FOLLOWER: Mutex<Option<SyncSender<String>>> = Mutex::new(None);
 
-static LIMITS: Mutex<Limits> = Mutex::new(Limits(BTreeMap::new()));
+static LIMITS: Mutex<RefusalLimits> = Mutex::new(RefusalLimits(BTreeMap::new()));
 
 #[cfg(test)]
 mod tests {
@@ -454,20 +455,20 @@ mod tests {
 
     #[test]
     fn an_event_is_one_line_of_json() {
-        let event = Event::CallerRefused { address: "10.0.0.9:1".into(), reason: "two\nlines".into() };
+        let event = AuditEvent::CallerRefused { address: "10.0.0.9:1".into(), reason: "two\nlines".into() };
         let refused =
             r#"{"at":"2025-10-09T08:53:20Z","event":"caller-refused","address":"10.0.0.9:1","reason":"two\nlines""#;
         assert_eq!(line(&event, 1_760_000_000, 0, false), format!("{refused}}}"));
         assert_eq!(line(&event, 1_760_000_000, 7, false), format!(r#"{refused},"left_out":7}}"#));
         assert_eq!(line(&event, 1_760_000_000, 0, true), format!(r#"{refused},"unconfirmed":true}}"#));
-        let revoked = |by| line(&Event::ClientTokenRevoked { name: "a".into(), by }, 0, 0, false);
+        let revoked = |by| line(&AuditEvent::ClientTokenRevoked { name: "a".into(), by }, 0, 0, false);
         assert!(revoked(None).ends_with(r#""name":"a"}"#), "{}", revoked(None));
         assert!(revoked(Some("chief".into())).ends_with(r#""name":"a","by":"chief"}"#));
     }
 
     #[test]
     fn refusals_are_counted_when_there_are_too_many() {
-        let mut limit = Limit::default();
+        let mut limit = RefusalLimit::default();
         let now = Instant::now();
         let recorded = (0..100).filter(|_| limit.admit(now).is_some()).count();
         assert_eq!(recorded, REFUSALS_MAX as usize);
@@ -478,13 +479,13 @@ mod tests {
 
     #[test]
     fn a_flood_of_one_token_hides_no_other_refusal_and_many_tokens_are_bounded() {
-        let (mut limits, now) = (Limits(BTreeMap::new()), Instant::now());
-        let token = |number: usize| Source::Token(Some(number.to_string()));
+        let (mut limits, now) = (RefusalLimits(BTreeMap::new()), Instant::now());
+        let token = |number: usize| RefusalSource::Token(Some(number.to_string()));
         assert_eq!((0..1_000).filter_map(|_| limits.admit(token(0), now)).count(), REFUSALS_MAX as usize);
         assert_eq!(limits.admit(token(1), now), Some(0));
         let recorded = (2..1_000).filter_map(|number| limits.admit(token(number), now)).count();
         assert_eq!(recorded, SOURCES_MAX - 2 + REFUSALS_MAX as usize);
-        assert_eq!(limits.admit(Source::Clients, now), Some(0));
+        assert_eq!(limits.admit(RefusalSource::Clients, now), Some(0));
         assert_eq!(limits.admit(token(1_000), now + Duration::from_secs(60)), Some(0));
         assert_eq!(limits.0.len(), 1);
     }

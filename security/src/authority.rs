@@ -13,7 +13,7 @@ use time::OffsetDateTime;
 use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 /// An authority that can issue certificates.
-pub(crate) struct Authority {
+pub(crate) struct CertificateAuthority {
     issuer: CertifiedIssuer<'static, Key>,
     params: CertificateParams,
 }
@@ -30,7 +30,7 @@ struct Key(Ed25519KeyPair);
 /// The public key of another process, as rcgen wants it.
 struct PublicKey([u8; 32]);
 
-impl Authority {
+impl CertificateAuthority {
     /// Creates the authority with this private key. `id` is a part of its name.
     pub(crate) fn new(seed: &[u8; 32], id: &str) -> Self {
         let key = Key(Ed25519KeyPair::from_seed_unchecked(seed).expect("every seed of 32 bytes is a key"));
@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn a_certificate_names_the_key_of_its_authority() {
-        let authority = Authority::new(&[7; 32], "test");
+        let authority = CertificateAuthority::new(&[7; 32], "test");
         let server = authority.issue_server(&["localhost".to_owned()], 0, 4_000_000_000).unwrap();
         // The object identifiers 2.5.29.14 and 2.5.29.35.
         let has = |certificate: &[u8], extension: u8| {

@@ -1,7 +1,7 @@
 //! The second authority that follows from a secret. It signs with ECDSA and the curve P-256, because browsers accept
 //! neither keys nor signatures of Ed25519.
 //!
-//! It serves only HTTPS. Links, join tokens and the certificates of workers know only the [`Authority`].
+//! It serves only HTTPS. Links, join tokens and the certificates of workers know only the [`CertificateAuthority`].
 //!
 //! A signature of ECDSA is random. So all nodes derive the same key and name, but each certificate that they make for
 //! it has other bytes.
@@ -15,7 +15,7 @@ use rcgen::{
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use zeroize::Zeroizing;
 
-use crate::authority::{Authority, Certified, authority_params, end_params, server_names};
+use crate::authority::{CertificateAuthority, Certified, authority_params, end_params, server_names};
 
 /// An authority whose certificates browsers accept.
 pub(crate) struct BrowserAuthority {
@@ -45,13 +45,13 @@ impl BrowserAuthority {
 
     /// Issues a certificate for the other authority of the secret. With it, a client that trusts only this authority
     /// accepts the certificates of both.
-    pub(crate) fn endorse(&self, other: &Authority) -> Result<CertificateDer<'static>, Error> {
+    pub(crate) fn endorse(&self, other: &CertificateAuthority) -> Result<CertificateDer<'static>, Error> {
         let (mut params, key) = other.subject();
         params.use_authority_key_identifier_extension = true;
         self.sign(params, key)
     }
 
-    /// Issues a certificate for an HTTPS server, like [`Authority::issue_server`].
+    /// Issues a certificate for an HTTPS server, like [`CertificateAuthority::issue_server`].
     pub(crate) fn issue_server(&self, names: &[String], from: u64, until: u64) -> Result<Certified, Error> {
         let key = Key(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(|_| Error::RingUnspecified)?);
         let certificate = self.sign(end_params(server_names(names), from, until), &key)?;

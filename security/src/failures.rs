@@ -14,12 +14,12 @@ use crate::clock::is_about_dates;
 
 /// The time of the last handshake that failed for one cause. Clones share it.
 #[derive(Clone, Debug)]
-pub(crate) struct Failures {
+pub(crate) struct HandshakeFailures {
     has_cause: fn(&Error) -> bool,
     last: Arc<Mutex<Option<Instant>>>,
 }
 
-impl Failures {
+impl HandshakeFailures {
     /// Watches for handshakes in which one side refuses the dates in the certificate of the other.
     pub(crate) fn of_dates() -> Self {
         Self { has_cause: is_about_dates, last: Arc::default() }

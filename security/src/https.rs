@@ -7,7 +7,7 @@
 //!
 //! | client | certificate | the client may trust |
 //! |---|---|---|
-//! | offers Ed25519, like `tenure`, curl and Python | of the [`Authority`], endorsed by the other one | either authority |
+//! | offers Ed25519, like `tenure`, curl and Python | of the [`CertificateAuthority`], endorsed by the other one | either authority |
 //! | does not, like browsers | of the [`BrowserAuthority`] | that authority |
 //!
 //! So a client that knows only the first authority, as those of release 0.3.0 do, is served, too.
@@ -35,11 +35,11 @@ use tokio_rustls::rustls::version::{TLS12, TLS13};
 use tokio_rustls::rustls::{CertificateError, ClientConfig, Error, RootCertStore, ServerConfig, SignatureScheme};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::authority::{Authority, Certified};
+use crate::authority::{CertificateAuthority, Certified};
 use crate::browser_authority::BrowserAuthority;
 use crate::clock::utc;
-use crate::given::flaw;
-use crate::keyring::{Key, Keyring, Keys};
+use crate::keyring::{DerivedKeys, KeySet, Keyring};
+use crate::provided_certificates::flaw;
 use crate::tls::{CLOCK_ERROR, RENEW_AFTER, VALID, unix_time};
 
 /// An encrypted stream, after the handshake.
@@ -54,7 +54,7 @@ pub struct HttpsServer {
 }
 
 struct Issued {
-    keys: Arc<Keys>,
+    keys: Arc<KeySet>,
     /// The time at which it was issued, in seconds since 1970.
     at: u64,
     acceptor: TlsAcceptor,
@@ -124,7 +124,7 @@ impl HttpsServer {
         }
         let certificates = match (&keys.given, keys.first()) {
             (Some(given), _) => Certificates::only(&given.own)?,
-            (None, Key { authority: Some(authority), browsers: Some(browsers), .. }) => {
+            (None, DerivedKeys { authority: Some(authority), browsers: Some(browsers), .. }) => {
                 Certificates::issue(authority, browsers, &self.names, now)?
             }
             (None, _) => return Err(io::Error::other("this process has no certificate")),
@@ -143,7 +143,12 @@ impl Certificates {
     }
 
     /// Issues a certificate of each authority, at this time in seconds since 1970.
-    fn issue(authority: &Authority, browsers: &BrowserAuthority, names: &[String], now: u64) -> io::Result<Self> {
+    fn issue(
+        authority: &CertificateAuthority,
+        browsers: &BrowserAuthority,
+        names: &[String],
+        now: u64,
+    ) -> io::Result<Self> {
         let (from, until) = (now.saturating_sub(CLOCK_ERROR), now + VALID);
         let mut usual = authority.issue_server(names, from, until).map_err(io::Error::other)?;
         usual.chain.push(browsers.endorse(authority).map_err(io::Error::other)?);
@@ -206,7 +211,7 @@ impl Keyring {
             return given.authorities.iter().map(pem).collect();
         }
         let for_browsers = keys.all.iter().filter_map(|key| key.browsers.as_ref()).map(BrowserAuthority::certificate);
-        let usual = keys.all.iter().filter_map(|key| key.authority.as_ref()).map(Authority::certificate);
+        let usual = keys.all.iter().filter_map(|key| key.authority.as_ref()).map(CertificateAuthority::certificate);
         for_browsers.chain(usual).map(|certificate| pem(&certificate)).collect()
     }
 }
@@ -296,10 +301,10 @@ mod tests {
     use tokio_rustls::rustls::crypto::WebPkiSupportedAlgorithms;
 
     use super::*;
-    use crate::keyring::Files;
+    use crate::keyring::KeyringFiles;
     use crate::keyring::tests::{FIXED, file, given, keyring};
     use crate::secret::Secret;
-    use crate::tls::{Clock, roots};
+    use crate::tls::{UnixClock, roots};
 
     /// Connects a client to a server, and sends a byte back. Returns the reason why the client refused.
     async fn meet(server: &HttpsServer, client: &HttpsClient, host: &str) -> Result<(), String> {
@@ -354,7 +359,7 @@ mod tests {
     async fn the_certificate_of_an_organisation_is_shown_if_there_is_one() {
         let folder = tempfile::tempdir().unwrap();
         let secret = file(folder.path(), "secret", &[FIXED]);
-        let files = Files { secret: secret.clone(), tls: Some(given(folder.path(), "https://photos.example")) };
+        let files = KeyringFiles { secret: secret.clone(), tls: Some(given(folder.path(), "https://photos.example")) };
         let own = Keyring::open("photos", files).unwrap();
         let server = HttpsServer::new(own.clone(), vec!["n1".into()]);
         let derived = HttpsClient::new(&keyring("photos", secret).authorities()).unwrap();
@@ -374,7 +379,7 @@ mod tests {
     fn client_with(keyring: &Keyring, algorithms: WebPkiSupportedAlgorithms, clock: fn() -> u64) -> HttpsClient {
         let first = CertificateDer::from_pem_slice(keyring.authorities().as_bytes()).unwrap();
         let provider = CryptoProvider { signature_verification_algorithms: algorithms, ..default_provider() };
-        let config = ClientConfig::builder_with_details(Arc::new(provider), Arc::new(Clock(clock)));
+        let config = ClientConfig::builder_with_details(Arc::new(provider), Arc::new(UnixClock(clock)));
         let config = config.with_protocol_versions(&[&TLS13]).unwrap().with_root_certificates(roots(&[first]).unwrap());
         HttpsClient(Arc::new(config.with_no_client_auth()).into())
     }
@@ -397,8 +402,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
         let server = HttpsServer::new(photos.clone(), vec!["n1".into()]);
-        let clocks = [(Clock(|| 1_000_000_000), "not valid before"), (Clock(|| 5_000_000_000), "expired")];
-        for (Clock(clock), fact) in clocks {
+        let clocks = [(UnixClock(|| 1_000_000_000), "not valid before"), (UnixClock(|| 5_000_000_000), "expired")];
+        for (UnixClock(clock), fact) in clocks {
             let client = client_with(&photos, provider().signature_verification_algorithms, clock);
             let why = meet(&server, &client, "n1").await.unwrap_err();
             assert!(why.contains(fact) && why.ends_with(&format!("this machine shows {}", utc(clock()))), "{why}");

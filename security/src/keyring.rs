@@ -17,33 +17,33 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use crate::authority::Authority;
+use crate::authority::CertificateAuthority;
 use crate::browser_authority::BrowserAuthority;
-use crate::failures::Failures;
+use crate::failures::HandshakeFailures;
 use crate::file::{self, FileError};
-use crate::given::{Given, Names, unusable};
 use crate::join_token::JoinToken;
+use crate::provided_certificates::{CertificateNames, ProvidedCertificates, unusable};
 use crate::secret::Secret;
 use crate::stamp::FileStamp;
-use crate::tls::{self, CLOCK_ERROR, Name, VALID, unix_time};
-use crate::worker::{BadCredentials, Grant, KeyPair, fingerprint};
+use crate::tls::{self, CLOCK_ERROR, CertificateName, VALID, unix_time};
+use crate::worker::{BadCredentials, IssuedCredentials, KeyPair, fingerprint};
 
 /// The keys of this process for one cluster, with their source.
 pub struct Keyring {
     cluster: String,
-    source: Source,
-    keys: watch::Sender<Arc<Keys>>,
+    source: KeySource,
+    keys: watch::Sender<Arc<KeySet>>,
     /// The names for which a new certificate must be valid.
-    names: Mutex<Names>,
-    pub(crate) date_failures: Failures,
+    names: Mutex<CertificateNames>,
+    pub(crate) date_failures: HandshakeFailures,
     /// Only the handshakes that this process has dialled count, because any stranger can call it.
-    pub(crate) secret_failures: Failures,
+    pub(crate) secret_failures: HandshakeFailures,
 }
 
 /// The source of the keys.
-enum Source {
+enum KeySource {
     /// The process has the secret.
-    Files(Files),
+    Files(KeyringFiles),
     /// The process is a client with the secret. It reads the file again when that has changed.
     Client(FileStamp),
     /// The process is a worker, and a member has given it the keys.
@@ -52,7 +52,7 @@ enum Source {
 
 /// The files of a keyring.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Files {
+pub struct KeyringFiles {
     /// The file with the secrets.
     pub secret: PathBuf,
     /// The certificates of an organisation, which replace the derived ones.
@@ -71,15 +71,15 @@ pub struct TlsFiles {
 }
 
 /// The keys at one moment.
-pub struct Keys {
+pub struct KeySet {
     /// The keys of each secret. The first one is for sending, all are accepted.
-    pub(crate) all: Vec<Arc<Key>>,
+    pub(crate) all: Vec<Arc<DerivedKeys>>,
     /// The certificates that replace the derived ones, if there are some.
-    pub(crate) given: Option<Given>,
+    pub(crate) given: Option<ProvidedCertificates>,
 }
 
 /// The keys that follow from one secret.
-pub(crate) struct Key {
+pub(crate) struct DerivedKeys {
     /// A public name of the secret.
     pub(crate) id: [u8; 4],
     /// The key from which the keys for datagrams are derived.
@@ -87,7 +87,7 @@ pub(crate) struct Key {
     /// The same key, for workers.
     shared: Zeroizing<[u8; 32]>,
     /// The authority for the certificates of nodes. A worker has none.
-    pub(crate) authority: Option<Authority>,
+    pub(crate) authority: Option<CertificateAuthority>,
     /// The authority for the certificates that browsers get. A worker has none.
     pub(crate) browsers: Option<BrowserAuthority>,
     /// The key with which HTTP clients prove that they have the secret. A worker has none.
@@ -100,9 +100,9 @@ impl Keyring {
     /// # Errors
     ///
     /// [`FileError`] if a file cannot be used.
-    pub fn open(cluster: &str, files: Files) -> Result<Arc<Self>, FileError> {
-        let keys = Keys::read(cluster, &files.secret, files.tls.as_ref())?;
-        Ok(Self::new(cluster, Source::Files(files), keys))
+    pub fn open(cluster: &str, files: KeyringFiles) -> Result<Arc<Self>, FileError> {
+        let keys = KeySet::read(cluster, &files.secret, files.tls.as_ref())?;
+        Ok(Self::new(cluster, KeySource::Files(files), keys))
     }
 
     /// Creates the keyring of a client that has the secret. A client gets no signal when the secret is replaced, so its
@@ -112,8 +112,8 @@ impl Keyring {
     ///
     /// [`FileError`] if the file cannot be used.
     pub fn of_client(cluster: &str, secret: &Path) -> Result<Arc<Self>, FileError> {
-        let source = Source::Client(FileStamp::new(secret));
-        Ok(Self::new(cluster, source, Keys::read(cluster, secret, None)?))
+        let source = KeySource::Client(FileStamp::new(secret));
+        Ok(Self::new(cluster, source, KeySet::read(cluster, secret, None)?))
     }
 
     /// Creates the keyring of a worker, which has its credentials from a member of the cluster.
@@ -121,20 +121,20 @@ impl Keyring {
     /// # Errors
     ///
     /// [`BadCredentials`] if the certificate does not belong to the key pair.
-    pub fn of_worker(cluster: &str, pair: KeyPair, grant: &Grant) -> Result<Arc<Self>, BadCredentials> {
-        let keys = Keys::of_worker(&pair, grant)?;
-        Ok(Self::new(cluster, Source::Worker(pair), keys))
+    pub fn of_worker(cluster: &str, pair: KeyPair, grant: &IssuedCredentials) -> Result<Arc<Self>, BadCredentials> {
+        let keys = KeySet::of_worker(&pair, grant)?;
+        Ok(Self::new(cluster, KeySource::Worker(pair), keys))
     }
 
-    fn new(cluster: &str, source: Source, keys: Keys) -> Arc<Self> {
+    fn new(cluster: &str, source: KeySource, keys: KeySet) -> Arc<Self> {
         let (cluster, keys) = (cluster.to_owned(), watch::Sender::new(Arc::new(keys)));
         Arc::new(Self {
             cluster,
             source,
             keys,
             names: Mutex::default(),
-            date_failures: Failures::of_dates(),
-            secret_failures: Failures::of_secrets(),
+            date_failures: HandshakeFailures::of_dates(),
+            secret_failures: HandshakeFailures::of_secrets(),
         })
     }
 
@@ -146,8 +146,8 @@ impl Keyring {
     /// [`FileError`] if a file cannot be used, or if others would refuse the new certificate. Then the old keys stay in
     /// use.
     pub fn reload(&self) -> Result<(), FileError> {
-        let Source::Files(files) = &self.source else { return Ok(()) };
-        let keys = Keys::read(&self.cluster, &files.secret, files.tls.as_ref())?;
+        let KeySource::Files(files) = &self.source else { return Ok(()) };
+        let keys = KeySet::read(&self.cluster, &files.secret, files.tls.as_ref())?;
         if let (Some(new), Some(old), Some(tls)) = (&keys.given, &self.keys().given, &files.tls) {
             new.may_replace(old, &self.names(), unix_time()).map_err(|fault| unusable(&tls.certificate, fault))?;
         }
@@ -158,14 +158,15 @@ impl Keyring {
     /// Lets a client go on with the next secret of its file, after a node has refused the first one of `refused`. While
     /// the secret is replaced, the file of a client may be a step ahead of the nodes, or behind them. A node always
     /// keeps the order of its file.
-    pub fn try_next_secret(&self, refused: &Arc<Keys>) {
+    pub fn try_next_secret(&self, refused: &Arc<KeySet>) {
         self.keys.send_if_modified(|keys| {
             // Another request may have chosen the next secret already.
-            let is_due = matches!(self.source, Source::Client(_)) && keys.all.len() > 1 && Arc::ptr_eq(keys, refused);
+            let is_due =
+                matches!(self.source, KeySource::Client(_)) && keys.all.len() > 1 && Arc::ptr_eq(keys, refused);
             if is_due {
                 let mut all = keys.all.clone();
                 all.rotate_left(1);
-                *keys = Arc::new(Keys { all, given: None });
+                *keys = Arc::new(KeySet { all, given: None });
             }
             is_due
         });
@@ -176,9 +177,9 @@ impl Keyring {
     /// # Errors
     ///
     /// [`BadCredentials`] if the certificate does not belong to the key pair. Then the old keys stay in use.
-    pub fn renew(&self, grant: &Grant) -> Result<(), BadCredentials> {
-        if let Source::Worker(pair) = &self.source {
-            self.keys.send_replace(Arc::new(Keys::of_worker(pair, grant)?));
+    pub fn renew(&self, grant: &IssuedCredentials) -> Result<(), BadCredentials> {
+        if let KeySource::Worker(pair) = &self.source {
+            self.keys.send_replace(Arc::new(KeySet::of_worker(pair, grant)?));
         }
         Ok(())
     }
@@ -187,8 +188,8 @@ impl Keyring {
     #[must_use]
     pub fn worker(&self) -> Option<u64> {
         match &self.source {
-            Source::Files(_) | Source::Client(_) => None,
-            Source::Worker(pair) => Some(pair.node()),
+            KeySource::Files(_) | KeySource::Client(_) => None,
+            KeySource::Worker(pair) => Some(pair.node()),
         }
     }
 
@@ -204,13 +205,14 @@ impl Keyring {
     /// begins, in seconds since 1970. The same arguments and secrets give the same credentials. `None` as for
     /// [`Keyring::join_token`].
     #[must_use]
-    pub fn grant(&self, key: [u8; 32], name: &Name, since: u64) -> Option<Grant> {
+    pub fn grant(&self, key: [u8; 32], name: &CertificateName, since: u64) -> Option<IssuedCredentials> {
         let keys = self.keys();
         let (from, until) = (since.saturating_sub(CLOCK_ERROR), since.saturating_add(VALID));
         let certificate = keys.issuer()?.certify(key, name.as_str(), from, until).ok()?;
-        let authorities = keys.all.iter().filter_map(|key| key.authority.as_ref()).map(Authority::certificate);
+        let authorities =
+            keys.all.iter().filter_map(|key| key.authority.as_ref()).map(CertificateAuthority::certificate);
         let gossip = keys.all.iter().map(|key| (key.id, key.shared.clone())).collect();
-        Some(Grant { certificate, since, authorities: authorities.collect(), gossip })
+        Some(IssuedCredentials { certificate, since, authorities: authorities.collect(), gossip })
     }
 
     /// Returns the reason why other nodes refuse the certificate of this process at this time, in seconds since 1970.
@@ -235,9 +237,9 @@ impl Keyring {
 
     /// Returns the present keys.
     #[must_use]
-    pub fn keys(&self) -> Arc<Keys> {
-        if let Source::Client(stamp) = &self.source {
-            stamp.if_changed(|secret| match Keys::read(&self.cluster, secret, None) {
+    pub fn keys(&self) -> Arc<KeySet> {
+        if let KeySource::Client(stamp) = &self.source {
+            stamp.if_changed(|secret| match KeySet::read(&self.cluster, secret, None) {
                 Ok(keys) => drop(self.keys.send_replace(Arc::new(keys))),
                 Err(error) => tracing::warn!("the old secret stays in use: {error}"),
             });
@@ -245,13 +247,13 @@ impl Keyring {
         self.keys.borrow().clone()
     }
 
-    pub(crate) fn names(&self) -> MutexGuard<'_, Names> {
+    pub(crate) fn names(&self) -> MutexGuard<'_, CertificateNames> {
         self.names.lock()
     }
 
     /// Returns a watch of the keys.
     #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Arc<Keys>> {
+    pub fn subscribe(&self) -> watch::Receiver<Arc<KeySet>> {
         self.keys.subscribe()
     }
 
@@ -266,15 +268,15 @@ impl std::fmt::Debug for Keyring {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut shown = f.debug_struct("Keyring");
         match &self.source {
-            Source::Files(files) => shown.field("files", files),
-            Source::Client(stamp) => shown.field("file", stamp),
-            Source::Worker(pair) => shown.field("worker", pair),
+            KeySource::Files(files) => shown.field("files", files),
+            KeySource::Client(stamp) => shown.field("file", stamp),
+            KeySource::Worker(pair) => shown.field("worker", pair),
         };
         shown.field("ids", &self.keys().ids()).finish_non_exhaustive()
     }
 }
 
-impl Keys {
+impl KeySet {
     /// Returns a public name for each secret, in the order of the file. Nodes compare these names to find out if all of
     /// them know a new secret.
     #[must_use]
@@ -283,12 +285,12 @@ impl Keys {
     }
 
     /// Returns the keys of the secret that is for sending.
-    pub(crate) fn first(&self) -> &Key {
+    pub(crate) fn first(&self) -> &DerivedKeys {
         self.all.first().expect("a file or grant without secrets is refused")
     }
 
     /// Returns the authority with which this process issues certificates, if other nodes accept them.
-    pub(crate) fn issuer(&self) -> Option<&Authority> {
+    pub(crate) fn issuer(&self) -> Option<&CertificateAuthority> {
         self.first().authority.as_ref().filter(|_| self.given.is_none())
     }
 
@@ -298,21 +300,21 @@ impl Keys {
     }
 
     fn read(cluster: &str, secret: &Path, tls: Option<&TlsFiles>) -> Result<Self, FileError> {
-        let all = file::read(secret)?.iter().map(|secret| Arc::new(Key::derive(secret, cluster))).collect();
-        let given = tls.map(Given::read).transpose()?;
+        let all = file::read(secret)?.iter().map(|secret| Arc::new(DerivedKeys::derive(secret, cluster))).collect();
+        let given = tls.map(ProvidedCertificates::read).transpose()?;
         Ok(Self { all, given })
     }
 
-    fn of_worker(pair: &KeyPair, grant: &Grant) -> Result<Self, BadCredentials> {
+    fn of_worker(pair: &KeyPair, grant: &IssuedCredentials) -> Result<Self, BadCredentials> {
         let (own, authorities) = (pair.with(grant.certificate.clone()), grant.authorities.clone());
-        let given = Given { own, authorities, is_foreign: false };
+        let given = ProvidedCertificates { own, authorities, is_foreign: false };
         tls::check(&given).map_err(|_| BadCredentials("certificate"))?;
-        let key = |(id, key): &([u8; 4], Zeroizing<[u8; 32]>)| Arc::new(Key::new(*id, key.clone()));
+        let key = |(id, key): &([u8; 4], Zeroizing<[u8; 32]>)| Arc::new(DerivedKeys::new(*id, key.clone()));
         Ok(Self { all: grant.gossip.iter().map(key).collect(), given: Some(given) })
     }
 }
 
-impl Key {
+impl DerivedKeys {
     fn new(id: [u8; 4], shared: Zeroizing<[u8; 32]>) -> Self {
         let gossip = Prk::new_less_safe(HKDF_SHA256, shared.as_slice());
         Self { id, gossip, shared, authority: None, browsers: None, proof: None }
@@ -329,7 +331,7 @@ impl Key {
         };
         let [a, b, c, d, ..] = *derive("id");
         let id = [a, b, c, d];
-        let authority = Some(Authority::new(&derive("authority"), &name(id)));
+        let authority = Some(CertificateAuthority::new(&derive("authority"), &name(id)));
         let browsers = Some(BrowserAuthority::new(&derive("browser authority"), &name(id)));
         let proof = Some(hmac::Key::new(hmac::HMAC_SHA256, derive("proof").as_slice()));
         Self { authority, browsers, proof, ..Self::new(id, derive("gossip")) }
@@ -364,12 +366,12 @@ pub(crate) mod tests {
     }
 
     pub(crate) fn keyring(cluster: &str, secret: PathBuf) -> Arc<Keyring> {
-        Keyring::open(cluster, Files { secret, tls: None }).unwrap()
+        Keyring::open(cluster, KeyringFiles { secret, tls: None }).unwrap()
     }
 
     /// Writes the certificates of an organisation for a process with this URI.
     pub(crate) fn given(folder: &Path, uri: &str) -> TlsFiles {
-        let authority = Authority::new(&[7; 32], "organisation");
+        let authority = CertificateAuthority::new(&[7; 32], "organisation");
         let own = authority.issue(uri, 0, 4_000_000_000).unwrap();
         TlsFiles {
             certificate: file(folder, "certificate", &[&pem("CERTIFICATE", &own.chain[0])]),
@@ -381,7 +383,8 @@ pub(crate) mod tests {
     /// The expected key was computed by another program. Nodes of all releases must agree on it.
     #[test]
     fn the_authority_is_the_same_on_every_node() {
-        let authority = |cluster| Key::derive(&FIXED.parse().unwrap(), cluster).authority.unwrap().certificate();
+        let authority =
+            |cluster| DerivedKeys::derive(&FIXED.parse().unwrap(), cluster).authority.unwrap().certificate();
         let certificate = authority("photos");
         let public = "83c58817e691bb704cb509919f15932eab4c121b052160d29834b22da58014e3";
         let hex: String = certificate.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -393,7 +396,7 @@ pub(crate) mod tests {
     /// The expected key was computed by another program. Browsers keep the authority, so it must never change.
     #[test]
     fn the_authority_for_browsers_is_the_same_on_every_node() {
-        let certificate = Key::derive(&FIXED.parse().unwrap(), "photos").browsers.unwrap().certificate();
+        let certificate = DerivedKeys::derive(&FIXED.parse().unwrap(), "photos").browsers.unwrap().certificate();
         let hex: String = certificate.iter().map(|byte| format!("{byte:02x}")).collect();
         assert!(hex.contains("17e86bbbd249d30147b665d4e31fca61a3c5a68184f76c118e14981caa9fbc85"), "{hex}");
     }
@@ -425,7 +428,7 @@ pub(crate) mod tests {
         let folder = tempfile::tempdir().unwrap();
         let secret = file(folder.path(), "secret", &[FIXED]);
         let tls = given(folder.path(), "tenure://photos/1?role=member");
-        let open = |tls: TlsFiles| Keyring::open("photos", Files { secret: secret.clone(), tls: Some(tls) });
+        let open = |tls: TlsFiles| Keyring::open("photos", KeyringFiles { secret: secret.clone(), tls: Some(tls) });
         let keyring = open(tls.clone()).unwrap();
         assert_eq!([1_000_000_000, 5_000_000_000].map(|at| keyring.refusal(at).is_some()), [false, true]);
         for (wrong, named) in [

@@ -9,7 +9,7 @@
 //! * [`PortServer`] encrypts the port for ZooKeeper's clients.
 //!
 //! A worker can join without the secret. It buys a certificate with a [`JoinToken`], as a [`Newcomer`], and gets a
-//! [`Grant`]. The [`audit`] log names all processes that come and go.
+//! [`IssuedCredentials`]. The [`audit`] log names all processes that come and go.
 //!
 //! Apart from the hashes in ZooKeeper's protocol, all cryptography of Tenure is in this crate. It uses the algorithms of aws-lc-rs and rustls, and has none of its own.
 
@@ -20,13 +20,13 @@ mod clock;
 mod common_name;
 mod failures;
 mod file;
-mod given;
 mod https;
 mod join_token;
 mod keyring;
 mod newcomer;
 mod port;
 mod proof;
+mod provided_certificates;
 mod redaction;
 mod seal;
 mod secret;
@@ -43,14 +43,14 @@ pub use clock::utc;
 pub use file::{FileError, is_secret_text};
 pub use https::{HttpsClient, HttpsServer, HttpsStream, Rejection, is_host};
 pub use join_token::{BadToken, JoinToken, token_hash};
-pub use keyring::{Files, Keyring, Keys, TlsFiles};
+pub use keyring::{KeySet, Keyring, KeyringFiles, TlsFiles};
 pub use newcomer::Newcomer;
 pub use port::{KeyFiles, PortClient, PortFiles, PortServer};
 pub use redaction::without_secrets;
 pub use seal::{OVERHEAD, Seal, Unsealed, is_sealed};
 pub use secret::{BadSecret, Secret};
 pub use stamp::FileStamp;
-pub use tls::{Name, Stream, Tls, distrust, unix_time};
+pub use tls::{CertificateName, Stream, Tls, distrust, unix_time};
 pub use token::Token;
 pub use warnings::Warnings;
-pub use worker::{BadCredentials, Grant, KeyPair, worker_id};
+pub use worker::{BadCredentials, IssuedCredentials, KeyPair, worker_id};

@@ -27,16 +27,16 @@ use tokio_rustls::rustls::{
 };
 
 use crate::authority::{Certified, self_signed};
-use crate::failures::Failures;
+use crate::failures::HandshakeFailures;
 use crate::join_token::JoinToken;
-use crate::tls::{Clock, Stream, provider, unix_time};
-use crate::worker::{Grant, KeyPair, fingerprint};
+use crate::tls::{Stream, UnixClock, provider, unix_time};
+use crate::worker::{IssuedCredentials, KeyPair, fingerprint};
 
 /// A worker that asks a member for credentials.
 pub struct Newcomer {
     cluster: String,
     connector: TlsConnector,
-    date_failures: Failures,
+    date_failures: HandshakeFailures,
 }
 
 /// Accepts every certificate whose private key the other side has.
@@ -65,7 +65,7 @@ impl Newcomer {
     /// # Errors
     ///
     /// If the key pair cannot be used.
-    pub fn with_grant(cluster: &str, pair: &KeyPair, grant: &Grant) -> io::Result<Self> {
+    pub fn with_grant(cluster: &str, pair: &KeyPair, grant: &IssuedCredentials) -> io::Result<Self> {
         Self::new(cluster, pair, grant.fingerprints())
     }
 
@@ -75,7 +75,7 @@ impl Newcomer {
         Ok(Self {
             cluster: cluster.to_owned(),
             connector: Arc::new(client).into(),
-            date_failures: Failures::of_dates(),
+            date_failures: HandshakeFailures::of_dates(),
         })
     }
 
@@ -112,7 +112,7 @@ impl Newcomer {
 fn client(own: Certified, known: Vec<[u8; 32]>) -> Result<ClientConfig, Error> {
     let provider = provider();
     let algorithms = provider.signature_verification_algorithms;
-    let mut client = ClientConfig::builder_with_details(provider, Arc::new(Clock(unix_time)))
+    let mut client = ClientConfig::builder_with_details(provider, Arc::new(UnixClock(unix_time)))
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Fingerprints { known, algorithms }))
@@ -123,7 +123,11 @@ fn client(own: Certified, known: Vec<[u8; 32]>) -> Result<ClientConfig, Error> {
 }
 
 /// Returns the settings with which a member accepts newcomers. It shows its own certificate and that of its authority.
-pub(crate) fn server(own: &Certified, authority: CertificateDer<'static>, clock: Clock) -> Result<ServerConfig, Error> {
+pub(crate) fn server(
+    own: &Certified,
+    authority: CertificateDer<'static>,
+    clock: UnixClock,
+) -> Result<ServerConfig, Error> {
     let provider = provider();
     let algorithms = provider.signature_verification_algorithms;
     let chain = own.chain.iter().cloned().chain([authority]).collect();
@@ -224,10 +228,10 @@ mod tests {
     use crate::keyring::Keyring;
     use crate::keyring::tests::{FIXED, file, keyring};
     use crate::secret::Secret;
-    use crate::tls::{Name, Tls, distrust};
+    use crate::tls::{CertificateName, Tls, distrust};
 
     fn member(keyring: Arc<Keyring>, node: u64) -> Tls {
-        Tls::new(keyring, Name::new("photos", node, "member"), unix_time)
+        Tls::new(keyring, CertificateName::new("photos", node, "member"), unix_time)
     }
 
     /// Connects a worker to a process. Returns the key that the process has seen, and the refusal of the worker.
@@ -262,7 +266,7 @@ mod tests {
         let key = key.expect("it is seen");
         assert_eq!(crate::worker_id(&key), pair.node());
 
-        let name = Name::new("photos", 7, "worker");
+        let name = CertificateName::new("photos", 7, "worker");
         let grant = photos.grant(key, &name, unix_time()).unwrap();
         let worker = Keyring::of_worker("photos", pair.clone(), &grant).unwrap();
         assert_eq!(worker.worker(), Some(pair.node()));
@@ -273,8 +277,8 @@ mod tests {
         let (server, client) = tokio::join!(one.accept(near), worker.connect(far));
         let (server, client) = (server.unwrap_or_else(|error| panic!("{error}")), client.unwrap());
         assert_eq!(server.contradicts(&name), None);
-        assert!(server.contradicts(&Name::new("photos", 7, "member")).is_some(), "the role counts");
-        assert_eq!(client.contradicts(&Name::new("photos", 1, "member")), None);
+        assert!(server.contradicts(&CertificateName::new("photos", 7, "member")).is_some(), "the role counts");
+        assert_eq!(client.contradicts(&CertificateName::new("photos", 1, "member")), None);
 
         let renewal = Newcomer::with_grant("photos", &pair, &grant).unwrap();
         assert_eq!(ask(&renewal, &one).await, (Some(key), None));
@@ -290,7 +294,7 @@ mod tests {
         let (_, refusal) = ask(&newcomer, &member(other, 1)).await;
         assert!(refusal.unwrap().contains("comes from another secret"));
         // A client with the secret is no member either.
-        let client = Tls::new(photos, Name::new("photos", 2, "client"), unix_time);
+        let client = Tls::new(photos, CertificateName::new("photos", 2, "client"), unix_time);
         let (_, refusal) = ask(&newcomer, &client).await;
         assert!(refusal.unwrap().contains("comes from another secret"));
     }
@@ -302,7 +306,7 @@ mod tests {
         let token = photos.join_token(vec![]).unwrap();
         let newcomer = Newcomer::with_token("photos", &KeyPair::generate(), &token).unwrap();
         assert!(ask(&newcomer, &member(photos.clone(), 1)).await.1.is_none() && !newcomer.suspects_clock_skew());
-        let ahead = Tls::new(photos, Name::new("photos", 2, "member"), || unix_time() + 7_200);
+        let ahead = Tls::new(photos, CertificateName::new("photos", 2, "member"), || unix_time() + 7_200);
         assert!(ask(&newcomer, &ahead).await.1.is_some() && newcomer.suspects_clock_skew());
     }
 }

@@ -22,8 +22,8 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 use crate::clock::utc;
 use crate::common_name::OrCommonName;
 use crate::file::FileError;
-use crate::given::{chain, flaw, private_key, unusable};
 use crate::https::{HttpsServer, HttpsStream, explained, provider};
+use crate::provided_certificates::{chain, flaw, private_key, unusable};
 use crate::stamp::FileStamp;
 use crate::{subject, tls};
 
@@ -52,11 +52,11 @@ pub struct PortFiles {
 pub struct PortServer {
     files: PortFiles,
     stamps: Vec<FileStamp>,
-    content: Mutex<Content>,
+    content: Mutex<PortContent>,
 }
 
 #[derive(Clone, Debug)]
-struct Content {
+struct PortContent {
     own: Option<Arc<CertifiedKey>>,
     clients: Arc<dyn ClientCertVerifier>,
 }
@@ -74,7 +74,7 @@ impl PortServer {
     pub fn open(files: PortFiles) -> Result<Self, FileError> {
         let paths = files.own.iter().flat_map(|own| [&own.certificate, &own.key]).chain(&files.clients);
         let stamps = paths.map(|path| FileStamp::new(path)).collect();
-        Ok(Self { content: Mutex::new(Content::read(&files)?), files, stamps })
+        Ok(Self { content: Mutex::new(PortContent::read(&files)?), files, stamps })
     }
 
     /// Does the handshake with a client. Returns the stream, and the subject of the client's certificate.
@@ -87,7 +87,7 @@ impl PortServer {
         node: Option<&HttpsServer>,
         stream: S,
     ) -> io::Result<(HttpsStream<S>, Option<String>)> {
-        let Content { own, clients } = self.content().clone();
+        let PortContent { own, clients } = self.content().clone();
         let certificates = match (own, node) {
             (Some(own), _) => Arc::new(SingleCertAndKey::from(own)),
             (None, Some(node)) => node.certificates()?,
@@ -104,10 +104,10 @@ impl PortServer {
     }
 
     /// Returns the content of the files, after it has read the changed ones.
-    fn content(&self) -> MutexGuard<'_, Content> {
+    fn content(&self) -> MutexGuard<'_, PortContent> {
         let mut content = self.content.lock();
         for stamp in &self.stamps {
-            stamp.if_changed(|_| match Content::read(&self.files).and_then(|new| new.if_valid(&self.files)) {
+            stamp.if_changed(|_| match PortContent::read(&self.files).and_then(|new| new.if_valid(&self.files)) {
                 Ok(new) => *content = new,
                 Err(error) => tracing::warn!("the old certificates stay in use: {error}"),
             });
@@ -116,7 +116,7 @@ impl PortServer {
     }
 }
 
-impl Content {
+impl PortContent {
     fn read(files: &PortFiles) -> Result<Self, FileError> {
         let verifier = |path: &PathBuf| {
             let builder = WebPkiClientVerifier::builder_with_provider(roots(path)?, provider());

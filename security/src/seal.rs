@@ -23,18 +23,18 @@ use std::sync::Arc;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
-use crate::keyring::{Key, Keyring, Keys, name};
+use crate::keyring::{DerivedKeys, KeySet, Keyring, name};
 
 /// Seals the datagrams of one process, and opens those of others.
 pub struct Seal {
     keyring: Arc<Keyring>,
     /// The keys that `sending` and `senders` belong to.
-    keys: Arc<Keys>,
+    keys: Arc<KeySet>,
     /// The beginning of the header: everything but the number of the datagram.
     head: [u8; HEAD - 8],
     sending: LessSafeKey,
     count: u64,
-    senders: BTreeMap<Process, Sender>,
+    senders: BTreeMap<SenderId, KnownSender>,
     /// Counts the opened datagrams, to find the sender that was silent for the longest time.
     opened: u64,
 }
@@ -57,18 +57,18 @@ pub enum Unsealed {
 }
 
 /// Identifies a process: the name of the secret, the node and the random number.
-type Process = [u8; 20];
+type SenderId = [u8; 20];
 
 /// A process whose datagrams were opened.
-struct Sender {
+struct KnownSender {
     key: LessSafeKey,
-    window: Window,
+    window: ReplayWindow,
     /// The value of `opened` at its last datagram.
     heard: u64,
 }
 
 /// The numbers of the datagrams that have arrived.
-struct Window {
+struct ReplayWindow {
     highest: u64,
     /// One bit for each of the last numbers, at the place `number % WINDOW`.
     arrived: [u64; (WINDOW / 64) as usize],
@@ -126,8 +126,8 @@ impl Seal {
         }
         self.refresh();
         let Some((head, body)) = sealed.split_at_mut_checked(HEAD) else { return Err(Unsealed::Forged) };
-        let (process, count) = head[3..].split_at(size_of::<Process>());
-        let process: Process = process.try_into().expect("it was split there");
+        let (process, count) = head[3..].split_at(size_of::<SenderId>());
+        let process: SenderId = process.try_into().expect("it was split there");
         let count = u64::from_be_bytes(count.try_into().expect("the header ends with the number"));
         self.opened += 1;
         if let Some(sender) = self.senders.get_mut(&process) {
@@ -145,13 +145,13 @@ impl Seal {
         };
         let key = derive(key, &process[4..]);
         let datagram = open(&key, count, head, body)?;
-        let mut window = Window { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
+        let mut window = ReplayWindow { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
         window.note(count);
         if self.senders.len() >= SENDERS_MAX {
             let oldest = self.senders.iter().min_by_key(|(_, sender)| sender.heard).map(|(process, _)| *process);
             oldest.and_then(|process| self.senders.remove(&process));
         }
-        self.senders.insert(process, Sender { key, window, heard: self.opened });
+        self.senders.insert(process, KnownSender { key, window, heard: self.opened });
         Ok(datagram)
     }
 
@@ -167,7 +167,7 @@ impl Seal {
     }
 }
 
-impl Window {
+impl ReplayWindow {
     /// Returns true if no datagram with this number has arrived, as far as is known.
     fn is_new(&self, number: u64) -> bool {
         let (place, bit) = Self::place(number);
@@ -199,13 +199,13 @@ pub fn is_sealed(datagram: &[u8]) -> bool {
 }
 
 /// Writes the name of the secret into the header of a process, and returns its key for sending.
-fn choose(head: &mut [u8; HEAD - 8], key: &Key) -> LessSafeKey {
+fn choose(head: &mut [u8; HEAD - 8], key: &DerivedKeys) -> LessSafeKey {
     head[3..7].copy_from_slice(&key.id);
     derive(key, &head[7..])
 }
 
 /// Returns the key of a process.
-fn derive(key: &Key, process: &[u8]) -> LessSafeKey {
+fn derive(key: &DerivedKeys, process: &[u8]) -> LessSafeKey {
     let derived = key.gossip.expand(&[process], &AES_256_GCM).map(UnboundKey::from);
     LessSafeKey::new(derived.expect("a key is not too long"))
 }
@@ -230,7 +230,7 @@ pub const OVERHEAD: usize = HEAD + 16;
 const MAGIC: [u8; 3] = *b"Tn\x02";
 
 /// Length of the header in bytes.
-const HEAD: usize = MAGIC.len() + size_of::<Process>() + 8;
+const HEAD: usize = MAGIC.len() + size_of::<SenderId>() + 8;
 
 /// Number of datagrams that may overtake another one.
 const WINDOW: u64 = 1024;
@@ -295,7 +295,7 @@ mod tests {
 
     #[test]
     fn datagrams_may_overtake_each_other_within_the_window() {
-        let mut window = Window { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
+        let mut window = ReplayWindow { highest: 0, arrived: [0; (WINDOW / 64) as usize] };
         for number in [1, 3, 2, WINDOW, WINDOW + 1] {
             assert!(window.is_new(number), "{number}");
             window.note(number);

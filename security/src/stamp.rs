@@ -9,11 +9,11 @@ use parking_lot::Mutex;
 #[derive(Debug)]
 pub struct FileStamp {
     path: PathBuf,
-    seen: Mutex<Option<Version>>,
+    seen: Mutex<Option<FileVersion>>,
 }
 
 /// The inode of a file, its length, and the time of its last change in seconds and nanoseconds.
-type Version = (u64, u64, i64, i64);
+type FileVersion = (u64, u64, i64, i64);
 
 impl FileStamp {
     /// Notes the present version of a file. The caller reads the file afterwards, so that it misses no change.
@@ -36,7 +36,7 @@ impl FileStamp {
     }
 }
 
-fn version(path: &Path) -> Option<Version> {
+fn version(path: &Path) -> Option<FileVersion> {
     let file = path.metadata().ok().filter(std::fs::Metadata::is_file)?;
     Some((file.ino(), file.len(), file.ctime(), file.ctime_nsec()))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::io::duplex;
 
 use crate::keyring::tests::{FIXED, file, keyring};
-use crate::{HttpsClient, HttpsServer, JoinToken, KeyPair, Keyring, Name, Newcomer, Tls, unix_time};
+use crate::{CertificateName, HttpsClient, HttpsServer, JoinToken, KeyPair, Keyring, Newcomer, Tls, unix_time};
 
 const AUTHORITY: &str = include_str!("../tests/data/0.3.0/authority.pem");
 const JOIN_TOKEN: &str = include_str!("../tests/data/0.3.0/join-token");
@@ -26,7 +26,7 @@ async fn an_authority_file_of_the_release_fits_the_nodes_and_is_a_part_of_the_ne
 
 #[tokio::test]
 async fn a_join_token_and_the_credentials_of_the_release_recognise_a_member() {
-    let member = Tls::new(photos(), Name::new("photos", 1, "member"), unix_time);
+    let member = Tls::new(photos(), CertificateName::new("photos", 1, "member"), unix_time);
     let token: JoinToken = JOIN_TOKEN.trim().parse().unwrap();
     let (pair, grant) = KeyPair::parse(WORKER).unwrap();
     for newcomer in
@@ -41,9 +41,9 @@ async fn a_join_token_and_the_credentials_of_the_release_recognise_a_member() {
 async fn a_worker_of_the_release_keeps_its_links() {
     let issued = || KeyPair::parse(WORKER).unwrap().1.unwrap().since;
     let (pair, grant) = KeyPair::parse(WORKER).unwrap();
-    let name = Name::new("photos", format!("{:016x}", pair.node()), "worker");
+    let name = CertificateName::new("photos", format!("{:016x}", pair.node()), "worker");
     let worker = Tls::new(Keyring::of_worker("photos", pair, &grant.unwrap()).unwrap(), name.clone(), issued);
-    let member = Tls::new(photos(), Name::new("photos", 1, "member"), issued);
+    let member = Tls::new(photos(), CertificateName::new("photos", 1, "member"), issued);
     let (near, far) = duplex(64 * 1024);
     let (accepted, _) = tokio::try_join!(member.accept(near), worker.connect(far)).unwrap();
     assert_eq!(accepted.contradicts(&name), None);

@@ -37,20 +37,20 @@ use tokio_rustls::rustls::{
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
-use crate::authority::{Authority, Certified};
-use crate::given::{Given, flaw};
-use crate::keyring::{Keyring, Keys};
+use crate::authority::{CertificateAuthority, Certified};
+use crate::keyring::{KeySet, Keyring};
 use crate::newcomer;
+use crate::provided_certificates::{ProvidedCertificates, flaw};
 
 /// The name of a process in its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Name(String);
+pub struct CertificateName(String);
 
 /// Encrypts the streams of one process.
 pub struct Tls {
     keyring: Arc<Keyring>,
-    name: Name,
-    clock: Clock,
+    name: CertificateName,
+    clock: UnixClock,
     /// The certificate in use. It is replaced when it is old or the keys have changed.
     issued: Mutex<Option<Arc<Issued>>>,
 }
@@ -61,12 +61,12 @@ pub struct Stream<S> {
     /// True if the certificates of an organisation are in use. They need not name a process.
     is_nameless: bool,
     /// The keyring of a side that has dialled, with the keys that it has used. It learns of a refusal only by a read.
-    dialled_with: Option<(Arc<Keyring>, Arc<Keys>)>,
+    dialled_with: Option<(Arc<Keyring>, Arc<KeySet>)>,
 }
 
 /// A certificate with the settings that contain it.
 struct Issued {
-    keys: Arc<Keys>,
+    keys: Arc<KeySet>,
     /// The time at which it was issued, in seconds since 1970.
     at: u64,
     acceptor: TlsAcceptor,
@@ -77,7 +77,7 @@ struct Issued {
 
 /// A function that returns the time in seconds since 1970.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Clock(pub(crate) fn() -> u64);
+pub(crate) struct UnixClock(pub(crate) fn() -> u64);
 
 /// Accepts the certificates of an authority, for any address. The name is compared later.
 #[derive(Debug)]
@@ -86,7 +86,7 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Name {
+impl CertificateName {
     /// Returns the name of a process. `role` is a plain word.
     #[must_use]
     pub fn new(cluster: &str, node: impl fmt::Display, role: &str) -> Self {
@@ -110,9 +110,9 @@ impl Tls {
     /// Creates the settings of the process with this name. `clock` returns the time in seconds since 1970, see
     /// [`unix_time`].
     #[must_use]
-    pub fn new(keyring: Arc<Keyring>, name: Name, clock: fn() -> u64) -> Self {
+    pub fn new(keyring: Arc<Keyring>, name: CertificateName, clock: fn() -> u64) -> Self {
         keyring.names().process = Some(name.clone());
-        Self { keyring, name, clock: Clock(clock), issued: Mutex::default() }
+        Self { keyring, name, clock: UnixClock(clock), issued: Mutex::default() }
     }
 
     /// Does the handshake of the side that was dialled.
@@ -202,7 +202,7 @@ impl<S> Stream<S> {
 
     /// Returns true if the certificate of the other side has this role in this cluster.
     pub fn has_role(&self, cluster: &str, role: &str) -> bool {
-        let name = Name::new(cluster, "", role);
+        let name = CertificateName::new(cluster, "", role);
         let Some((start, end)) = name.0.split_once('?') else { return false };
         let certificates = self.inner.get_ref().1.peer_certificates().unwrap_or_default();
         let certificate = certificates.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
@@ -212,7 +212,7 @@ impl<S> Stream<S> {
 
     /// Returns the reason why the certificate of the other side does not belong to the process with this name, if there
     /// is one.
-    pub fn contradicts(&self, name: &Name) -> Option<String> {
+    pub fn contradicts(&self, name: &CertificateName) -> Option<String> {
         let certificates = self.inner.get_ref().1.peer_certificates().unwrap_or_default();
         let certificate = certificates.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
         let names: Vec<&str> = certificate.iter().flat_map(|certificate| certificate.valid_uri_names()).collect();
@@ -224,13 +224,13 @@ impl<S> Stream<S> {
 }
 
 impl Issued {
-    fn new(keys: Arc<Keys>, name: &Name, now: u64, clock: Clock) -> io::Result<Self> {
+    fn new(keys: Arc<KeySet>, name: &CertificateName, now: u64, clock: UnixClock) -> io::Result<Self> {
         let (configs, newcomers) = match (&keys.given, &keys.first().authority) {
             (None, Some(authority)) => {
                 let own = authority.issue(&name.0, now.saturating_sub(CLOCK_ERROR), now + VALID);
                 let own = own.map_err(io::Error::other)?;
                 let authorities = keys.all.iter().filter_map(|key| key.authority.as_ref());
-                let authorities = authorities.map(Authority::certificate).collect();
+                let authorities = authorities.map(CertificateAuthority::certificate).collect();
                 (configs(&own, authorities, clock), Some(newcomer::server(&own, authority.certificate(), clock)))
             }
             (Some(given), _) => (configs(&given.own, given.authorities.clone(), clock), None),
@@ -243,8 +243,8 @@ impl Issued {
 }
 
 /// Returns an error if certificates that this process did not issue cannot be used.
-pub(crate) fn check(given: &Given) -> Result<(), Error> {
-    configs(&given.own, given.authorities.clone(), Clock(unix_time)).map(drop)
+pub(crate) fn check(given: &ProvidedCertificates) -> Result<(), Error> {
+    configs(&given.own, given.authorities.clone(), UnixClock(unix_time)).map(drop)
 }
 
 /// Checks the certificates of a process as its clients do at this time, in seconds since 1970, except for its names.
@@ -286,7 +286,7 @@ fn client_verifier(roots: Arc<RootCertStore>) -> Result<Arc<dyn ClientCertVerifi
 fn configs(
     own: &Certified,
     authorities: Vec<CertificateDer<'static>>,
-    clock: Clock,
+    clock: UnixClock,
 ) -> Result<(ServerConfig, ClientConfig), Error> {
     let roots = Arc::new(roots(&authorities)?);
     let provider = provider();
@@ -351,7 +351,7 @@ pub fn unix_time() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-impl TimeProvider for Clock {
+impl TimeProvider for UnixClock {
     fn current_time(&self) -> Option<UnixTime> {
         Some(UnixTime::since_unix_epoch(Duration::from_secs((self.0)())))
     }
@@ -443,7 +443,7 @@ mod tests {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, duplex, split};
 
     use super::*;
-    use crate::keyring::Files;
+    use crate::keyring::KeyringFiles;
     use crate::keyring::tests::{FIXED, file, given, keyring};
     use crate::secret::Secret;
 
@@ -470,8 +470,8 @@ mod tests {
         distrust(&met.err().expect("it is refused")).expect("it has a reason")
     }
 
-    fn member(node: u64) -> Name {
-        Name::new("photos", node, "member")
+    fn member(node: u64) -> CertificateName {
+        CertificateName::new("photos", node, "member")
     }
 
     #[tokio::test]
@@ -485,7 +485,7 @@ mod tests {
         assert_eq!(client.contradicts(&member(1)), None);
         let why = "it shows the certificate of tenure://photos/1?role=member";
         assert_eq!(client.contradicts(&member(3)).as_deref(), Some(why));
-        assert!(server.contradicts(&Name::new("photos", 2, "client")).is_some(), "the role counts");
+        assert!(server.contradicts(&CertificateName::new("photos", 2, "client")).is_some(), "the role counts");
     }
 
     #[tokio::test]
@@ -544,7 +544,7 @@ mod tests {
         let secret = file(folder.path(), "secret", &[FIXED]);
         let derived = Tls::new(keyring("photos", secret.clone()), member(1), unix_time);
         for (uri, is_bound) in [("tenure://photos/2?role=member", true), ("https://photos.example", false)] {
-            let files = Files { secret: secret.clone(), tls: Some(given(folder.path(), uri)) };
+            let files = KeyringFiles { secret: secret.clone(), tls: Some(given(folder.path(), uri)) };
             let own = Tls::new(Keyring::open("photos", files).unwrap(), member(2), unix_time);
             let (_, client) = meet(&own, &own).await;
             let client = client.unwrap_or_else(|error| panic!("{error}"));
@@ -583,7 +583,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let new = Secret::generate().to_text();
         let client = Keyring::of_client("photos", &file(folder.path(), "client", &[FIXED])).unwrap();
-        let client = Tls::new(client, Name::new("photos", 2, "client"), unix_time);
+        let client = Tls::new(client, CertificateName::new("photos", 2, "client"), unix_time);
         let node = Tls::new(keyring("photos", file(folder.path(), "node", &[&new])), member(1), unix_time);
         assert!(meet(&node, &client).await.1.is_err() && !client.keyring.suspects_clock_skew());
         file(folder.path(), "client", &[FIXED, &new]);
@@ -640,6 +640,6 @@ mod tests {
 
     #[test]
     fn any_cluster_name_fits_into_a_certificate() {
-        assert_eq!(Name::new("Ä b/c", 7, "client").0, "tenure://%C3%84%20b%2Fc/7?role=client");
+        assert_eq!(CertificateName::new("Ä b/c", 7, "client").0, "tenure://%C3%84%20b%2Fc/7?role=client");
     }
 }

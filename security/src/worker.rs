@@ -34,7 +34,7 @@ pub struct KeyPair {
 
 /// The credentials that a member gives to a worker.
 #[derive(Clone)]
-pub struct Grant {
+pub struct IssuedCredentials {
     pub(crate) certificate: CertificateDer<'static>,
     /// The time at which the certificate was issued, in seconds since 1970.
     pub(crate) since: u64,
@@ -70,7 +70,7 @@ impl KeyPair {
 
     /// Returns the text of the key pair, and of its credentials if there are some.
     #[must_use]
-    pub fn to_text(&self, grant: Option<&Grant>) -> Zeroizing<String> {
+    pub fn to_text(&self, grant: Option<&IssuedCredentials>) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(TEXT_MAX));
         add(&mut text, KEY, &self.document);
         if let Some(grant) = grant {
@@ -84,11 +84,11 @@ impl KeyPair {
     /// # Errors
     ///
     /// [`BadCredentials`] with the first entry that is missing or invalid.
-    pub fn parse(text: &str) -> Result<(Self, Option<Grant>), BadCredentials> {
+    pub fn parse(text: &str) -> Result<(Self, Option<IssuedCredentials>), BadCredentials> {
         let document = entries(text, KEY).next().and_then(decoded).ok_or(BadCredentials(KEY))?;
         let pair = Ed25519KeyPair::from_pkcs8(&document).map_err(|_| BadCredentials(KEY))?;
         let has_grant = entries(text, CERTIFICATE).next().is_some();
-        let grant = has_grant.then(|| Grant::parse(text)).transpose()?;
+        let grant = has_grant.then(|| IssuedCredentials::parse(text)).transpose()?;
         Ok((Self { document, public: public(&pair) }, grant))
     }
 
@@ -103,7 +103,7 @@ impl KeyPair {
     }
 }
 
-impl Grant {
+impl IssuedCredentials {
     /// Returns the text of the credentials.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
@@ -120,7 +120,7 @@ impl Grant {
         text
     }
 
-    /// Reads a text of [`Grant::to_text`].
+    /// Reads a text of [`IssuedCredentials::to_text`].
     ///
     /// # Errors
     ///
@@ -172,9 +172,9 @@ impl fmt::Debug for KeyPair {
     }
 }
 
-impl fmt::Debug for Grant {
+impl fmt::Debug for IssuedCredentials {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Grant").field("since", &self.since).finish_non_exhaustive()
+        f.debug_struct("IssuedCredentials").field("since", &self.since).finish_non_exhaustive()
     }
 }
 
@@ -226,7 +226,7 @@ const TEXT_MAX: usize = 8 * 1024;
 mod tests {
     use super::*;
     use crate::keyring::tests::{FIXED, file, keyring};
-    use crate::tls::Name;
+    use crate::tls::CertificateName;
 
     #[test]
     fn credentials_come_back_from_their_text() {
@@ -238,7 +238,7 @@ mod tests {
         assert_eq!((again.node(), again.public), (pair.node(), pair.public));
         assert_ne!(KeyPair::generate().node(), pair.node());
 
-        let name = Name::new("photos", "0000000000000007", "worker");
+        let name = CertificateName::new("photos", "0000000000000007", "worker");
         let grant = photos.grant(pair.public, &name, 1_000).unwrap();
         let text = pair.to_text(Some(&grant));
         assert!(text.len() < TEXT_MAX / 4, "{}", text.len());
@@ -255,8 +255,12 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_after_two_thirds_of_its_time() {
-        let grant =
-            Grant { certificate: Vec::<u8>::new().into(), since: 1_000_000, authorities: vec![], gossip: vec![] };
+        let grant = IssuedCredentials {
+            certificate: Vec::<u8>::new().into(),
+            since: 1_000_000,
+            authorities: vec![],
+            gossip: vec![],
+        };
         assert!(!grant.is_due(1_000_000 + RENEW_AFTER - 1));
         assert!(grant.is_due(1_000_000 + RENEW_AFTER));
         assert!(grant.is_due(1_000), "the clock was wrong");

@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, storable};
-use super::clients::Admission;
+use super::clients::RequestAdmission;
 use super::keys::WriteContext;
-use super::nodes::Run;
+use super::nodes::NodeRun;
 use super::prefix_quotas::Growth;
 use super::tasks::Tasks;
 use super::tasks::features::effects::Metadata;
 use super::tasks::features::jobs::Allowance;
-use super::tasks::features::schedules::{Schedules, Submitter};
+use super::tasks::features::schedules::{Schedules, TickSubmitter};
 use super::{
     About, Answer, Begun, ClaimState, ClientEnd, ClusterChange, Command, GpuSet, Host, MasterCommand, OpenSession,
     Operation, Outcome, Purge, Refused, ReleaseCause, RightOperation, RosterChange, Runner, ScheduleOperation,
@@ -44,11 +44,11 @@ impl State {
             Command::Register { ttl } => self.register(&OpenSession { ttl: *ttl, about: About::default() }),
             Command::Client { session, seq, first_incomplete, operation } => {
                 match self.clients.admit(*session, *seq, *first_incomplete) {
-                    Admission::Answer(answer) => Ok(answer),
-                    Admission::Execute if *operation == Operation::Close => self.close(*session, changes),
+                    RequestAdmission::Answer(answer) => Ok(answer),
+                    RequestAdmission::Execute if *operation == Operation::Close => self.close(*session, changes),
                     // No reply is stored for this refusal, so the client can retry the same request later.
-                    Admission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
-                    Admission::Execute => {
+                    RequestAdmission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
+                    RequestAdmission::Execute => {
                         let executed =
                             self.execute(operation, changes).inspect(|it| self.charge_operation(operation, it));
                         let answer = executed.unwrap_or_else(|why| Answer::Refused(self.refusal(operation, why)));
@@ -217,7 +217,7 @@ impl State {
             Operation::Schedule(operation) => {
                 Schedules::check_clock(operation, now.date)?;
                 let (tasks, pauses) = (&mut self.tasks, &self.pauses);
-                let submitter = &mut Submitter { tasks, pauses, room, share, ceilings, step };
+                let submitter = &mut TickSubmitter { tasks, pauses, room, share, ceilings, step };
                 self.schedules.execute(operation, submitter)
             }
             Operation::SetDate(date) => {
@@ -473,12 +473,12 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let (task, result) = match command {
             MasterCommand::OpenNode { node, incarnation, offer, ttl } => {
-                let run = Run { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
+                let run = NodeRun { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
                 return self.open_node(run, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
             }
             MasterCommand::OpenOutside { worker, moves, offer, ttl, outside } => {
                 let (offer, outside) = ((**offer).clone(), Some((**outside).clone()));
-                let run = Run { node: *worker, incarnation: *moves, offer, outside };
+                let run = NodeRun { node: *worker, incarnation: *moves, offer, outside };
                 return self.open_outside(run, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
             }
             MasterCommand::EndNode { session, begun } => (None, self.say_goodbye(*session, begun, changes)),
@@ -582,8 +582,8 @@ impl State {
         Ok(Answer::Ok)
     }
 
-    fn open_node(&mut self, run: Run, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let Run { node, incarnation, .. } = run;
+    fn open_node(&mut self, run: NodeRun, ttl: Duration, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        let NodeRun { node, incarnation, .. } = run;
         self.check_node(&run, ttl)?;
         self.check_build(&run.offer)?;
         // The link to a removed worker may still be open for a moment.
@@ -593,7 +593,7 @@ impl State {
         let session = match self.nodes.of_node(node) {
             Some((_, newer)) if newer > incarnation => return Err(Refused::SessionExpired),
             Some((session, known)) if known == incarnation || is_on(Bug::RunsShareSessions) => {
-                self.nodes.update(session, self.time, Run { incarnation: known, ..run }, ttl);
+                self.nodes.update(session, self.time, NodeRun { incarnation: known, ..run }, ttl);
                 session
             }
             older => {
@@ -641,7 +641,7 @@ impl State {
         cause: impl Fn(Fence) -> ReleaseCause,
         changes: &mut Vec<ClusterChange>,
     ) {
-        let Some(Run { node, offer, outside, .. }) = self.nodes.close(session) else { return };
+        let Some(NodeRun { node, offer, outside, .. }) = self.nodes.close(session) else { return };
         changes.push(ClusterChange::NodeEnded { session, node, via: outside.as_ref().map(|outside| outside.via) });
         if outside.is_some() {
             self.pauses.forget_worker(node);

@@ -32,7 +32,7 @@ use crate::{About, ActorAnswer, Answer, Host, JobAnswer, OpenSession, Refused, S
 /// The live client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clients {
-    sessions: Sessions<Window>,
+    sessions: Sessions<ReplyWindow>,
     /// The sessions that live in a node process.
     hosted: OrdSet<(Host, SessionId)>,
     /// The total size of all stored replies, in bytes.
@@ -42,7 +42,7 @@ pub struct Clients {
 
 /// The decision whether a request is executed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum RequestAdmission {
     /// The request is new and must be executed.
     Execute,
     /// The request must not be executed. This is its answer.
@@ -51,17 +51,17 @@ pub(super) enum Admission {
 
 /// The stored replies of one session, and its description.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Window {
+struct ReplyWindow {
     about: About,
     /// The worker that has opened the session, if it has joined with a token.
     worker: Option<NodeId>,
     first_incomplete: Seq,
-    replies: BTreeMap<Seq, Reply>,
+    replies: BTreeMap<Seq, StoredReply>,
 }
 
 /// A stored reply, with its hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Reply {
+struct StoredReply {
     answer: Answer,
     digest: u64,
 }
@@ -109,7 +109,7 @@ impl Clients {
     }
 
     /// Decides whether request `seq` is executed, after deleting the replies that the client has received.
-    pub(super) fn admit(&mut self, id: SessionId, seq: Seq, first_incomplete: Seq) -> Admission {
+    pub(super) fn admit(&mut self, id: SessionId, seq: Seq, first_incomplete: Seq) -> RequestAdmission {
         self.forget_before(id, first_incomplete);
         let Some(session) = self.sessions.get(id) else { return refuse(Refused::SessionExpired) };
         let window = &session.holder;
@@ -117,14 +117,14 @@ impl Clients {
             return refuse(Refused::Stale(seq));
         }
         if let Some(reply) = window.replies.get(&seq).filter(|_| !is_on(Bug::SkipsDedupe)) {
-            return Admission::Answer(reply.answer.clone());
+            return RequestAdmission::Answer(reply.answer.clone());
         }
         // A request is executed only if there is room for its reply. Room becomes free when clients report the replies
         // that they have received, with their next request or renewal.
         if seq.0 - window.first_incomplete.0 >= WINDOW || self.bytes > MAX_REPLY_BYTES {
             return refuse(Refused::Busy);
         }
-        Admission::Execute
+        RequestAdmission::Execute
     }
 
     /// Deletes the replies to all requests before this one, because the client has received them.
@@ -155,7 +155,7 @@ impl Clients {
         let digest = fingerprint(Tag::Reply, &(id, seq, &answer));
         self.digest.add(digest);
         self.bytes += weight(&answer);
-        let earlier = window.replies.insert(seq, Reply { answer, digest });
+        let earlier = window.replies.insert(seq, StoredReply { answer, digest });
         assert!(earlier.is_none() || is_on(Bug::SkipsDedupe), "request {seq} of {id} was executed twice");
     }
 
@@ -222,7 +222,7 @@ impl Clients {
     ) -> bool {
         self.digest.add(about.fingerprint(id));
         self.hosted.extend(about.host.map(|host| (host, id)));
-        let window = Window { about, worker: None, first_incomplete, replies: BTreeMap::new() };
+        let window = ReplyWindow { about, worker: None, first_incomplete, replies: BTreeMap::new() };
         self.digest.add(window.fingerprint(id));
         self.sessions.restore(id, Session { ttl, deadline, holder: window })
     }
@@ -255,7 +255,7 @@ impl Clients {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         self.sessions.into_iter().flat_map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
-            let Window { about, worker, first_incomplete, replies } = holder;
+            let ReplyWindow { about, worker, first_incomplete, replies } = holder;
             let client = Item::Client { id, ttl, deadline, first_incomplete, about };
             let replies = replies.into_iter().map(|(seq, reply)| Item::Reply { seq, answer: reply.answer });
             std::iter::once(client).chain(worker.map(Item::Owner)).chain(replies)
@@ -284,7 +284,7 @@ impl About {
     }
 }
 
-impl Window {
+impl ReplyWindow {
     fn fingerprint(&self, id: SessionId) -> u64 {
         fingerprint(Tag::Progress, &(id, self.first_incomplete))
     }
@@ -315,8 +315,8 @@ pub(super) fn weight(answer: &Answer) -> u64 {
     }
 }
 
-fn refuse(why: Refused) -> Admission {
-    Admission::Answer(Answer::Refused(why))
+fn refuse(why: Refused) -> RequestAdmission {
+    RequestAdmission::Answer(Answer::Refused(why))
 }
 
 impl Clients {

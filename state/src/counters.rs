@@ -18,7 +18,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::Step;
-use super::bounds::{COUNTER_BYTES, MARK_BYTES, Share, check_key, full, page_len};
+use super::bounds::{COUNTER_BYTES, MARK_BYTES, QuotaShare, check_key, full, page_len};
 use super::digest::{Sum, Tag, fingerprint};
 use super::image::Item;
 use super::prefix_quotas::{Charged, PrefixBytes};
@@ -119,7 +119,7 @@ impl Counters {
         &mut self,
         operation: &CounterOperation,
         room: u64,
-        share: Share,
+        share: QuotaShare,
         step: &mut Step<'_>,
     ) -> Result<Answer, Refused> {
         match operation {
@@ -128,7 +128,7 @@ impl Counters {
         }
     }
 
-    fn add(&mut self, add: &Add, room: u64, share: Share, step: &mut Step<'_>) -> Result<Counted, Refused> {
+    fn add(&mut self, add: &Add, room: u64, share: QuotaShare, step: &mut Step<'_>) -> Result<Counted, Refused> {
         let Add { counter, by, once } = add;
         check_key(counter)?;
         let name = match once {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::calendar::Now;
-use super::tasks::features::schedules::{LeaderClock, Submitter};
+use super::tasks::features::schedules::{LeaderClock, TickSubmitter};
 use super::{Answer, ClusterChange, DueDates, NextDate, State, Step, TokenHash};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, UnixTime};
@@ -68,7 +68,8 @@ impl State {
         let others = self.usage_beside(&self.tasks);
         let (share, ceilings) = (self.share_of_tasks(), others.ceilings());
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let submitter = &mut Submitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };
+        let submitter =
+            &mut TickSubmitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };
         let stuck = self.schedules.decide(due, &self.calendar, submitter);
         // A missed date may wait behind a new run.
         self.review_due_runs(due, changes);

@@ -42,7 +42,7 @@ use super::counters::{Counted, Mark};
 use super::idempotency::StoredAnswer;
 use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
-use super::nodes::Run;
+use super::nodes::NodeRun;
 use super::nodes::defaults::KindDefaults;
 use super::rights::shards::Revocations;
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
@@ -71,10 +71,10 @@ impl State {
     /// Returns the chunks of the snapshot image of this state. The iterator has its own copy, which is cheap, so the
     /// state can change meanwhile.
     pub fn image(&self) -> impl Iterator<Item = Bytes> + use<> {
-        Chunks { entries: self.entries(), next: None }
+        ImageChunks { entries: self.entries(), next: None }
     }
 
-    fn entries(&self) -> impl Iterator<Item = Entry> + use<> {
+    fn entries(&self) -> impl Iterator<Item = ImageEntry> + use<> {
         let Self {
             time,
             calendar,
@@ -119,13 +119,13 @@ impl State {
             .chain(actors.into_items())
             .chain(former_voters.into_items())
             .chain(idempotency_keys.into_items());
-        before_tasks.map(Entry::Item).chain(tasks.into_entries()).chain(after_tasks.map(Entry::Item))
+        before_tasks.map(ImageEntry::Item).chain(tasks.into_entries()).chain(after_tasks.map(ImageEntry::Item))
     }
 }
 
 /// Restores a state from the chunks of an image, in their order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Restore {
+pub struct ImageRestorer {
     head: Option<Head>,
     state: State,
     /// The client session that the next replies belong to.
@@ -323,7 +323,7 @@ pub enum Item {
 }
 
 /// A record on its way into an image.
-pub(super) enum Entry {
+pub(super) enum ImageEntry {
     /// A record that is encoded now.
     Item(Item),
     /// An [`Item::Task`] whose record is stored encoded. There can be a million of them, so they are copied as they are.
@@ -355,7 +355,7 @@ fn take_record<'a>(chunk: &mut &'a [u8]) -> Option<&'a [u8]> {
     Some(record)
 }
 
-impl Restore {
+impl ImageRestorer {
     /// Adds the next chunk.
     ///
     /// # Errors
@@ -446,10 +446,10 @@ impl Restore {
                 state.clients.restore_reply(client, seq, answer) && state.clients.bytes() <= 2 * MAX_REPLY_BYTES
             }
             Item::Node { id, ttl, deadline, node, incarnation, offer } => {
-                state.nodes.restore(id, ttl, deadline, Run { node, incarnation, offer: *offer, outside: None })
+                state.nodes.restore(id, ttl, deadline, NodeRun { node, incarnation, offer: *offer, outside: None })
             }
             Item::Outside { id, ttl, deadline, worker, moves, offer, outside } => {
-                let run = Run { node: worker, incarnation: moves, offer: *offer, outside: Some(outside) };
+                let run = NodeRun { node: worker, incarnation: moves, offer: *offer, outside: Some(outside) };
                 state.nodes.restore(id, ttl, deadline, run)
             }
             Item::Runner(..)
@@ -547,13 +547,13 @@ impl Restore {
 }
 
 /// An iterator that collects records into chunks.
-struct Chunks<I> {
+struct ImageChunks<I> {
     entries: I,
     /// A record that did not fit into the previous chunk.
     next: Option<Vec<u8>>,
 }
 
-impl<I: Iterator<Item = Entry>> Iterator for Chunks<I> {
+impl<I: Iterator<Item = ImageEntry>> Iterator for ImageChunks<I> {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
@@ -570,12 +570,12 @@ impl<I: Iterator<Item = Entry>> Iterator for Chunks<I> {
     }
 }
 
-pub(crate) fn encode(entry: &Entry) -> Vec<u8> {
+pub(crate) fn encode(entry: &ImageEntry) -> Vec<u8> {
     match entry {
-        Entry::Item(item) => {
+        ImageEntry::Item(item) => {
             wire::encode(item, wire::MAX_ENCODED).expect("limits keep every record below the size of a message")
         }
-        Entry::PackedTask(task) => {
+        ImageEntry::PackedTask(task) => {
             let (encoded, has_options) = task.encoded();
             wire::encode_variant(if has_options { TASK_WITH } else { TASK }, encoded)
         }

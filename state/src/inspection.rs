@@ -23,7 +23,7 @@ use crate::{
     WorkerOffer,
 };
 
-pub struct Parts<'a> {
+pub struct StateParts<'a> {
     pub clients: &'a Clients,
     pub tasks: &'a Tasks,
     pub keys: &'a Keys,
@@ -91,9 +91,9 @@ impl State {
     /// Returns the parts that tests look into.
     #[inline]
     #[must_use]
-    pub fn parts(&self) -> Parts<'_> {
+    pub fn parts(&self) -> StateParts<'_> {
         let Self { clients, tasks, keys, rights, joins, passwords, actors, .. } = self;
-        Parts { clients, tasks, keys, rights, joins, passwords, actors }
+        StateParts { clients, tasks, keys, rights, joins, passwords, actors }
     }
 
     /// Returns the parts that tests change without a command.

@@ -61,8 +61,8 @@ pub mod waits;
 /// The archive: finished tasks that have moved from memory to the disks of the nodes.
 pub mod archive {
     pub use crate::tasks::archive::{
-        ArchiveCommand, ArchiveMode, ArchiveRead, ArchiveSettings, ArchiveStats, Bundle, Catalog, FileName, FilePart,
-        Files, Frame, Unavailable,
+        ArchiveCommand, ArchiveMode, ArchiveRead, ArchiveSettings, ArchiveStats, Bundle, BundleFiles, Catalog,
+        FileName, FilePart, Frame, Unavailable,
     };
 }
 
@@ -73,9 +73,9 @@ use std::time::Duration;
 pub use actors::result_size;
 pub use actors::{
     ActorAction, ActorAnswer, ActorCounts, ActorFailure, ActorId, ActorKindView, ActorLine, ActorMessage,
-    ActorOperation, ActorQuery, ActorRetry, ActorState, ActorView, Answered, DeadLetter, FAILED_START_KEEP, Fetch,
-    HostReport, HostWork, Mail, MessageBatch, MessageOrigin, NewMessage, ReplyState, Sent, StateChange, StuckActor,
-    StuckCause, TurnEffect, TurnResult, Turns,
+    ActorOperation, ActorQuery, ActorRetry, ActorState, ActorView, AwaitedOutcome, DeadLetter, FAILED_START_KEEP,
+    Fetch, HostReport, HostWork, Mail, MessageBatch, MessageOrigin, NewMessage, ReplyState, Sent, StateChange,
+    StuckActor, StuckCause, TurnEffect, TurnResult, Turns,
 };
 pub use answer::*;
 use base::numbered;
@@ -89,7 +89,7 @@ pub use compat::{Agenda, Description, NextTick, NodeView, Offer};
 pub use counters::{Add, Counted, CounterOperation, MARK_KEEP};
 pub use frozen::{Contents, FrozenId, FrozenState};
 pub use idempotency::{IDEMPOTENCY_RETENTION, Idempotent, IdempotentWrite, MAX_IDEMPOTENCY_BYTES};
-pub use image::{CHUNK_BYTES, ImageError, Restore, actors_in_chunk};
+pub use image::{CHUNK_BYTES, ImageError, ImageRestorer, actors_in_chunk};
 pub use joins::{Join, JoinedWorker, NewJoinToken, TOKEN_TTL_MAX, TOKEN_TTL_MIN, TokenHash, WorkerKey, WorkerList};
 pub use outside::{Outside, OutsideAttempts, OutsidePage, OutsideView, Program};
 pub use owners::{About, Host, OpenSession, SessionView};
@@ -168,14 +168,14 @@ pub use self::tasks::definition::resources::Resources;
 use self::tasks::features::schedules::Schedules;
 pub use self::tasks::views::survey::later::{LaterDemand, LaterDemands};
 pub use self::tasks::views::survey::resources::ResourceDemands;
+pub use self::tasks::{AttemptLoss, Submission};
 pub use self::tasks::{
     AttemptReport, Decline, Delivery, FailureCause, FailureHistory, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine,
-    KindView, Limit, LimitOperation, LimitView, LimitWait, Options, Outcome, PackedOptions, Place, PlanView, Progress,
-    Purge, Queue, Rate, ReleaseCause, Replay, ReplayChoice, Replayed, Requirements, ReturnedTasks, Runner, Site,
-    StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskRange,
-    TaskSearch, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
+    KindView, Limit, LimitOperation, LimitView, LimitWait, Options, Outcome, PackedOptions, PlanView, Progress, Purge,
+    QueuePosition, Rate, ReleaseCause, Replay, ReplayChoice, Replayed, Requirements, ReturnedTasks, Runner, Site,
+    StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskQueue,
+    TaskRange, TaskSearch, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
 };
-pub use self::tasks::{Loss, Submission};
 use self::tokens::Tokens;
 use self::tree::Passwords;
 use crate::mutants::{Bug, is_on};
@@ -550,12 +550,12 @@ impl State {
         self.quota.charge(self.version, self.tasks.bytes(), others) + others
     }
 
-    fn share_of_tasks(&self) -> bounds::Share {
-        bounds::Shares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks
+    fn share_of_tasks(&self) -> bounds::QuotaShare {
+        bounds::QuotaShares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks
     }
 
-    fn share_of_marks(&self) -> bounds::Share {
-        bounds::Shares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks
+    fn share_of_marks(&self) -> bounds::QuotaShare {
+        bounds::QuotaShares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks
     }
 
     fn charge_of_tasks(&self) -> u64 {

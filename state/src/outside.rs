@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{MAX_KIND, MAX_PAGE_BYTES, check_size, page_len};
-use super::nodes::Run;
+use super::nodes::NodeRun;
 use super::sessions::Session;
 use super::{Answer, ClusterChange, Refused, State, WorkerOffer, WorkerView};
 use crate::profile::Profile;
@@ -100,7 +100,7 @@ impl State {
     /// Opens, changes or moves the session of an outside worker.
     pub(super) fn open_outside(
         &mut self,
-        run: Run,
+        run: NodeRun,
         ttl: Duration,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
@@ -129,7 +129,7 @@ impl State {
     pub(super) fn abandon_outside(&mut self) {
         let outside = self.nodes.sessions().iter().filter(|(_, session)| session.holder.outside.is_some());
         for (id, Session { ttl, holder, .. }) in outside.map(|(id, it)| (id, it.clone())).collect::<Vec<_>>() {
-            self.nodes.update(id, self.time, Run { incarnation: LAST_MOVE, ..holder }, ttl);
+            self.nodes.update(id, self.time, NodeRun { incarnation: LAST_MOVE, ..holder }, ttl);
         }
     }
 
@@ -143,7 +143,7 @@ impl State {
     }
 
     /// Returns true if an operator has drained this worker, or a node that it cannot leave.
-    pub(super) fn is_drained(&self, run: &Run) -> bool {
+    pub(super) fn is_drained(&self, run: &NodeRun) -> bool {
         self.pauses.drains(run.node, run.outside.as_ref(), self.version)
     }
 

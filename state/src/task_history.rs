@@ -173,7 +173,7 @@ pub struct Mark {
 
 /// A task that has just ended. It shares its input and output with the state, so the replica copies neither.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Ending {
+pub struct EndedTask {
     /// The task, with its whole input and message, and without its error.
     pub task: PastTask,
     /// The output of the attempt with which it failed.
@@ -200,7 +200,7 @@ impl From<&PastTask> for Mark {
     }
 }
 
-impl Ending {
+impl EndedTask {
     /// Cuts the input and the texts to the lengths that the history keeps. The texts lose their escape sequences first.
     pub fn abridge(&mut self) -> &PastTask {
         let Self { task, output } = self;
@@ -296,7 +296,7 @@ mod tests {
     fn abridged(message: &str, output: impl Into<Bytes>) -> PastTask {
         let input = vec![0; 1_000].into();
         let task = PastTask::new(1, TaskId(1), "a".into(), TaskStage::Failed, 1, None, None, None, None, input);
-        Ending { task: PastTask { message: message.into(), ..task }, output: output.into() }.abridge().clone()
+        EndedTask { task: PastTask { message: message.into(), ..task }, output: output.into() }.abridge().clone()
     }
 
     #[test]

@@ -12,7 +12,7 @@ use harness::Settings;
 use lab::actors::{Account, AccountMessage};
 use parking_lot::Mutex;
 use protocol::Profile;
-use protocol::linearizability::{History, Model, Timed};
+use protocol::linearizability::{Model, ObservedHistory, Timed};
 use rand::{random_bool, random_range};
 use tenure::actor::DurableActor as _;
 use tenure::{Client, ClientSettings, Error};
@@ -73,7 +73,7 @@ fn every_transfer_happens_once_under_kills_pauses_cuts_and_a_rolling_restart() {
 #[test]
 fn the_check_finds_a_deposit_that_is_lost_or_repeated() {
     for (seen, is_valid) in [(0, false), (5, true), (10, false)] {
-        let mut history = History::default();
+        let mut history = ObservedHistory::default();
         history.add("bob", Timed { begin: 0, end: Some(1), act: Act::Received(5) });
         history.add("bob", Timed { begin: 2, end: Some(3), act: Act::Called(AccountMessage::Balance, Some(seen)) });
         assert_eq!(history.check(|_| Balance).is_ok(), is_valid, "{seen}");
@@ -83,7 +83,7 @@ fn the_check_finds_a_deposit_that_is_lost_or_repeated() {
 /// A client of the accounts, which records all of its calls.
 struct Bank {
     client: Client,
-    history: Mutex<History<String, Act>>,
+    history: Mutex<ObservedHistory<String, Act>>,
     /// A counter that puts the begins and ends of all calls in their real order.
     clock: AtomicU64,
 }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use actors::store::Note;
+use actors::store::NoteFile;
 
 use super::thin_disk::ThinDisk;
 use crate::support::{TestCluster, lan, put, tenure};
@@ -74,7 +74,7 @@ fn a_lost_write_of_the_journal_is_found_although_no_process_saw_an_error() {
 fn a_small_file_has_its_old_text_until_the_new_one_is_on_the_disk() {
     let Some(disk) = ThinDisk::mount() else { return };
     let path = disk.folder_for(1).join("n1/members");
-    let write = |text: &str| Note { path: path.clone(), text: text.into() }.write();
+    let write = |text: &str| NoteFile { path: path.clone(), text: text.into() }.write();
     // The file system may have set aside blocks for small files, and those keep their space in the pool.
     let new = "new\n".repeat(100_000);
     write("old").unwrap();

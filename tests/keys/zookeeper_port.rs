@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use bytes::BytesMut;
 use nix::sys::signal::Signal;
-use zookeeper::wire::{self, Acl, Code, Create, Header, Hello, Reply, Request, Welcome, op};
+use zookeeper::wire::{self, Acl, Code, ConnectRequest, Create, Header, Reply, Request, Welcome, op};
 
 use crate::support::{Running, TIMEOUT, TestCluster, Turn, command};
 
@@ -99,7 +99,7 @@ fn word(address: SocketAddr, word: &str) -> String {
 /// Opens a session. Returns `None` if the node closes the connection.
 fn connect(address: SocketAddr, read_only: bool) -> Option<(TcpStream, Welcome)> {
     let (mut stream, mut hello) = (open(address), BytesMut::new());
-    Hello { timeout_ms: 40_000, read_only: Some(read_only), ..Hello::default() }.encode(&mut hello);
+    ConnectRequest { timeout_ms: 40_000, read_only: Some(read_only), ..ConnectRequest::default() }.encode(&mut hello);
     stream.write_all(&hello).expect("the connection is new");
     let welcome = Welcome::decode(&frame(&mut stream)?).expect("a valid frame");
     Some((stream, welcome))

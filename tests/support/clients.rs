@@ -11,7 +11,7 @@ use api::client::{Cluster, Request};
 use axum::http::Method;
 use parking_lot::Mutex;
 use protocol::Revision;
-use protocol::linearizability::{History, Register, RegisterAct, Timed, WriteAnswer};
+use protocol::linearizability::{ObservedHistory, RegisterAct, RegisterModel, Timed, WriteAnswer};
 use protocol::state::Expect;
 use tenure::diagnostic::{Code, Diagnostic};
 use tokio::task::JoinHandle;
@@ -79,7 +79,7 @@ impl Clients {
     pub fn check(self, cluster: &TestCluster) {
         self.go_on(cluster, 20 * KEYS as u64);
         self.clock.is_over.store(true, Ordering::SeqCst);
-        let mut history = History::default();
+        let mut history = ObservedHistory::default();
         for client in self.clients {
             for (key, act) in cluster.wait(client).expect("a client does not panic") {
                 history.add(key, act);
@@ -88,7 +88,7 @@ impl Clients {
         let unknown = history.iter().flat_map(|(_, acts)| acts).filter(|act| act.end.is_none()).count();
         eprintln!("{} acts, {unknown} of unknown outcome", history.len());
         assert!(history.iter().all(|(_, acts)| acts.len() > 10), "each key was used");
-        assert_eq!(history.check(Register::of), Ok(0), "every key has an order");
+        assert_eq!(history.check(RegisterModel::of), Ok(0), "every key has an order");
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use api::client::{Cluster, Request};
 use api::types::{Claim, NewClaim, NewSession, OpenedSession};
 use axum::http::Method;
-use protocol::linearizability::{History, Lock, LockAct, Timed};
+use protocol::linearizability::{Lock, LockAct, ObservedHistory, Timed};
 use protocol::{ClaimId, Fence};
 use tenure::diagnostic::Code;
 use tokio::task::JoinHandle;
@@ -58,7 +58,7 @@ impl Lockers {
     pub fn check(self, cluster: &TestCluster) {
         cluster.until("locks are granted", || self.shared.grants.load(Ordering::SeqCst) > 20);
         self.shared.is_over.store(true, Ordering::SeqCst);
-        let mut history = History::default();
+        let mut history = ObservedHistory::default();
         for client in self.clients {
             for (lock, act) in cluster.wait(client).expect("a client does not panic") {
                 history.add(lock, act);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
 use api::types::{self, CancelTask, NewTask, Recorded, TaskState};
-use protocol::linearizability::{CancelAnswer, Ending, History, Standing, Task, TaskAct, Timed};
+use protocol::linearizability::{CancelAnswer, ModelEnd, ObservedHistory, ObservedStage, TaskAct, TaskModel, Timed};
 use protocol::state::Delivery;
 use protocol::types::Fence;
 use tenure::builtin::exec::Report;
@@ -70,7 +70,7 @@ impl Submitters {
     pub fn check(self, cluster: &TestCluster) {
         cluster.until("tasks are submitted", || self.shared.recorded.load(Ordering::SeqCst) > 10);
         self.shared.is_over.store(true, Ordering::SeqCst);
-        let (mut history, mut doubtful, mut tasks) = (History::default(), BTreeMap::new(), Vec::new());
+        let (mut history, mut doubtful, mut tasks) = (ObservedHistory::default(), BTreeMap::new(), Vec::new());
         for client in self.clients {
             let notes = cluster.wait(client).expect("a client does not panic");
             notes.acts.into_iter().for_each(|(task, act)| history.add(task, act));
@@ -91,7 +91,7 @@ impl Submitters {
             // The ledger does not contain the time of the start.
             history.add(task, Timed { begin: 0, end: Some(u64::MAX), act: start });
         }
-        assert_eq!(history.check(|_| Task), Ok(0), "every task has an order");
+        assert_eq!(history.check(|_| TaskModel), Ok(0), "every task has an order");
     }
 }
 
@@ -165,15 +165,15 @@ async fn cancel(cluster: &Cluster, shared: &Shared, task: String, notes: &mut No
 }
 
 /// Returns the state of a task. Its result is the fence of the attempt that was recorded.
-fn standing(task: &types::Task) -> Standing {
-    Standing::Ended(match &task.state {
-        TaskState::Pending | TaskState::Assigned => return Standing::Live(task.attempts),
+fn standing(task: &types::Task) -> ObservedStage {
+    ObservedStage::Ended(match &task.state {
+        TaskState::Pending | TaskState::Assigned => return ObservedStage::Live(task.attempts),
         TaskState::Done => {
-            Ending::Done(Fence(printed(task).unwrap_or_else(|| panic!("no fence was printed: {task:?}"))))
+            ModelEnd::Done(Fence(printed(task).unwrap_or_else(|| panic!("no fence was printed: {task:?}"))))
         }
-        TaskState::Failed => Ending::Failed,
-        TaskState::Cancelled => Ending::Cancelled,
-        TaskState::Lost => Ending::Lost,
+        TaskState::Failed => ModelEnd::Failed,
+        TaskState::Cancelled => ModelEnd::Cancelled,
+        TaskState::Lost => ModelEnd::Lost,
         TaskState::Other(other) => panic!("no state {other}"),
     })
 }

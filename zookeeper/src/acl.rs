@@ -14,7 +14,7 @@ use crate::wire::{Acl, Code};
 /// A user that a client can prove to be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum Identity<'a> {
+pub enum AuthIdentity<'a> {
     /// A user with the hash of a password, as `user:hash`.
     Digest(&'a str),
     /// A user of SASL.
@@ -23,7 +23,7 @@ pub enum Identity<'a> {
     X509(&'a str),
 }
 
-impl<'a> Identity<'a> {
+impl<'a> AuthIdentity<'a> {
     /// Reads the text of a [`Principal::Digest`].
     #[must_use]
     pub fn of(stored: &'a str) -> Self {
@@ -85,8 +85,8 @@ pub fn to_list(acl: &[Acl], caller: &Caller) -> Result<AccessList, Code> {
             "world" if id == "anyone" => rules.push(rule(Principal::Anyone)),
             "digest" if id.split_terminator(':').count() == 2 => rules.push(rule(Principal::Digest(id.clone()))),
             "ip" if id.parse::<Network>().is_ok() => rules.push(rule(Principal::Network(id.clone()))),
-            "sasl" if !id.is_empty() => rules.push(rule(Principal::Digest(Identity::Sasl(id).stored()))),
-            "x509" if id.contains('=') => rules.push(rule(Principal::Digest(Identity::X509(id).stored()))),
+            "sasl" if !id.is_empty() => rules.push(rule(Principal::Digest(AuthIdentity::Sasl(id).stored()))),
+            "x509" if id.contains('=') => rules.push(rule(Principal::Digest(AuthIdentity::X509(id).stored()))),
             // A longer list would be too large for the tree anyway.
             "auth" if !caller.digests.is_empty() && expanded <= MAX_ACCESS_BYTES => {
                 expanded += caller.size();
@@ -109,8 +109,8 @@ pub fn from_list(list: &AccessList, caller: &Caller) -> Vec<Acl> {
     let rule = |AccessRule { principal, permissions }: &AccessRule| {
         let (scheme, id) = match principal {
             Principal::Anyone => ("world", "anyone".to_owned()),
-            Principal::Digest(stored) => match Identity::of(stored) {
-                digest @ Identity::Digest(_) if !shows_hashes => (digest.scheme(), format!("{}:x", digest.user())),
+            Principal::Digest(stored) => match AuthIdentity::of(stored) {
+                digest @ AuthIdentity::Digest(_) if !shows_hashes => (digest.scheme(), format!("{}:x", digest.user())),
                 identity => (identity.scheme(), identity.id().to_owned()),
             },
             Principal::Network(network) => ("ip", network.clone()),
@@ -152,10 +152,10 @@ pub fn digest_of(secret: &[u8]) -> String {
 }
 
 /// Adds an identity to a caller. One of the `supers` passes every access list from then on.
-pub(crate) fn admit(caller: &mut Caller, identity: Identity<'_>, supers: &[String]) -> Result<(), Code> {
+pub(crate) fn admit(caller: &mut Caller, identity: AuthIdentity<'_>, supers: &[String]) -> Result<(), Code> {
     let stored = identity.stored();
     // ZooKeeper knows this user of SASL, too.
-    caller.is_admin |= identity == Identity::Sasl("super") || supers.contains(&stored);
+    caller.is_admin |= identity == AuthIdentity::Sasl("super") || supers.contains(&stored);
     if !caller.digests.contains(&stored) {
         caller.digests.push(stored);
     }

@@ -17,7 +17,7 @@ pub struct Users(BTreeMap<String, String>);
 
 /// A piece of the file.
 #[derive(Debug, PartialEq)]
-enum Token {
+enum JaasToken {
     /// A word, or a text without its quotes.
     Text(String),
     Mark(char),
@@ -39,14 +39,15 @@ impl FromStr for Users {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let tokens = tokens(text)?;
-        let is_head = |pair: &[Token]| matches!(pair, [Token::Text(name), Token::Mark('{')] if name == "Server");
+        let is_head =
+            |pair: &[JaasToken]| matches!(pair, [JaasToken::Text(name), JaasToken::Mark('{')] if name == "Server");
         let section = &tokens[tokens.windows(2).position(is_head).ok_or("it has no section `Server`")?..];
         if section[1..].windows(2).any(is_head) {
             return Err("it has more than one section `Server`");
         }
-        let end = section.iter().position(|token| *token == Token::Mark('}'));
-        let user = |option: &[Token]| match option {
-            [Token::Text(key), Token::Mark('='), Token::Text(password)] => {
+        let end = section.iter().position(|token| *token == JaasToken::Mark('}'));
+        let user = |option: &[JaasToken]| match option {
+            [JaasToken::Text(key), JaasToken::Mark('='), JaasToken::Text(password)] => {
                 Some((key.strip_prefix("user_")?.to_owned(), password.clone()))
             }
             _ => None,
@@ -54,15 +55,17 @@ impl FromStr for Users {
         let section = &section[..end.ok_or("its section `Server` has no end")?];
         let users = Self(section.windows(3).filter_map(user).collect());
         // Without quotes, a property falls apart into `$`, `{` and its name.
-        let is_bare = |pair: &[Token]| matches!(pair, [Token::Text(text), Token::Mark('{')] if text.ends_with('$'));
+        let is_bare =
+            |pair: &[JaasToken]| matches!(pair, [JaasToken::Text(text), JaasToken::Mark('{')] if text.ends_with('$'));
         if users.0.values().any(|password| names_property(password)) || section.windows(2).any(is_bare) {
             return Err("it has `${...}`, for which Java puts in a system property; write the password itself");
         }
-        if section[2..].contains(&Token::Mark('{')) {
+        if section[2..].contains(&JaasToken::Mark('{')) {
             return Err("its section `Server` has no end before the next `{`");
         }
         // A file from which the last user was removed must count, or that user would stay.
-        let is_digest = |token: &Token| matches!(token, Token::Text(module) if module.ends_with("DigestLoginModule"));
+        let is_digest =
+            |token: &JaasToken| matches!(token, JaasToken::Text(module) if module.ends_with("DigestLoginModule"));
         if users.is_empty() && !section.iter().any(is_digest) {
             return Err(
                 "its section `Server` has no line like `user_NAME=\"PASSWORD\"`, and Kerberos is not supported",
@@ -89,7 +92,7 @@ fn names_property(mut value: &str) -> bool {
     false
 }
 
-fn tokens(mut text: &str) -> Result<Vec<Token>, &'static str> {
+fn tokens(mut text: &str) -> Result<Vec<JaasToken>, &'static str> {
     let mut tokens = Vec::new();
     loop {
         text = text.trim_start();
@@ -99,16 +102,16 @@ fn tokens(mut text: &str) -> Result<Vec<Token>, &'static str> {
             Some('/') if text.starts_with("/*") => text[2..].split_once("*/").ok_or("a comment has no end")?.1,
             Some('/' | '#') => text.split_once(['\n', '\r']).map_or("", |(_, rest)| rest),
             Some(mark @ ('{' | '}' | ';' | '=')) => {
-                tokens.push(Token::Mark(mark));
+                tokens.push(JaasToken::Mark(mark));
                 chars.as_str()
             }
             Some(quote @ ('"' | '\'')) => {
-                tokens.push(Token::Text(quoted(&mut chars, quote).ok_or("a text lacks its closing quote")?));
+                tokens.push(JaasToken::Text(quoted(&mut chars, quote).ok_or("a text lacks its closing quote")?));
                 chars.as_str()
             }
             Some(_) => {
                 let end = text.find(|c: char| c.is_whitespace() || "{};=\"'/".contains(c)).unwrap_or(text.len());
-                tokens.push(Token::Text(text[..end].to_owned()));
+                tokens.push(JaasToken::Text(text[..end].to_owned()));
                 &text[end..]
             }
         };

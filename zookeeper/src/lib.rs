@@ -16,4 +16,4 @@ mod words;
 mod writes;
 mod znodes;
 
-pub use gateway::{Config, ConnectionId, Effect, Ensemble, Gateway, Input, Mode, Service};
+pub use gateway::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, ServerMode, Service};

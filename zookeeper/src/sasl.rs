@@ -1,7 +1,7 @@
 //! Logins by SASL with the mechanism DIGEST-MD5 (RFC 2831), as ZooKeeper's clients do them.
 //!
 //! 1. The client sends an empty token, and the server answers with a [`challenge`].
-//! 2. The client proves its password in a [`Response`], and the server proves that it knows the password, too.
+//! 2. The client proves its password in a [`SaslResponse`], and the server proves that it knows the password, too.
 //!
 //! The login protects nothing that follows it. That needs TLS.
 
@@ -14,7 +14,7 @@ use crate::jaas::Users;
 
 /// The fields of a client's answer to a challenge.
 #[derive(Debug)]
-pub struct Response(BTreeMap<String, Vec<u8>>);
+pub struct SaslResponse(BTreeMap<String, Vec<u8>>);
 
 /// Returns the first message of a server. `nonce` must be random, and never be used again.
 #[must_use]
@@ -28,7 +28,7 @@ pub fn challenge(nonce: &str) -> String {
 ///
 /// The reason, for the log.
 pub fn verify(token: &[u8], nonce: &str, users: &Users) -> Result<(String, String), String> {
-    let response = fields(token).map(Response).ok_or("the token is no answer of DIGEST-MD5")?;
+    let response = fields(token).map(SaslResponse).ok_or("the token is no answer of DIGEST-MD5")?;
     let user = String::from_utf8_lossy(response.field("username")).into_owned();
     let is_for_us = response.field("nonce") == nonce.as_bytes() && matches!(response.field("qop"), b"" | b"auth");
     if !is_for_us || response.0.get("authzid").is_some_and(|other| other != user.as_bytes()) {
@@ -43,7 +43,7 @@ pub fn verify(token: &[u8], nonce: &str, users: &Users) -> Result<(String, Strin
     Ok((user, format!("rspauth={}", response.proof(login, SERVER))))
 }
 
-impl Response {
+impl SaslResponse {
     /// Returns the answer of a client to a challenge, and the last message that it expects. `nonce` must be random.
     #[must_use]
     pub fn to(challenge: &[u8], user: &str, password: &str, nonce: &str) -> Option<(Vec<u8>, String)> {
@@ -144,7 +144,7 @@ mod tests {
 
     #[test]
     fn both_sides_prove_the_password() {
-        let answer = |password| Response::to(challenge("n").as_bytes(), "a\"ü", password, "c").unwrap();
+        let answer = |password| SaslResponse::to(challenge("n").as_bytes(), "a\"ü", password, "c").unwrap();
         let (token, expected) = answer("pä,ß");
         assert_eq!(verify(&token, "n", &users()), Ok(("a\"ü".to_owned(), expected)));
         assert!(verify(&answer("other").0, "n", &users()).unwrap_err().contains("password"));

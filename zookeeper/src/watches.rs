@@ -16,22 +16,22 @@ use crate::wire::EventKind;
 /// The watches of all connections.
 #[derive(Debug, Default)]
 pub(crate) struct WatchTable {
-    by_key: BTreeMap<Arc<str>, BTreeMap<ConnectionId, Kinds>>,
-    by_connection: BTreeMap<ConnectionId, Watched>,
+    by_key: BTreeMap<Arc<str>, BTreeMap<ConnectionId, WatchKinds>>,
+    by_connection: BTreeMap<ConnectionId, WatchedKeys>,
 }
 
 /// A set of kinds of watch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Kinds(u8);
+pub(crate) struct WatchKinds(u8);
 
 /// The keys that one connection watches.
 #[derive(Debug, Default)]
-struct Watched {
+struct WatchedKeys {
     keys: BTreeSet<Arc<str>>,
     bytes: usize,
 }
 
-impl Kinds {
+impl WatchKinds {
     /// Fires once, when the znode is created, set or removed.
     pub(crate) const DATA: Self = Self(1);
     /// Fires once, when a child is created or removed, or the znode is removed.
@@ -53,7 +53,7 @@ impl Kinds {
 }
 
 impl WatchTable {
-    pub(crate) fn add(&mut self, connection: ConnectionId, key: &str, kinds: Kinds) {
+    pub(crate) fn add(&mut self, connection: ConnectionId, key: &str, kinds: WatchKinds) {
         let key = self.by_key.get_key_value(key).map_or_else(|| Arc::from(key), |(key, _)| key.clone());
         self.by_key.entry(key.clone()).or_default().entry(connection).or_default().0 |= kinds.0;
         let (watched, bytes) = (self.by_connection.entry(connection).or_default(), weight(&key));
@@ -63,14 +63,14 @@ impl WatchTable {
     }
 
     /// Returns true if a connection has a watch of one of these kinds.
-    pub(crate) fn has(&self, connection: ConnectionId, key: &str, kinds: Kinds) -> bool {
+    pub(crate) fn has(&self, connection: ConnectionId, key: &str, kinds: WatchKinds) -> bool {
         self.by_key.get(key).and_then(|all| all.get(&connection)).is_some_and(|set| set.meets(kinds))
     }
 
-    pub(crate) fn remove(&mut self, connection: ConnectionId, key: &str, kinds: Kinds) {
+    pub(crate) fn remove(&mut self, connection: ConnectionId, key: &str, kinds: WatchKinds) {
         let Some(set) = self.by_key.get_mut(key).and_then(|all| all.get_mut(&connection)) else { return };
         set.0 &= !kinds.0;
-        if *set != Kinds::default() {
+        if *set != WatchKinds::default() {
             return;
         }
         self.unlist(connection, key);
@@ -94,18 +94,19 @@ impl WatchTable {
     pub(crate) fn fire(&mut self, key: &str, event: EventKind) -> BTreeSet<ConnectionId> {
         let (once, staying) = match event {
             EventKind::Created | EventKind::DataChanged => {
-                (Kinds::DATA, Kinds(Kinds::PERSISTENT.0 | Kinds::RECURSIVE.0))
+                (WatchKinds::DATA, WatchKinds(WatchKinds::PERSISTENT.0 | WatchKinds::RECURSIVE.0))
             }
-            EventKind::Deleted => {
-                (Kinds(Kinds::DATA.0 | Kinds::CHILDREN.0), Kinds(Kinds::PERSISTENT.0 | Kinds::RECURSIVE.0))
-            }
-            EventKind::ChildrenChanged => (Kinds::CHILDREN, Kinds::PERSISTENT),
+            EventKind::Deleted => (
+                WatchKinds(WatchKinds::DATA.0 | WatchKinds::CHILDREN.0),
+                WatchKinds(WatchKinds::PERSISTENT.0 | WatchKinds::RECURSIVE.0),
+            ),
+            EventKind::ChildrenChanged => (WatchKinds::CHILDREN, WatchKinds::PERSISTENT),
         };
         let mut fired: BTreeSet<_> = self.watching(key, staying).collect();
         let mut above = key;
         while event != EventKind::ChildrenChanged && !above.is_empty() {
             above = parent_of(above);
-            fired.extend(self.watching(above, Kinds::RECURSIVE));
+            fired.extend(self.watching(above, WatchKinds::RECURSIVE));
         }
         for connection in self.watching(key, once).collect::<Vec<_>>() {
             self.remove(connection, key, once);
@@ -140,7 +141,7 @@ impl WatchTable {
         self.by_key.iter().map(|(key, connections)| (&**key, connections.keys().copied()))
     }
 
-    fn watching(&self, key: &str, kinds: Kinds) -> impl Iterator<Item = ConnectionId> {
+    fn watching(&self, key: &str, kinds: WatchKinds) -> impl Iterator<Item = ConnectionId> {
         let all = self.by_key.get(key).into_iter().flatten();
         all.filter(move |(_, set)| set.meets(kinds)).map(|(connection, _)| *connection)
     }

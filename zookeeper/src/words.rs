@@ -11,16 +11,16 @@ use std::time::Duration;
 use protocol::SessionId;
 use protocol::state::{Caller, Permissions, Tree, parent_of};
 
-use crate::gateway::{Config, ConnectionId, Ensemble, Mode, Service};
+use crate::gateway::{Config, ConnectionId, EnsembleView, ServerMode, Service};
 use crate::watches::WatchTable;
 
 /// The facts that the words report.
-pub(crate) struct Stats<'a> {
+pub(crate) struct ServerStats<'a> {
     pub(crate) config: &'a Config,
-    pub(crate) ensemble: &'a Ensemble,
+    pub(crate) ensemble: &'a EnsembleView,
     pub(crate) tree: &'a Tree,
-    pub(crate) clients: Vec<Client>,
-    pub(crate) counts: Counts,
+    pub(crate) clients: Vec<ConnectionInfo>,
+    pub(crate) counts: GatewayCounts,
     pub(crate) latency: Latency,
     pub(crate) watches: &'a WatchTable,
     /// The identities of the connection that has sent the word.
@@ -31,7 +31,7 @@ pub(crate) struct Stats<'a> {
 
 /// The events since the start, or since the word [`RESET`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct GatewayCounts {
     /// The traffic of connections that were closed.
     pub(crate) past: Traffic,
     pub(crate) bytes_received: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Counts {
 }
 
 /// One connection.
-pub(crate) struct Client {
+pub(crate) struct ConnectionInfo {
     /// The clients are sorted by this.
     pub(crate) id: ConnectionId,
     pub(crate) peer: SocketAddr,
@@ -78,7 +78,7 @@ pub(crate) fn parse(bytes: &[u8; 4]) -> Option<&str> {
 }
 
 /// Returns the answer to a word.
-pub(crate) fn answer(word: &str, stats: &Stats<'_>) -> String {
+pub(crate) fn answer(word: &str, stats: &ServerStats<'_>) -> String {
     let service = stats.ensemble.service;
     match word {
         "ruok" => "imok".to_owned(),
@@ -87,7 +87,7 @@ pub(crate) fn answer(word: &str, stats: &Stats<'_>) -> String {
         "srvr" | "stat" | "mntr" | "conf" | "cons" | "wchs" | "dump" | "wchc" | "wchp" if service == Service::None => {
             NOT_SERVING.to_owned()
         }
-        // Probes take a `Mode` for a sign of health, and most clients cannot use a node without a master.
+        // Probes take a `ServerMode` for a sign of health, and most clients cannot use a node without a master.
         "srvr" | "stat" | "mntr" if service == Service::ReadOnly => NOT_SERVING.to_owned(),
         "srvr" => format!("Zookeeper version: {VERSION}\n{}", stats.summary()),
         "stat" => {
@@ -120,7 +120,7 @@ fn bounded(lines: impl Iterator<Item = String>) -> String {
     text
 }
 
-impl Stats<'_> {
+impl ServerStats<'_> {
     fn ephemerals(&self) -> impl Iterator<Item = String> {
         let owners = || self.tree.sessions().filter(|session| self.tree.owned_by(*session).next().is_some());
         let of = |session: SessionId| once(format!("{:#x}:", session.0)).chain(self.paths(self.tree.owned_by(session)));
@@ -134,7 +134,7 @@ impl Stats<'_> {
 
     fn watches_by_session(&self) -> impl Iterator<Item = String> {
         let watching = self.clients.iter().filter(|client| self.watches.bytes_of(client.id) > 0);
-        let of = |client: &Client| once(client.name()).chain(self.paths(self.watches.keys_of(client.id)));
+        let of = |client: &ConnectionInfo| once(client.name()).chain(self.paths(self.watches.keys_of(client.id)));
         watching.flat_map(of).chain([String::new()])
     }
 
@@ -171,16 +171,16 @@ impl Stats<'_> {
 
     fn metrics(&self) -> String {
         let (Traffic { received, sent }, (min, mean, max)) = (self.traffic(), self.latency.in_ms());
-        let Ensemble { open_files, max_open_files, synced_followers, voters, observers, mode, .. } = self.ensemble;
+        let EnsembleView { open_files, max_open_files, synced_followers, voters, observers, mode, .. } = self.ensemble;
         let mut lines = String::new();
         let mut line = |name: &str, value: &dyn std::fmt::Display| _ = writeln!(lines, "zk_{name}\t{value}");
         line("version", &VERSION);
         line("server_state", &self.mode());
         line(
             "peer_state",
-            &if *mode == Mode::Observer {
+            &if *mode == ServerMode::Observer {
                 "observing - broadcast"
-            } else if *mode == Mode::Follower {
+            } else if *mode == ServerMode::Follower {
                 "following - broadcast"
             } else {
                 "leading - broadcast"
@@ -212,7 +212,7 @@ impl Stats<'_> {
         }
         line("open_file_descriptor_count", open_files);
         line("max_file_descriptor_count", max_open_files);
-        if *mode == Mode::Leader {
+        if *mode == ServerMode::Leader {
             line("followers", &voters.len().saturating_sub(1));
             line("learners", &(voters.len().saturating_sub(1) + observers));
             line("leader_uptime", &self.uptime.as_millis());
@@ -237,7 +237,8 @@ impl Stats<'_> {
     }
 
     fn connections(&self, with_sessions: bool) -> String {
-        let line = |Client { peer, traffic: Traffic { received, sent }, outstanding, session, .. }: &Client| {
+        let line = |connection: &ConnectionInfo| {
+            let ConnectionInfo { peer, traffic: Traffic { received, sent }, outstanding, session, .. } = connection;
             let describe =
                 |(id, timeout): (SessionId, Duration)| format!(",sid={:#x},to={}", id.0, timeout.as_millis());
             let session = session.filter(|_| with_sessions).map(describe).unwrap_or_default();
@@ -268,15 +269,15 @@ impl Stats<'_> {
 
     fn mode(&self) -> &'static str {
         match self.ensemble.mode {
-            Mode::Standalone => "standalone",
-            Mode::Leader => "leader",
-            Mode::Follower => "follower",
-            Mode::Observer => "observer",
+            ServerMode::Standalone => "standalone",
+            ServerMode::Leader => "leader",
+            ServerMode::Follower => "follower",
+            ServerMode::Observer => "observer",
         }
     }
 }
 
-impl Client {
+impl ConnectionInfo {
     /// Returns the id of its session, as ZooKeeper writes it.
     fn name(&self) -> String {
         format!("{:#x}", self.session.map_or(0, |(id, _)| id.0))

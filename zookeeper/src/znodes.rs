@@ -11,7 +11,7 @@ use protocol::SessionId;
 use protocol::state::{self, AccessList, AccessRule, Caller, Life, Permissions, Principal, Tree, is_path};
 
 use crate::acl;
-use crate::wire::{Code, Part, Reply, Request, Stat};
+use crate::wire::{Code, MultiResult, Reply, Request, Stat};
 
 /// The znodes at one revision.
 #[derive(Clone, Debug, Default)]
@@ -24,7 +24,7 @@ pub(crate) struct Znodes {
 }
 
 /// The caller of a read, and the number of bytes that the reply may still have.
-pub(crate) struct Reading<'a> {
+pub(crate) struct ReadContext<'a> {
     pub(crate) caller: &'a Caller,
     pub(crate) session: SessionId,
     pub(crate) room: usize,
@@ -33,7 +33,7 @@ pub(crate) struct Reading<'a> {
 impl Znodes {
     /// Answers a request that only reads znodes. A reply that is too large is [`Code::MARSHALLING`]. It is found before
     /// the reply is complete, so its size does not matter.
-    pub(crate) fn read(&self, request: &Request, reading: &mut Reading<'_>) -> Result<Reply, Code> {
+    pub(crate) fn read(&self, request: &Request, reading: &mut ReadContext<'_>) -> Result<Reply, Code> {
         reading.take(REPLY_BYTES)?;
         match request {
             Request::Sync { path } => Ok(Reply::Path(path.clone(), None)),
@@ -66,7 +66,7 @@ impl Znodes {
                     Err(Code::MARSHALLING) => Err(Code::MARSHALLING),
                     result => Ok(result.map(|reply| (part.op(), reply))),
                 };
-                parts.iter().map(read).collect::<Result<Vec<Part>, _>>().map(Reply::Multi)
+                parts.iter().map(read).collect::<Result<Vec<MultiResult>, _>>().map(Reply::Multi)
             }
             _ => Err(Code::UNIMPLEMENTED),
         }
@@ -181,7 +181,7 @@ impl Znodes {
     }
 }
 
-impl Reading<'_> {
+impl ReadContext<'_> {
     fn take(&mut self, bytes: usize) -> Result<(), Code> {
         self.room.checked_sub(bytes).map(|left| self.room = left).ok_or(Code::MARSHALLING)
     }

@@ -9,20 +9,20 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use platform::conditions::measure_disk;
-use protocol::archive::Demand;
+use protocol::archive::DiskDemand;
 
 use crate::store::spare::{self, ARCHIVE};
 
 /// The measurement of the budget.
 #[derive(Default)]
-pub(super) struct Budget {
+pub(super) struct DiskBudget {
     /// The size of the files that would be evicted for the log, and the time of that measurement. It visits every file.
     evictable: Option<(u64, Instant)>,
 }
 
-impl Budget {
+impl DiskBudget {
     /// Returns the budget in bytes for an archive that has `used` bytes. A disk of unknown size has no limit.
-    pub(super) fn measure(&mut self, data: &Path, used: u64, demand: Demand) -> u64 {
+    pub(super) fn measure(&mut self, data: &Path, used: u64, demand: DiskDemand) -> u64 {
         let has_own_disk = has_own_disk(data);
         let Ok(disk) = measure_disk(&if has_own_disk { data.join(ARCHIVE) } else { data.to_owned() }) else {
             return u64::MAX;

@@ -10,24 +10,24 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use protocol::archive::{ArchiveDisk, Catalog, Contents, Demand, FileName, ReadError, Space};
+use protocol::archive::{ArchiveDisk, ArchiveSpace, BundleContents, Catalog, DiskDemand, FileName, ReadError};
 
-use super::budget::{Budget, has_own_disk};
+use super::budget::{DiskBudget, has_own_disk};
 use crate::store::spare::{self, ARCHIVE, Worth};
 
 /// The archive of one node.
-pub(crate) struct Directory {
+pub(crate) struct ArchiveDirectory {
     data: PathBuf,
     /// The size of each file, in bytes.
     sizes: BTreeMap<FileName, u64>,
-    budget: Budget,
+    budget: DiskBudget,
     /// The open directory, which holds the lock.
     lock: Option<File>,
 }
 
-impl Directory {
+impl ArchiveDirectory {
     pub(crate) fn new(data: &Path) -> Self {
-        Self { data: data.to_owned(), sizes: BTreeMap::new(), budget: Budget::default(), lock: None }
+        Self { data: data.to_owned(), sizes: BTreeMap::new(), budget: DiskBudget::default(), lock: None }
     }
 
     fn path(&self, file: FileName) -> PathBuf {
@@ -92,7 +92,7 @@ impl Directory {
     }
 }
 
-impl ArchiveDisk for Directory {
+impl ArchiveDisk for ArchiveDirectory {
     fn list(&mut self) -> Result<Vec<FileName>, String> {
         let directory = self.data.join(ARCHIVE);
         self.lock().map_err(|error| words("open", &directory, &error))?;
@@ -127,9 +127,9 @@ impl ArchiveDisk for Directory {
         Ok(())
     }
 
-    fn space(&mut self, demand: Demand) -> Space {
+    fn space(&mut self, demand: DiskDemand) -> ArchiveSpace {
         let used = self.sizes.values().sum();
-        Space { used, budget: self.budget.measure(&self.data, used, demand) }
+        ArchiveSpace { used, budget: self.budget.measure(&self.data, used, demand) }
     }
 }
 
@@ -143,7 +143,8 @@ pub(crate) fn count_missing_results(data: &Path, catalog: &Catalog) -> Result<u6
     let mut missing = 0;
     for listed in catalog.stored_files() {
         let found = paths.range(FileName { tasks: 0, ..listed }..=FileName { tasks: u32::MAX, ..listed }).next();
-        let contents = found.map(|(name, path)| Contents::read(*name, &mut |offset, len| read(path, offset, len)));
+        let contents =
+            found.map(|(name, path)| BundleContents::read(*name, &mut |offset, len| read(path, offset, len)));
         missing += u64::from(match contents {
             Some(Ok(contents)) => contents.unreadable(),
             Some(Err(ReadError::Failed(why))) => return Err(why),
@@ -204,27 +205,27 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let old = data.path().join(OLD_RESULTS);
         fs::create_dir(&old).and_then(|()| fs::write(old.join(FILE.to_string()), "content")).unwrap();
-        let mut directory = Directory::new(data.path());
+        let mut directory = ArchiveDirectory::new(data.path());
         assert_eq!(directory.list(), Ok(vec![FILE]));
         assert_eq!(directory.read(FILE, 0, 100), Ok("content".into()));
-        assert_eq!(directory.space(Demand::default()).used, 7);
+        assert_eq!(directory.space(DiskDemand::default()).used, 7);
         assert!(!old.exists());
     }
 
     #[test]
     fn a_copy_of_a_data_directory_cannot_use_the_archive_of_the_running_original() {
         let [original, copy] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let mut running = Directory::new(original.path());
+        let mut running = ArchiveDirectory::new(original.path());
         running.write(FILE, b"content", true).unwrap();
         std::os::unix::fs::symlink(original.path().join(ARCHIVE), copy.path().join(ARCHIVE)).unwrap();
-        assert!(Directory::new(copy.path()).list().unwrap_err().ends_with("another node uses this directory"));
+        assert!(ArchiveDirectory::new(copy.path()).list().unwrap_err().ends_with("another node uses this directory"));
     }
 
     #[test]
     fn a_directory_that_cannot_be_listed_is_not_empty() {
         let data = tempfile::tempdir().unwrap();
-        assert_eq!(Directory::new(data.path()).list(), Ok(Vec::new()));
+        assert_eq!(ArchiveDirectory::new(data.path()).list(), Ok(Vec::new()));
         std::os::unix::fs::symlink("unmounted", data.path().join(ARCHIVE)).unwrap();
-        assert!(Directory::new(data.path()).list().unwrap_err().starts_with("cannot list"));
+        assert!(ArchiveDirectory::new(data.path()).list().unwrap_err().starts_with("cannot list"));
     }
 }

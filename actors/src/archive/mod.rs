@@ -14,11 +14,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
-use protocol::archive::{ArchiveSettings, Archiver, Health, Losses, Work};
+use protocol::archive::{ArchiveHealth, ArchiveSettings, ArchiveWork, Archiver, Losses};
 use protocol::effects::Effects;
 use tokio::sync::oneshot;
 
-pub(crate) use self::directory::{Directory, count_missing_results};
+pub(crate) use self::directory::{ArchiveDirectory, count_missing_results};
 use crate::fatal::Fatal;
 use crate::outbound::Outbound;
 
@@ -28,13 +28,13 @@ pub struct ArchiveHandle(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    inbox: Mutex<Inbox>,
+    inbox: Mutex<WorkQueue>,
     has_work: Condvar,
 }
 
 #[derive(Default)]
-struct Inbox {
-    work: Vec<Work>,
+struct WorkQueue {
+    work: Vec<ArchiveWork>,
     /// The callers that wait until no file has a removed task.
     erasers: Vec<oneshot::Sender<Result<(), String>>>,
     /// True if the thread lacks files, or has not compared them with the newest catalog yet.
@@ -59,7 +59,7 @@ impl ArchiveThread {
         fatal: Fatal,
     ) -> io::Result<Self> {
         let (handle, (end, has_ended)) = (ArchiveHandle::default(), oneshot::channel());
-        let (directory, inbox) = (data.map(Directory::new), handle.clone());
+        let (directory, inbox) = (data.map(ArchiveDirectory::new), handle.clone());
         std::thread::Builder::new().name("tenure-archive".into()).spawn(move || {
             fatal.catch("the archiver", || {
                 inbox.serve(Archiver::new(outbound.node(), settings, directory), &outbound);
@@ -109,21 +109,21 @@ impl ArchiveHandle {
     }
 
     /// Passes work on to the thread. Reads that find no room are refused.
-    pub(crate) fn push(&self, work: Vec<Work>, outbound: &Outbound) {
+    pub(crate) fn push(&self, work: Vec<ArchiveWork>, outbound: &Outbound) {
         if work.is_empty() {
             return;
         }
         let (mut inbox, mut effects) = (self.0.inbox.lock(), Effects::new());
         for item in work {
             match item {
-                Work::Follow(_) => {
-                    inbox.work.retain(|earlier| !matches!(earlier, Work::Follow(_)));
+                ArchiveWork::Follow(_) => {
+                    inbox.work.retain(|earlier| !matches!(earlier, ArchiveWork::Follow(_)));
                     inbox.work.push(item);
                     inbox.is_behind = true;
                 }
                 _ if inbox.work.len() < WAITING_MAX => inbox.work.push(item),
-                Work::Read(question) => question.refuse(&mut effects),
-                Work::Message(..) => {}
+                ArchiveWork::Read(question) => question.refuse(&mut effects),
+                ArchiveWork::Message(..) => {}
             }
         }
         drop(inbox);
@@ -131,12 +131,12 @@ impl ArchiveHandle {
         send(&mut effects, outbound);
     }
 
-    fn serve(&self, mut archiver: Archiver<Directory>, outbound: &Outbound) {
-        let (mut effects, mut shown, mut erasers) = (Effects::new(), Health::default(), Vec::new());
+    fn serve(&self, mut archiver: Archiver<ArchiveDirectory>, outbound: &Outbound) {
+        let (mut effects, mut shown, mut erasers) = (Effects::new(), ArchiveHealth::default(), Vec::new());
         show(&shown, &shown);
         loop {
             let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
-            let is_idle = |inbox: &mut Inbox| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
+            let is_idle = |inbox: &mut WorkQueue| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
             let mut inbox = self.0.inbox.lock();
             self.0.has_work.wait_while_for(&mut inbox, is_idle, wait);
             if inbox.is_closed {
@@ -148,7 +148,7 @@ impl ArchiveHandle {
             archiver.step(outbound.clock().now(), work, &mut effects);
             send(&mut effects, outbound);
             let mut inbox = self.0.inbox.lock();
-            let has_news = inbox.work.iter().any(|work| matches!(work, Work::Follow(_)));
+            let has_news = inbox.work.iter().any(|work| matches!(work, ArchiveWork::Follow(_)));
             inbox.is_behind = has_news || archiver.is_catching_up(outbound.clock().now());
             let health = archiver.health();
             inbox.failure.clone_from(&health.failure);
@@ -175,7 +175,7 @@ fn send(effects: &mut Effects, outbound: &Outbound) {
 }
 
 /// Shows the condition of the files in the metrics, and its changes in the log.
-fn show(before: &Health, health: &Health) {
+fn show(before: &ArchiveHealth, health: &ArchiveHealth) {
     metrics::gauge!("tenure_archive_failing").set(if health.failure.is_some() { 1.0 } else { 0.0 });
     metrics::gauge!("tenure_archive_missing_files").set(health.missing as f64);
     metrics::gauge!("tenure_archive_lost_files").set(health.losses.files as f64);

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The numbers of dropped messages and connections since the start, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct DropCounts {
     /// Control messages for which the window had no room.
     pub control_full: u64,
     /// Messages of a link that was replaced by a newer one.
@@ -27,9 +27,9 @@ pub(super) enum Dropped {
     Stranger,
 }
 
-/// The atomic counters behind [`Counts`].
+/// The atomic counters behind [`DropCounts`].
 #[derive(Debug, Default)]
-pub(super) struct Counters {
+pub(super) struct DropCounters {
     control_full: AtomicU64,
     stale: AtomicU64,
     foreign: AtomicU64,
@@ -37,7 +37,7 @@ pub(super) struct Counters {
     strangers: AtomicU64,
 }
 
-impl Counters {
+impl DropCounters {
     pub(super) fn count(&self, why: Dropped) {
         let (counter, label) = match why {
             Dropped::ControlFull => (&self.control_full, "control_full"),
@@ -50,8 +50,8 @@ impl Counters {
         metrics::counter!("tenure_links_dropped_total", "why" => label).increment(1);
     }
 
-    pub(super) fn read(&self) -> Counts {
-        Counts {
+    pub(super) fn read(&self) -> DropCounts {
+        DropCounts {
             control_full: self.control_full.load(Ordering::Relaxed),
             stale: self.stale.load(Ordering::Relaxed),
             foreign: self.foreign.load(Ordering::Relaxed),

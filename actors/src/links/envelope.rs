@@ -12,7 +12,7 @@ use bytes::Bytes;
 use protocol::{ClusterId, Incarnation, NodeId, wire};
 use serde::{Deserialize, Serialize};
 
-use super::Class;
+use super::MessageClass;
 use super::window::Total;
 
 /// One frame of a link.
@@ -40,9 +40,9 @@ pub(super) struct Envelope {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Body {
     /// A whole message. If it is lost, the state machines send what matters again.
-    Whole { class: Class, bytes: Bytes },
+    Whole { class: MessageClass, bytes: Bytes },
     /// A piece of a longer message, in order. The first piece contains the length of the whole message.
-    Piece { class: Class, total: Option<u32>, is_last: bool, bytes: Bytes },
+    Piece { class: MessageClass, total: Option<u32>, is_last: bool, bytes: Bytes },
     /// The totals that the receiver has handled so far, by class. They need no credit themselves. They are cumulative,
     /// so a lost or repeated one does no harm.
     Credit([Total; 3]),
@@ -102,13 +102,13 @@ mod tests {
     #[test]
     fn the_longest_piece_and_the_longest_header_fit() {
         let bytes = Bytes::from(vec![7; MAX_PIECE]);
-        let longest = envelope(Body::Piece { class: Class::Bulk, total: Some(u32::MAX), is_last: true, bytes });
+        let longest = envelope(Body::Piece { class: MessageClass::Bulk, total: Some(u32::MAX), is_last: true, bytes });
         assert_eq!(Envelope::decode(&longest.encode()), Ok(longest));
     }
 
     #[test]
     fn the_layout_is_what_it_was() {
-        let mut small = envelope(Body::Whole { class: Class::Data, bytes: Bytes::from_static(b"hi") });
+        let mut small = envelope(Body::Whole { class: MessageClass::Data, bytes: Bytes::from_static(b"hi") });
         small.cluster = ClusterId(1);
         small.from = NodeId(2);
         small.from_incarnation = Incarnation(3);

@@ -57,7 +57,7 @@ pub enum LinkFault {
 
 /// The recent failures of the links to each process.
 #[derive(Default)]
-pub(super) struct Failures(BTreeMap<(NodeId, Incarnation), Streak>);
+pub(super) struct LinkFailures(BTreeMap<(NodeId, Incarnation), Streak>);
 
 struct Streak {
     count: u32,
@@ -88,7 +88,7 @@ impl LinkFault {
     }
 }
 
-impl Failures {
+impl LinkFailures {
     /// Notes the end of a link of this age. Returns the cause if the failures in a row should be logged.
     pub(super) fn note(&mut self, peer: Peer, why: Closed, age: Duration, now: Instant) -> Option<LinkFault> {
         let fault = match why {
@@ -151,13 +151,14 @@ const SHORT_LIFE: Duration = Duration::from_secs(10);
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::links::Role;
+    use crate::links::LinkRole;
 
     #[test]
     fn only_repeated_failures_with_one_process_are_reported_until_they_stop() {
         let addr = ([127, 0, 0, 1], 1).into();
-        let peer = |run| Peer { node: NodeId(2), incarnation: Incarnation(run), role: Role::Node, generation: 1, addr };
-        let (mut failures, now) = (Failures::default(), Instant::now());
+        let peer =
+            |run| Peer { node: NodeId(2), incarnation: Incarnation(run), role: LinkRole::Node, generation: 1, addr };
+        let (mut failures, now) = (LinkFailures::default(), Instant::now());
         for run in 1..10 {
             assert_eq!(failures.note(peer(run), Closed::ByPeer, Duration::ZERO, now), None, "the peer restarts");
             assert_eq!(failures.note(peer(0), Closed::ByPeer, SHORT_LIFE, now), None);
@@ -175,9 +176,9 @@ mod tests {
     #[test]
     fn a_dropped_connection_is_reported_at_once_and_other_stalls_from_the_third() {
         let addr = ([127, 0, 0, 1], 1).into();
-        let peer = Peer { node: NodeId(2), incarnation: Incarnation(1), role: Role::Node, generation: 1, addr };
+        let peer = Peer { node: NodeId(2), incarnation: Incarnation(1), role: LinkRole::Node, generation: 1, addr };
         let faults = |is_dropped: bool| {
-            let (mut failures, now) = (Failures::default(), Instant::now());
+            let (mut failures, now) = (LinkFailures::default(), Instant::now());
             [(); 3].map(|()| {
                 if is_dropped {
                     failures.note_dropped(peer, now);

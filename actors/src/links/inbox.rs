@@ -14,17 +14,17 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use super::counts::Dropped;
 use super::link::{Common, Link};
 use super::window::Total;
-use super::{Class, LinkEvent};
+use super::{LinkEvent, MessageClass};
 
 /// The receiving end of all links of a process.
 pub struct Inbox {
-    items: UnboundedReceiver<Item>,
+    items: UnboundedReceiver<InboxItem>,
     common: Arc<Common>,
 }
 
 /// The part of a peer's window that a message uses. Dropping it gives that part back. The default uses none.
 #[derive(Default)]
-pub struct Credit(Option<(Arc<Link>, Class, Total)>);
+pub struct Credit(Option<(Arc<Link>, MessageClass, Total)>);
 
 impl Drop for Credit {
     fn drop(&mut self) {
@@ -35,11 +35,11 @@ impl Drop for Credit {
 }
 
 /// An entry of the inbox.
-pub(super) enum Item {
+pub(super) enum InboxItem {
     Event(LinkEvent),
     Message {
         link: Arc<Link>,
-        class: Class,
+        class: MessageClass,
         body: Bytes,
         /// The part of the window that it uses.
         held: Total,
@@ -49,7 +49,7 @@ pub(super) enum Item {
 }
 
 impl Inbox {
-    pub(super) fn new(items: UnboundedReceiver<Item>, common: Arc<Common>) -> Self {
+    pub(super) fn new(items: UnboundedReceiver<InboxItem>, common: Arc<Common>) -> Self {
         Self { items, common }
     }
 
@@ -62,7 +62,7 @@ impl Inbox {
     pub async fn take(&mut self) -> Option<(LinkEvent, Credit)> {
         loop {
             match self.items.recv().await {
-                None | Some(Item::End) => return None,
+                None | Some(InboxItem::End) => return None,
                 Some(item) => {
                     if let Some(taken) = self.open(item) {
                         return Some(taken);
@@ -94,18 +94,18 @@ impl Inbox {
         self.items.is_empty()
     }
 
-    fn open(&mut self, item: Item) -> Option<(LinkEvent, Credit)> {
+    fn open(&mut self, item: InboxItem) -> Option<(LinkEvent, Credit)> {
         match item {
-            Item::End => {
+            InboxItem::End => {
                 self.items.close();
                 None
             }
-            Item::Event(event) => Some((event, Credit::default())),
-            Item::Message { link, .. } if link.is_superseded() => {
+            InboxItem::Event(event) => Some((event, Credit::default())),
+            InboxItem::Message { link, .. } if link.is_superseded() => {
                 self.common.counters.count(Dropped::Stale);
                 None
             }
-            Item::Message { link, class, body, held } => {
+            InboxItem::Message { link, class, body, held } => {
                 let event = LinkEvent::Message { peer: link.peer, class, body };
                 Some((event, Credit(Some((link, class, held)))))
             }
@@ -113,7 +113,7 @@ impl Inbox {
     }
 }
 
-impl std::fmt::Debug for Item {
+impl std::fmt::Debug for InboxItem {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Event(event) => event.fmt(f),

@@ -21,11 +21,11 @@ use protocol::{ClusterId, Incarnation, NodeId, wire};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::counts::{Counters, Dropped};
+use super::counts::{DropCounters, Dropped};
 use super::envelope::{Body, Envelope, MAX_PIECE, VERSION};
-use super::inbox::Item;
-use super::window::{Ledger, Total, Window, cost, limit};
-use super::{Class, Closed, LinkEvent, Peer, SendError};
+use super::inbox::InboxItem;
+use super::window::{ReceiveWindow, SendWindow, Total, cost, limit};
+use super::{Closed, LinkEvent, MessageClass, Peer, SendError};
 
 /// The longest message of the control class, in bytes.
 pub const MAX_CONTROL: usize = MAX_PIECE;
@@ -36,7 +36,7 @@ pub(super) trait Wire: Send + Sync {
     fn is_ready(&self) -> bool;
     /// Returns true if the peer reads [`Body::Bundle`]. Those of earlier releases do not.
     fn takes_bundles(&self) -> bool;
-    /// Returns true if the peer reads [`Class::Application`]. Those of earlier releases do not.
+    /// Returns true if the peer reads [`MessageClass::Application`]. Those of earlier releases do not.
     fn takes_application(&self) -> bool;
     /// Sends one frame.
     fn put(&self, frame: Vec<u8>);
@@ -56,8 +56,8 @@ pub(super) struct Common {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub cluster: RwLock<ClusterId>,
-    pub counters: Counters,
-    pub events: UnboundedSender<Item>,
+    pub counters: DropCounters,
+    pub events: UnboundedSender<InboxItem>,
 }
 
 /// A link between this process and one process of a peer.
@@ -84,26 +84,26 @@ pub(super) struct Link {
 }
 
 struct State {
-    phase: Phase,
+    phase: LinkPhase,
     /// The reason why the link ended, if it was up before.
     ended_by: Option<Closed>,
     /// The position of a byte that has stayed unacknowledged for too long.
     stalled_at: Option<u64>,
-    outgoing: [Outgoing; 4],
+    outgoing: [SendState; 4],
     incoming: [Incoming; 4],
-    bundle: Bundle,
+    bundle: MessageBundle,
 }
 
 /// Messages of the data class that will share a frame.
 #[derive(Default)]
-struct Bundle {
+struct MessageBundle {
     messages: Vec<Bytes>,
     /// Their cost in the window, which is more than their length in the frame.
     cost: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum LinkPhase {
     /// Both sides agreed on the link, but it cannot be used yet.
     Reserved,
     Up,
@@ -112,9 +112,9 @@ enum Phase {
     Closed,
 }
 
-struct Outgoing {
-    class: Class,
-    window: Window,
+struct SendState {
+    class: MessageClass,
+    window: SendWindow,
     /// The part of a long message that waits for credit.
     rest: Bytes,
     /// True if a sender got `Busy` and must be told when there is room.
@@ -122,8 +122,8 @@ struct Outgoing {
 }
 
 struct Incoming {
-    class: Class,
-    ledger: Ledger,
+    class: MessageClass,
+    ledger: ReceiveWindow,
     /// The length of the message that is being joined, in bytes. Zero if there is none.
     total: usize,
     buffer: Vec<u8>,
@@ -140,14 +140,14 @@ impl Link {
         common: Arc<Common>,
         wire: Box<dyn Wire>,
     ) -> Arc<Self> {
-        let classes = [Class::Control, Class::Data, Class::Bulk, Class::Application];
+        let classes = [MessageClass::Control, MessageClass::Data, MessageClass::Bulk, MessageClass::Application];
         let state = State {
-            phase: Phase::Reserved,
+            phase: LinkPhase::Reserved,
             ended_by: None,
             stalled_at: None,
-            outgoing: classes.map(Outgoing::new),
+            outgoing: classes.map(SendState::new),
             incoming: classes.map(Incoming::new),
-            bundle: Bundle::default(),
+            bundle: MessageBundle::default(),
         };
         Arc::new(Self {
             peer,
@@ -170,20 +170,20 @@ impl Link {
         self.raise_locked(&mut self.state.lock());
     }
 
-    pub(super) fn send(&self, class: Class, body: Bytes) -> Result<(), SendError> {
-        let longest = if class == Class::Control { MAX_CONTROL } else { wire::MAX_ENCODED };
+    pub(super) fn send(&self, class: MessageClass, body: Bytes) -> Result<(), SendError> {
+        let longest = if class == MessageClass::Control { MAX_CONTROL } else { wire::MAX_ENCODED };
         if body.len() > longest {
             return Err(SendError::TooLong { len: body.len() });
         }
         let mut state = self.state.lock();
-        if state.phase != Phase::Up || (class == Class::Application && !self.wire.takes_application()) {
+        if state.phase != LinkPhase::Up || (class == MessageClass::Application && !self.wire.takes_application()) {
             return Err(SendError::NoLink);
         }
         self.put_bundle(&mut state.bundle);
         let outgoing = &mut state.outgoing[class as usize];
         let first = body.len().min(MAX_PIECE);
         if !outgoing.take(first) {
-            if class == Class::Control {
+            if class == MessageClass::Control {
                 self.common.counters.count(Dropped::ControlFull);
                 return Ok(());
             }
@@ -202,12 +202,12 @@ impl Link {
 
     /// Adds a message to the bundle, or sends it if it cannot be in one. Returns true if it is the first of a bundle, so
     /// that the link must be flushed.
-    pub(super) fn gather(&self, class: Class, body: Bytes) -> Result<bool, SendError> {
-        if class != Class::Data || body.len() > MAX_PIECE || !self.wire.takes_bundles() {
+    pub(super) fn gather(&self, class: MessageClass, body: Bytes) -> Result<bool, SendError> {
+        if class != MessageClass::Data || body.len() > MAX_PIECE || !self.wire.takes_bundles() {
             return self.send(class, body).map(|()| false);
         }
         let mut state = self.state.lock();
-        let State { phase: Phase::Up, outgoing, bundle, .. } = &mut *state else { return Err(SendError::NoLink) };
+        let State { phase: LinkPhase::Up, outgoing, bundle, .. } = &mut *state else { return Err(SendError::NoLink) };
         let outgoing = &mut outgoing[class as usize];
         if !outgoing.take(body.len()) {
             return Err(outgoing.busy());
@@ -227,13 +227,13 @@ impl Link {
 
     /// Handles the content of an envelope from the peer. On an error the peer broke the rules, and the link must be
     /// closed.
-    pub(super) fn receive(self: &Arc<Self>, body: Body) -> Result<Heard, Closed> {
+    pub(super) fn receive(self: &Arc<Self>, body: Body) -> Result<EnvelopeMeaning, Closed> {
         let mut state = self.state.lock();
         // The peer may see the link ready earlier than this side.
         self.raise_locked(&mut state);
-        if !matches!(state.phase, Phase::Up | Phase::Leaving) {
+        if !matches!(state.phase, LinkPhase::Up | LinkPhase::Leaving) {
             self.common.counters.count(Dropped::Stale);
-            return Ok(Heard::Something);
+            return Ok(EnvelopeMeaning::Something);
         }
         self.note_stir(&body);
         match body {
@@ -245,23 +245,23 @@ impl Link {
                 }
             }
             Body::Bundle(messages) => {
-                let incoming = &mut state.incoming[Class::Data as usize];
+                let incoming = &mut state.incoming[MessageClass::Data as usize];
                 messages.into_iter().try_for_each(|bytes| self.receive_whole(incoming, bytes))?;
             }
             Body::Credit(totals) => self.receive_credit(&mut state.outgoing, &totals),
             Body::ApplicationCredit(total) => {
-                self.receive_credit(&mut state.outgoing[Class::Application as usize..], &[total]);
+                self.receive_credit(&mut state.outgoing[MessageClass::Application as usize..], &[total]);
             }
-            Body::Bye => return Ok(Heard::Goodbye),
+            Body::Bye => return Ok(EnvelopeMeaning::Goodbye),
         }
-        Ok(Heard::Something)
+        Ok(EnvelopeMeaning::Something)
     }
 
     /// Gives back the credit of a message that the consumer has handled.
-    pub(super) fn free(&self, class: Class, held: Total) {
+    pub(super) fn free(&self, class: MessageClass, held: Total) {
         let mut state = self.state.lock();
         let is_due = state.incoming[class as usize].ledger.free(held.messages, held.bytes);
-        if is_due && matches!(state.phase, Phase::Up | Phase::Leaving) {
+        if is_due && matches!(state.phase, LinkPhase::Up | LinkPhase::Leaving) {
             self.announce(&mut state, class);
         }
     }
@@ -279,8 +279,8 @@ impl Link {
     /// Sends a frame without new information.
     pub(super) fn nudge(&self) {
         let mut state = self.state.lock();
-        if state.phase == Phase::Up {
-            self.announce(&mut state, Class::Control);
+        if state.phase == LinkPhase::Up {
+            self.announce(&mut state, MessageClass::Control);
         }
     }
 
@@ -288,7 +288,7 @@ impl Link {
     /// again.
     pub(super) fn leave(&self) -> bool {
         let mut state = self.state.lock();
-        if state.phase != Phase::Up {
+        if state.phase != LinkPhase::Up {
             return true;
         }
         if state.outgoing.iter().any(|outgoing| !outgoing.rest.is_empty()) {
@@ -296,26 +296,26 @@ impl Link {
         }
         self.put_bundle(&mut state.bundle);
         self.put(Body::Bye);
-        state.phase = Phase::Leaving;
+        state.phase = LinkPhase::Leaving;
         true
     }
 
     /// Closes the link, and reports it if it was reported as up. Returns false if it was closed before.
     pub(super) fn close(&self, why: Closed) -> bool {
         let mut state = self.state.lock();
-        let phase = mem::replace(&mut state.phase, Phase::Closed);
-        state.bundle = Bundle::default();
+        let phase = mem::replace(&mut state.phase, LinkPhase::Closed);
+        state.bundle = MessageBundle::default();
         for outgoing in &mut state.outgoing {
             outgoing.rest = Bytes::new();
         }
         for incoming in &mut state.incoming {
             incoming.buffer = Vec::new();
         }
-        let why = if phase == Phase::Leaving { Closed::BySelf } else { why };
+        let why = if phase == LinkPhase::Leaving { Closed::BySelf } else { why };
         match phase {
-            Phase::Closed => return false,
-            Phase::Reserved => {}
-            Phase::Up | Phase::Leaving => {
+            LinkPhase::Closed => return false,
+            LinkPhase::Reserved => {}
+            LinkPhase::Up | LinkPhase::Leaving => {
                 state.ended_by = Some(why);
                 self.report(LinkEvent::Down { peer: self.peer, why });
             }
@@ -334,11 +334,11 @@ impl Link {
     }
 
     pub(super) fn is_up(&self) -> bool {
-        self.state.lock().phase == Phase::Up
+        self.state.lock().phase == LinkPhase::Up
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.state.lock().phase == Phase::Closed
+        self.state.lock().phase == LinkPhase::Closed
     }
 
     /// Returns the reason why the link ended, if it was up before.
@@ -366,8 +366,8 @@ impl Link {
     }
 
     fn raise_locked(&self, state: &mut State) {
-        if state.phase == Phase::Reserved && self.wire.is_ready() {
-            state.phase = Phase::Up;
+        if state.phase == LinkPhase::Reserved && self.wire.is_ready() {
+            state.phase = LinkPhase::Up;
             self.report(LinkEvent::Up(self.peer));
         }
     }
@@ -411,7 +411,7 @@ impl Link {
         Ok(is_due)
     }
 
-    fn receive_credit(&self, classes: &mut [Outgoing], totals: &[Total]) {
+    fn receive_credit(&self, classes: &mut [SendState], totals: &[Total]) {
         for (outgoing, &freed) in classes.iter_mut().zip(totals) {
             if outgoing.window.credit(freed) {
                 self.pump(outgoing);
@@ -423,7 +423,7 @@ impl Link {
     }
 
     /// Sends waiting pieces until the credit is used up.
-    fn pump(&self, outgoing: &mut Outgoing) {
+    fn pump(&self, outgoing: &mut SendState) {
         while !outgoing.rest.is_empty() {
             let length = outgoing.rest.len().min(MAX_PIECE);
             if !outgoing.window.take(cost(length)) {
@@ -436,20 +436,20 @@ impl Link {
     }
 
     /// Sends the credit of a class. The cluster's own three classes share one frame.
-    fn announce(&self, state: &mut State, class: Class) {
-        let mut credit = |class: Class| state.incoming[class as usize].ledger.announce();
+    fn announce(&self, state: &mut State, class: MessageClass) {
+        let mut credit = |class: MessageClass| state.incoming[class as usize].ledger.announce();
         self.put(match class {
-            Class::Application => Body::ApplicationCredit(credit(class)),
-            _ => Body::Credit([Class::Control, Class::Data, Class::Bulk].map(credit)),
+            MessageClass::Application => Body::ApplicationCredit(credit(class)),
+            _ => Body::Credit([MessageClass::Control, MessageClass::Data, MessageClass::Bulk].map(credit)),
         });
     }
 
-    fn deliver(self: &Arc<Self>, class: Class, body: Bytes, held: Total) {
-        let _ = self.common.events.send(Item::Message { link: self.clone(), class, body, held });
+    fn deliver(self: &Arc<Self>, class: MessageClass, body: Bytes, held: Total) {
+        let _ = self.common.events.send(InboxItem::Message { link: self.clone(), class, body, held });
     }
 
-    fn put_bundle(&self, bundle: &mut Bundle) {
-        let Bundle { messages, .. } = mem::take(bundle);
+    fn put_bundle(&self, bundle: &mut MessageBundle) {
+        let MessageBundle { messages, .. } = mem::take(bundle);
         if !messages.is_empty() {
             self.put(Body::Bundle(messages));
         }
@@ -474,28 +474,28 @@ impl Link {
 
     fn note_stir(&self, body: &Body) {
         match body {
-            Body::Whole { class, .. } | Body::Piece { class, .. } if *class == Class::Control => {}
+            Body::Whole { class, .. } | Body::Piece { class, .. } if *class == MessageClass::Control => {}
             Body::Whole { .. } | Body::Piece { .. } | Body::Bundle(_) => self.stir.notify_one(),
             Body::Credit(_) | Body::ApplicationCredit(_) | Body::Bye => {}
         }
     }
 
     fn report(&self, event: LinkEvent) {
-        let _ = self.common.events.send(Item::Event(event));
+        let _ = self.common.events.send(InboxItem::Event(event));
     }
 }
 
 /// The meaning of an envelope for the link as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Heard {
+pub(super) enum EnvelopeMeaning {
     Something,
     /// The peer closes the link and sends nothing more.
     Goodbye,
 }
 
-impl Outgoing {
-    fn new(class: Class) -> Self {
-        Self { class, window: Window::new(class), rest: Bytes::new(), owes_writable: false }
+impl SendState {
+    fn new(class: MessageClass) -> Self {
+        Self { class, window: SendWindow::new(class), rest: Bytes::new(), owes_writable: false }
     }
 
     /// Takes credit for the first frame of a message. Returns false if there is none, or if an earlier message waits.
@@ -511,12 +511,12 @@ impl Outgoing {
 }
 
 impl Incoming {
-    fn new(class: Class) -> Self {
-        Self { class, ledger: Ledger::new(class), total: 0, buffer: Vec::new(), held: Total::default() }
+    fn new(class: MessageClass) -> Self {
+        Self { class, ledger: ReceiveWindow::new(class), total: 0, buffer: Vec::new(), held: Total::default() }
     }
 
     fn begin(&mut self, total: usize) -> Result<(), Closed> {
-        if self.class == Class::Control || total <= MAX_PIECE || total > wire::MAX_ENCODED {
+        if self.class == MessageClass::Control || total <= MAX_PIECE || total > wire::MAX_ENCODED {
             return Err(Closed::Violation);
         }
         self.total = total;

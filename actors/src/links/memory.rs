@@ -26,13 +26,15 @@ use tokio::time::Instant;
 
 use super::inbox::Inbox;
 use super::link::{Link, Wire};
-use super::table::{Newcomer, Table, are_compatible, next_generation};
-use super::{Class, Closed, Counts, Identity, LinkEvent, Links, Peer, Refusal, Role, SendError, Target};
+use super::table::{LinkTable, NewPeer, are_compatible, next_generation};
+use super::{
+    Closed, DialTarget, DropCounts, LinkEvent, LinkIdentity, LinkRole, Links, MessageClass, Peer, Refusal, SendError,
+};
 
 /// The network between the nodes of one process.
 #[derive(Clone)]
 pub struct Hub {
-    world: Arc<Mutex<World>>,
+    world: Arc<Mutex<NetworkState>>,
     /// Counts the changes of the network and wakes the couriers.
     changes: watch::Sender<u64>,
     /// Time after which a link without any data is closed.
@@ -42,22 +44,22 @@ pub struct Hub {
 /// The links of one node of a [`Hub`].
 pub struct MemoryLinks {
     hub: Hub,
-    table: Arc<Table>,
+    table: Arc<LinkTable>,
     addr: SocketAddr,
 }
 
 #[derive(Default)]
-struct World {
-    members: BTreeMap<NodeId, Member>,
+struct NetworkState {
+    members: BTreeMap<NodeId, NetworkMember>,
     cuts: BTreeSet<(NodeId, NodeId)>,
     lags: BTreeMap<(NodeId, NodeId), Duration>,
     next_port: u16,
 }
 
-struct Member {
-    table: Arc<Table>,
+struct NetworkMember {
+    table: Arc<LinkTable>,
     addr: SocketAddr,
-    targets: Vec<Target>,
+    targets: Vec<DialTarget>,
     /// The last event reported for each address, so that it is not repeated.
     said: BTreeMap<SocketAddr, LinkEvent>,
 }
@@ -84,14 +86,14 @@ impl Hub {
 
     /// Adds a node, at `addr` or at a new address. An earlier process of the same node is killed first. Must be called
     /// on a tokio runtime.
-    pub fn join(&self, identity: Identity, addr: Option<SocketAddr>) -> (MemoryLinks, Inbox) {
+    pub fn join(&self, identity: LinkIdentity, addr: Option<SocketAddr>) -> (MemoryLinks, Inbox) {
         self.kill(identity.node);
         let node = identity.node;
-        let (table, inbox) = Table::new(identity);
+        let (table, inbox) = LinkTable::new(identity);
         let mut world = self.world.lock();
         world.next_port += 1;
         let addr = addr.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, world.next_port)));
-        let member = Member { table: table.clone(), addr, targets: Vec::new(), said: BTreeMap::new() };
+        let member = NetworkMember { table: table.clone(), addr, targets: Vec::new(), said: BTreeMap::new() };
         world.members.insert(node, member);
         drop(world);
         self.reconcile();
@@ -146,7 +148,7 @@ impl Hub {
     }
 
     /// Removes a node, unless a newer process of it has joined meanwhile.
-    fn forget(&self, node: NodeId, table: &Arc<Table>) {
+    fn forget(&self, node: NodeId, table: &Arc<LinkTable>) {
         let mut world = self.world.lock();
         if world.members.get(&node).is_some_and(|member| Arc::ptr_eq(&member.table, table)) {
             world.members.remove(&node);
@@ -160,7 +162,7 @@ impl Hub {
     /// Makes every link that a node wants and that is possible.
     fn reconcile(&self) {
         let mut world = self.world.lock();
-        let wishes: Vec<(NodeId, Target)> = world
+        let wishes: Vec<(NodeId, DialTarget)> = world
             .members
             .iter()
             .flat_map(|(node, member)| member.targets.iter().map(|target| (*node, *target)))
@@ -170,7 +172,7 @@ impl Hub {
         }
     }
 
-    fn dial(&self, world: &mut World, node: NodeId, target: Target) {
+    fn dial(&self, world: &mut NetworkState, node: NodeId, target: DialTarget) {
         let Some(found) = world.members.iter().find(|(_, member)| member.addr == target.addr).map(|(node, _)| *node)
         else {
             return;
@@ -187,12 +189,12 @@ impl Hub {
         let incarnation = theirs.table.identity.incarnation;
         let is_linked =
             ours.table.link(found).is_some_and(|link| !link.is_closed() && link.peer.incarnation == incarnation);
-        if node != found && theirs.table.identity.role == Role::Node && !is_linked {
+        if node != found && theirs.table.identity.role == LinkRole::Node && !is_linked {
             self.connect(ours, theirs);
         }
     }
 
-    fn connect(&self, a: &Member, b: &Member) {
+    fn connect(&self, a: &NetworkMember, b: &NetworkMember) {
         let (to_b, from_a) = mpsc::unbounded_channel();
         let (to_a, from_b) = mpsc::unbounded_channel();
         let (name_a, name_b) = (rand::random(), rand::random());
@@ -214,7 +216,7 @@ impl Hub {
         self,
         mut parcels: mpsc::UnboundedReceiver<(Instant, Parcel)>,
         from: NodeId,
-        table: Arc<Table>,
+        table: Arc<LinkTable>,
         link: Arc<Link>,
     ) {
         let ends = pair(from, table.identity.node);
@@ -248,9 +250,9 @@ impl Hub {
     }
 
     /// Reports evidence of death to the owner of `table` if no node is at the peer's address any more.
-    fn probe(&self, table: &Table, peer: Peer) {
+    fn probe(&self, table: &LinkTable, peer: Peer) {
         let is_there = self.world.lock().members.values().any(|member| member.addr == peer.addr);
-        if !is_there && peer.role == Role::Node {
+        if !is_there && peer.role == LinkRole::Node {
             table.report(LinkEvent::Evidence { node: peer.node, incarnation: peer.incarnation });
         }
     }
@@ -261,7 +263,7 @@ impl Hub {
         tokio::spawn(async move {
             let healed = hub.passable(pair(a, b));
             if tokio::time::timeout(hub.idle, healed).await.is_err() {
-                let tables: Vec<Arc<Table>> =
+                let tables: Vec<Arc<LinkTable>> =
                     [a, b].iter().filter_map(|node| Some(hub.world.lock().members.get(node)?.table.clone())).collect();
                 for table in tables {
                     let other = if table.identity.node == a { b } else { a };
@@ -299,7 +301,7 @@ impl Default for Hub {
     }
 }
 
-impl World {
+impl NetworkState {
     /// Reports an event for an address, unless it was also the last one reported.
     fn say(&mut self, node: NodeId, addr: SocketAddr, event: LinkEvent) {
         let member = self.members.get_mut(&node).expect("only members dial");
@@ -309,24 +311,24 @@ impl World {
     }
 }
 
-impl Member {
+impl NetworkMember {
     fn id(&self) -> NodeId {
         self.table.identity.node
     }
 
     /// Returns this node as the other end of a new link sees it.
-    fn newcomer(&self, name: u64, peers_name: u64) -> Newcomer {
-        let Identity { node, incarnation, role, .. } = self.table.identity;
-        Newcomer { node, incarnation, role, addr: self.addr, name, peers_name }
+    fn newcomer(&self, name: u64, peers_name: u64) -> NewPeer {
+        let LinkIdentity { node, incarnation, role, .. } = self.table.identity;
+        NewPeer { node, incarnation, role, addr: self.addr, name, peers_name }
     }
 }
 
 impl Links for MemoryLinks {
-    fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    fn send(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         self.table.send(to, class, body)
     }
 
-    fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    fn gather(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         self.table.gather(to, class, body)
     }
 
@@ -334,7 +336,7 @@ impl Links for MemoryLinks {
         self.table.flush();
     }
 
-    fn set_targets(&self, targets: Vec<Target>) {
+    fn set_targets(&self, targets: Vec<DialTarget>) {
         if let Some(member) = self.hub.world.lock().members.get_mut(&self.table.identity.node) {
             member.targets = targets;
         }
@@ -372,7 +374,7 @@ impl Links for MemoryLinks {
         self.addr
     }
 
-    fn counts(&self) -> Counts {
+    fn counts(&self) -> DropCounts {
         self.table.common.counters.read()
     }
 
@@ -426,7 +428,7 @@ impl Wire for MemoryWire {
     }
 }
 
-fn may_link(world: &World, node: NodeId, found: NodeId, target: Target) -> Result<(), Refusal> {
+fn may_link(world: &NetworkState, node: NodeId, found: NodeId, target: DialTarget) -> Result<(), Refusal> {
     let (ours, theirs) = (&world.members[&node].table, &world.members[&found].table);
     if ours.identity.cluster_name != theirs.identity.cluster_name {
         return Err(Refusal::OtherName { theirs: theirs.identity.cluster_name.clone() });

@@ -37,12 +37,12 @@ mod table;
 pub(crate) mod throttle;
 mod window;
 
-pub use counts::Counts;
+pub use counts::DropCounts;
 pub use failures::{FailingLink, LinkFault, Troubles};
 pub use inbox::{Credit, Inbox};
 pub use link::MAX_CONTROL;
 pub use packet_loss::PacketLoss;
-pub use protocol::message::Class;
+pub use protocol::message::MessageClass;
 
 /// Links to other nodes. Events and messages arrive at the [`Inbox`] that was created with it.
 pub trait Links: Send + Sync + 'static {
@@ -52,14 +52,14 @@ pub trait Links: Send + Sync + 'static {
     ///
     /// [`SendError`], and nothing was sent. A full window of the control class is no error: the message is dropped and
     /// counted.
-    fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError>;
+    fn send(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError>;
 
     /// Like [`Links::send`], but the message may wait for the next [`Links::flush`], to share a frame with others.
     ///
     /// # Errors
     ///
     /// As [`Links::send`].
-    fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    fn gather(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         self.send(to, class, body)
     }
 
@@ -67,7 +67,7 @@ pub trait Links: Send + Sync + 'static {
     fn flush(&self) {}
 
     /// Sets the addresses to which there must be links. Replaces the previous list; existing links are kept.
-    fn set_targets(&self, targets: Vec<Target>);
+    fn set_targets(&self, targets: Vec<DialTarget>);
 
     /// Sets the cluster of this node. Until then it is in none, and accepts nodes of any cluster with its name.
     fn set_cluster(&self, cluster: ClusterId);
@@ -96,7 +96,7 @@ pub trait Links: Send + Sync + 'static {
     fn address(&self) -> SocketAddr;
 
     /// Returns the numbers of dropped messages since the start.
-    fn counts(&self) -> Counts;
+    fn counts(&self) -> DropCounts;
 
     /// Returns the failing links, the failing dials and the packet loss.
     fn troubles(&self) -> Troubles {
@@ -115,7 +115,7 @@ pub trait Links: Send + Sync + 'static {
 
 /// The kind of a process: node or client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Role {
+pub enum LinkRole {
     /// A node. It listens, and other nodes dial it.
     Node,
     /// A process without a node. It dials nodes and is never dialled.
@@ -124,7 +124,7 @@ pub enum Role {
     Worker,
 }
 
-impl Role {
+impl LinkRole {
     /// Returns true if the process listens, and other nodes dial it.
     #[must_use]
     pub fn is_node(self) -> bool {
@@ -134,7 +134,7 @@ impl Role {
 
 /// The identity that this process reports to its peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct LinkIdentity {
     /// The cluster name with which every node of the cluster was started.
     pub cluster_name: String,
     /// The id of the cluster, or [`ClusterId::NONE`] while this node is in none.
@@ -144,7 +144,7 @@ pub struct Identity {
     /// The incarnation of this process.
     pub incarnation: Incarnation,
     /// Node or client.
-    pub role: Role,
+    pub role: LinkRole,
 }
 
 /// The other end of a link.
@@ -155,7 +155,7 @@ pub struct Peer {
     /// The incarnation of the peer's process.
     pub incarnation: Incarnation,
     /// Node or client.
-    pub role: Role,
+    pub role: LinkRole,
     /// A number that grows with every link of this process, so that two links are never confused.
     pub generation: u64,
     /// The address at which a node listens, or from which a client connected.
@@ -164,7 +164,7 @@ pub struct Peer {
 
 /// An address to which there must be a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Target {
+pub struct DialTarget {
     /// The address to dial.
     pub addr: SocketAddr,
     /// The node that must answer there. `None` is for an address of the join list: any node is accepted, and reported.
@@ -196,7 +196,7 @@ pub enum LinkEvent {
         /// The sender and its link. The sender is authenticated as far as the link is.
         peer: Peer,
         /// The class in which it was sent.
-        class: Class,
+        class: MessageClass,
         /// The message.
         body: Bytes,
     },
@@ -205,7 +205,7 @@ pub enum LinkEvent {
         /// The peer.
         node: NodeId,
         /// The class of this window.
-        class: Class,
+        class: MessageClass,
     },
     /// A node answered at a target address. It may be this node itself. Reported once, and again when the node there
     /// changes.

@@ -19,21 +19,21 @@ pub struct PacketLoss {
 
 /// The samples of the last [`WINDOW`], for each node whose link has lost a packet in that time. They outlast a link.
 #[derive(Default)]
-pub(super) struct Losses(BTreeMap<NodeId, VecDeque<Sample>>);
+pub(super) struct PacketLosses(BTreeMap<NodeId, VecDeque<LossSample>>);
 
-struct Sample {
+struct LossSample {
     at: Instant,
     sent: u32,
     lost: u32,
 }
 
-impl Losses {
+impl PacketLosses {
     /// Notes the numbers of packets that the link to `node` has sent and lost since its last sample.
     pub(super) fn note(&mut self, node: NodeId, sent: u32, lost: u32, now: Instant) {
         if lost > 0 || self.0.contains_key(&node) {
             let samples = self.0.entry(node).or_default();
             samples.retain(|sample| now - sample.at < WINDOW);
-            samples.push_back(Sample { at: now, sent, lost });
+            samples.push_back(LossSample { at: now, sent, lost });
         }
     }
 
@@ -48,7 +48,7 @@ impl Losses {
     }
 }
 
-fn heavy_percent(samples: &VecDeque<Sample>) -> Option<u8> {
+fn heavy_percent(samples: &VecDeque<LossSample>) -> Option<u8> {
     let sent: u64 = samples.iter().map(|sample| u64::from(sample.sent)).sum();
     let lost: u64 = samples.iter().map(|sample| u64::from(sample.lost)).sum();
     let percent = (lost * 100).checked_div(sent)?.min(100) as u8;
@@ -77,7 +77,7 @@ mod tests {
 
     /// Returns the reported share after each sample, given as the numbers of sent and lost packets.
     fn reported(samples: impl IntoIterator<Item = (u32, u32)>) -> Vec<Option<u8>> {
-        let (mut losses, mut now) = (Losses::default(), Instant::now());
+        let (mut losses, mut now) = (PacketLosses::default(), Instant::now());
         let step = |(sent, lost)| {
             now += SAMPLE_INTERVAL;
             losses.note(NodeId(2), sent, lost, now);

@@ -19,15 +19,15 @@ use parking_lot::{Mutex, RwLock};
 use protocol::{ClusterId, Incarnation, NodeId};
 use tokio::sync::mpsc;
 
-use super::counts::{Counters, Dropped};
+use super::counts::{DropCounters, Dropped};
 use super::envelope::{Envelope, VERSION};
-use super::inbox::{Inbox, Item};
-use super::link::{Common, Heard, Link, Wire};
-use super::{Class, Closed, Identity, LinkEvent, Peer, Role, SendError};
+use super::inbox::{Inbox, InboxItem};
+use super::link::{Common, EnvelopeMeaning, Link, Wire};
+use super::{Closed, LinkEvent, LinkIdentity, LinkRole, MessageClass, Peer, SendError};
 
 /// The links of one process.
-pub(super) struct Table {
-    pub identity: Identity,
+pub(super) struct LinkTable {
+    pub identity: LinkIdentity,
     pub common: Arc<Common>,
     /// The cluster of the last peer that has sent a frame, as long as this process is in no cluster itself.
     peers_cluster: Mutex<ClusterId>,
@@ -47,10 +47,10 @@ struct All {
 
 /// The other end of a new link, as its hello describes it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Newcomer {
+pub(super) struct NewPeer {
     pub node: NodeId,
     pub incarnation: Incarnation,
-    pub role: Role,
+    pub role: LinkRole,
     pub addr: SocketAddr,
     /// Our number for the link.
     pub name: u64,
@@ -58,14 +58,14 @@ pub(super) struct Newcomer {
     pub peers_name: u64,
 }
 
-impl Table {
-    pub(super) fn new(identity: Identity) -> (Arc<Self>, Inbox) {
+impl LinkTable {
+    pub(super) fn new(identity: LinkIdentity) -> (Arc<Self>, Inbox) {
         let (events, items) = mpsc::unbounded_channel();
         let common = Arc::new(Common {
             node: identity.node,
             incarnation: identity.incarnation,
             cluster: RwLock::new(identity.cluster),
-            counters: Counters::default(),
+            counters: DropCounters::default(),
             events,
         });
         let inbox = Inbox::new(items, common.clone());
@@ -77,12 +77,12 @@ impl Table {
     /// come from [`next_generation`].
     pub(super) fn admit(
         &self,
-        newcomer: Newcomer,
+        newcomer: NewPeer,
         generation: u64,
         wire: Box<dyn Wire>,
         dialler: NodeId,
     ) -> Option<Arc<Link>> {
-        let Newcomer { node, incarnation, role, addr, name, peers_name } = newcomer;
+        let NewPeer { node, incarnation, role, addr, name, peers_name } = newcomer;
         let peer = Peer { node, incarnation, role, generation, addr };
         let link = Link::new(peer, (name, peers_name), dialler, self.common.clone(), wire);
         let mut all = self.all.write();
@@ -125,11 +125,11 @@ impl Table {
         }
     }
 
-    pub(super) fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    pub(super) fn send(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         self.link(to).ok_or(SendError::NoLink)?.send(class, body)
     }
 
-    pub(super) fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    pub(super) fn gather(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         let link = self.link(to).ok_or(SendError::NoLink)?;
         if link.gather(class, body)? {
             self.unflushed.lock().push(link);
@@ -162,8 +162,8 @@ impl Table {
             return;
         }
         match link.receive(envelope.body) {
-            Ok(Heard::Something) => {}
-            Ok(Heard::Goodbye) => {
+            Ok(EnvelopeMeaning::Something) => {}
+            Ok(EnvelopeMeaning::Goodbye) => {
                 self.close(&link, Closed::ByPeer);
             }
             Err(why) => {
@@ -207,7 +207,7 @@ impl Table {
     }
 
     pub(super) fn report(&self, event: LinkEvent) {
-        let _ = self.common.events.send(Item::Event(event));
+        let _ = self.common.events.send(InboxItem::Event(event));
     }
 
     /// Sends leave messages on all links and waits until the peers have closed them, at most for `timeout`.
@@ -233,7 +233,7 @@ impl Table {
         for link in removed.iter().filter_map(Weak::upgrade) {
             link.close(Closed::BySelf);
         }
-        let _ = self.common.events.send(Item::End);
+        let _ = self.common.events.send(InboxItem::End);
     }
 
     /// Returns true if `old` stays, although both sides agreed on `new`.
@@ -313,16 +313,16 @@ mod tests {
     }
 
     /// Returns node 1 with a link to node 2, and a valid envelope from node 2.
-    fn linked() -> (Arc<Table>, Inbox, Envelope) {
+    fn linked() -> (Arc<LinkTable>, Inbox, Envelope) {
         linked_over(&Tape::default())
     }
 
-    fn linked_over(tape: &Tape) -> (Arc<Table>, Inbox, Envelope) {
-        let (table, mut inbox) = Table::new(Identity { cluster: ClusterId(5), ..identity(1) });
-        let newcomer = Newcomer {
+    fn linked_over(tape: &Tape) -> (Arc<LinkTable>, Inbox, Envelope) {
+        let (table, mut inbox) = LinkTable::new(LinkIdentity { cluster: ClusterId(5), ..identity(1) });
+        let newcomer = NewPeer {
             node: NodeId(2),
             incarnation: Incarnation(1),
-            role: Role::Node,
+            role: LinkRole::Node,
             addr: SocketAddr::from(([127, 0, 0, 1], 1)),
             name: 77,
             peers_name: 88,
@@ -339,7 +339,7 @@ mod tests {
             to: NodeId(1),
             to_incarnation: Incarnation(1),
             link: 77,
-            body: Body::Whole { class: Class::Data, bytes: Bytes::from_static(b"hi") },
+            body: Body::Whole { class: MessageClass::Data, bytes: Bytes::from_static(b"hi") },
         };
         (table, inbox, envelope)
     }
@@ -384,8 +384,13 @@ mod tests {
     fn gathered_messages_share_a_frame_and_none_is_overtaken() {
         let whole = |class, text: &'static str| Body::Whole { class, bytes: text.into() };
         let bundle = |texts: &[&'static str]| Body::Bundle(texts.iter().map(|text| Bytes::from(*text)).collect());
-        let sent = [(Class::Data, "a"), (Class::Data, "b"), (Class::Control, "c"), (Class::Data, "d")];
-        let to_new = vec![bundle(&["a", "b"]), whole(Class::Control, "c"), bundle(&["d"])];
+        let sent = [
+            (MessageClass::Data, "a"),
+            (MessageClass::Data, "b"),
+            (MessageClass::Control, "c"),
+            (MessageClass::Data, "d"),
+        ];
+        let to_new = vec![bundle(&["a", "b"]), whole(MessageClass::Control, "c"), bundle(&["d"])];
         let to_old = sent.map(|(class, text)| whole(class, text)).to_vec();
         for (is_old_peer, expected) in [(false, to_new), (true, to_old)] {
             let tape = Tape { is_old_peer, ..Tape::default() };
@@ -400,17 +405,18 @@ mod tests {
     fn application_messages_have_a_window_of_their_own_and_reach_no_old_peer() {
         let message = Bytes::from(vec![7; 1000]);
         let (table, _inbox, good) = linked();
-        let accepted = (0..).take_while(|_| table.send(NodeId(2), Class::Application, message.clone()).is_ok()).count();
-        assert_eq!(accepted as u64, limit(Class::Application).bytes / cost(1000));
-        for class in [Class::Control, Class::Data, Class::Bulk] {
+        let accepted =
+            (0..).take_while(|_| table.send(NodeId(2), MessageClass::Application, message.clone()).is_ok()).count();
+        assert_eq!(accepted as u64, limit(MessageClass::Application).bytes / cost(1000));
+        for class in [MessageClass::Control, MessageClass::Data, MessageClass::Bulk] {
             assert_eq!(table.send(NodeId(2), class, message.clone()), Ok(()));
         }
         let credit = Body::ApplicationCredit(crate::links::window::Total { messages: 1, bytes: cost(1000) });
         table.receive(&Envelope { body: credit, ..good }.encode());
-        assert_eq!(table.send(NodeId(2), Class::Application, message.clone()), Ok(()));
+        assert_eq!(table.send(NodeId(2), MessageClass::Application, message.clone()), Ok(()));
 
         let (table, _inbox, _) = linked_over(&Tape { is_old_peer: true, ..Tape::default() });
-        assert_eq!(table.send(NodeId(2), Class::Application, message), Err(SendError::NoLink));
+        assert_eq!(table.send(NodeId(2), MessageClass::Application, message), Err(SendError::NoLink));
     }
 
     #[test]
@@ -418,8 +424,9 @@ mod tests {
         for len in [0, 300, MAX_PIECE] {
             let (tape, message) = (Tape::default(), Bytes::from(vec![7; len]));
             let ((sender, _unread, _), (receiver, mut inbox, good)) = (linked_over(&tape), linked());
-            let accepted = (0..).take_while(|_| sender.gather(NodeId(2), Class::Data, message.clone()).is_ok()).count();
-            assert_eq!(accepted as u64, limit(Class::Data).bytes / cost(len));
+            let accepted =
+                (0..).take_while(|_| sender.gather(NodeId(2), MessageClass::Data, message.clone()).is_ok()).count();
+            assert_eq!(accepted as u64, limit(MessageClass::Data).bytes / cost(len));
             sender.flush();
             for body in tape.sent.lock().drain(..) {
                 receiver.receive(&Envelope { body, ..good.clone() }.encode());
@@ -435,7 +442,7 @@ mod tests {
         let (table, mut inbox, good) = linked();
         let bytes = Bytes::from(vec![0; MAX_PIECE]);
         for _ in 0..9 {
-            let body = Body::Whole { class: Class::Bulk, bytes: bytes.clone() };
+            let body = Body::Whole { class: MessageClass::Bulk, bytes: bytes.clone() };
             table.receive(&Envelope { body, ..good.clone() }.encode());
         }
         assert_eq!(down(&mut inbox), Some(Closed::Violation));
@@ -445,17 +452,23 @@ mod tests {
     fn pieces_that_do_not_fit_together_cut_the_link() {
         let piece =
             |class, total, is_last, length| Body::Piece { class, total, is_last, bytes: Bytes::from(vec![0; length]) };
-        let whole = Body::Whole { class: Class::Data, bytes: Bytes::new() };
+        let whole = Body::Whole { class: MessageClass::Data, bytes: Bytes::new() };
         let cases = [
-            vec![piece(Class::Data, None, false, 10)],
-            vec![piece(Class::Data, Some(u32::MAX), false, 10)],
-            vec![piece(Class::Data, Some(10), true, 10)],
-            vec![piece(Class::Control, Some(70_000), false, 10)],
-            vec![piece(Class::Data, Some(70_000), true, 60_000)],
-            vec![piece(Class::Data, Some(70_000), false, 60_000), piece(Class::Data, Some(70_000), false, 1)],
-            vec![piece(Class::Data, Some(70_000), false, 60_000), piece(Class::Data, None, true, 10_001)],
-            vec![piece(Class::Data, Some(70_000), false, 60_000), piece(Class::Data, None, false, 10_000)],
-            vec![piece(Class::Data, Some(70_000), false, 60_000), whole],
+            vec![piece(MessageClass::Data, None, false, 10)],
+            vec![piece(MessageClass::Data, Some(u32::MAX), false, 10)],
+            vec![piece(MessageClass::Data, Some(10), true, 10)],
+            vec![piece(MessageClass::Control, Some(70_000), false, 10)],
+            vec![piece(MessageClass::Data, Some(70_000), true, 60_000)],
+            vec![
+                piece(MessageClass::Data, Some(70_000), false, 60_000),
+                piece(MessageClass::Data, Some(70_000), false, 1),
+            ],
+            vec![piece(MessageClass::Data, Some(70_000), false, 60_000), piece(MessageClass::Data, None, true, 10_001)],
+            vec![
+                piece(MessageClass::Data, Some(70_000), false, 60_000),
+                piece(MessageClass::Data, None, false, 10_000),
+            ],
+            vec![piece(MessageClass::Data, Some(70_000), false, 60_000), whole],
         ];
         for bodies in cases {
             let (table, mut inbox, good) = linked();
@@ -485,17 +498,17 @@ mod tests {
 
     #[test]
     fn of_two_dials_at_once_the_greater_nodes_one_stays_on_both_sides() {
-        let newcomer = |node| Newcomer {
+        let newcomer = |node| NewPeer {
             node: NodeId(node),
             incarnation: Incarnation(1),
-            role: Role::Node,
+            role: LinkRole::Node,
             addr: SocketAddr::from(([127, 0, 0, 1], 1)),
             name: 1,
             peers_name: 2,
         };
         for (us, them) in [(1, 2), (2, 1)] {
             for order in [[1, 2], [2, 1]] {
-                let (table, _inbox) = Table::new(identity(us));
+                let (table, _inbox) = LinkTable::new(identity(us));
                 for dialler in order {
                     table.admit(newcomer(them), next_generation(), Box::new(Tape::default()), NodeId(dialler));
                 }
@@ -507,10 +520,10 @@ mod tests {
     #[test]
     fn an_older_run_never_replaces_a_newer_one() {
         let (table, mut inbox, _) = linked();
-        let run = |incarnation| Newcomer {
+        let run = |incarnation| NewPeer {
             node: NodeId(2),
             incarnation: Incarnation(incarnation),
-            role: Role::Node,
+            role: LinkRole::Node,
             addr: SocketAddr::from(([127, 0, 0, 1], 1)),
             name: 1,
             peers_name: 2,

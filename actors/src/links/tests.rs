@@ -10,18 +10,18 @@ use protocol::{ClusterId, Incarnation, LogId, NodeId, wire};
 use super::memory::{Hub, MemoryLinks};
 use super::*;
 
-pub(crate) fn identity(node: u64) -> Identity {
-    Identity {
+pub(crate) fn identity(node: u64) -> LinkIdentity {
+    LinkIdentity {
         cluster_name: "photos".into(),
         cluster: ClusterId::NONE,
         node: NodeId(node),
         incarnation: Incarnation(1),
-        role: Role::Node,
+        role: LinkRole::Node,
     }
 }
 
-fn target(links: &MemoryLinks) -> Target {
-    Target { addr: links.address(), node: None }
+fn target(links: &MemoryLinks) -> DialTarget {
+    DialTarget { addr: links.address(), node: None }
 }
 
 /// Returns two nodes with a link between them, after both got `Up`.
@@ -62,9 +62,9 @@ pub(super) async fn message(inbox: &mut Inbox) -> Bytes {
 #[tokio::test]
 async fn a_message_comes_back_over_the_same_link() {
     let [(a, mut inbox_a), (b, mut inbox_b)] = two(&Hub::new()).await;
-    a.send(NodeId(2), Class::Control, Bytes::from_static(b"ping")).unwrap();
+    a.send(NodeId(2), MessageClass::Control, Bytes::from_static(b"ping")).unwrap();
     assert_eq!(message(&mut inbox_b).await, "ping");
-    b.send(NodeId(1), Class::Data, Bytes::from_static(b"pong")).unwrap();
+    b.send(NodeId(1), MessageClass::Data, Bytes::from_static(b"pong")).unwrap();
     assert_eq!(message(&mut inbox_a).await, "pong");
     assert_eq!(a.peers()[0].node, NodeId(2));
 }
@@ -73,24 +73,24 @@ async fn a_message_comes_back_over_the_same_link() {
 async fn the_longest_message_arrives_through_a_smaller_window() {
     let [(a, _inbox_a), (_b, mut inbox_b)] = two(&Hub::new()).await;
     let long = Bytes::from_iter((0..wire::MAX_MESSAGE).map(|at| (at % 251) as u8));
-    for class in [Class::Data, Class::Bulk] {
+    for class in [MessageClass::Data, MessageClass::Bulk] {
         a.send(NodeId(2), class, long.clone()).unwrap();
         assert_eq!(a.send(NodeId(2), class, Bytes::from_static(b"more")), Err(SendError::Busy));
         assert!(message(&mut inbox_b).await == long);
     }
     let longer = Bytes::from(vec![0; wire::MAX_ENCODED + 1]);
-    assert!(matches!(a.send(NodeId(2), Class::Bulk, longer), Err(SendError::TooLong { .. })));
+    assert!(matches!(a.send(NodeId(2), MessageClass::Bulk, longer), Err(SendError::TooLong { .. })));
 }
 
 #[tokio::test]
 async fn a_consumer_that_takes_nothing_stops_its_peer_and_taking_frees_it() {
     let [(a, mut inbox_a), (_b, mut inbox_b)] = two(&Hub::new()).await;
     let mut sent = 0;
-    while a.send(NodeId(2), Class::Data, Bytes::from(vec![0; 1000])).is_ok() {
+    while a.send(NodeId(2), MessageClass::Data, Bytes::from(vec![0; 1000])).is_ok() {
         sent += 1;
     }
     assert_eq!(sent, 448 * 1024 / 1064);
-    a.send(NodeId(2), Class::Bulk, Bytes::from_static(b"another class")).unwrap();
+    a.send(NodeId(2), MessageClass::Bulk, Bytes::from_static(b"another class")).unwrap();
     for _ in 0..sent {
         message(&mut inbox_b).await;
     }
@@ -98,8 +98,8 @@ async fn a_consumer_that_takes_nothing_stops_its_peer_and_taking_frees_it() {
         LinkEvent::Writable { class, .. } => Some(class),
         _ => None,
     });
-    assert_eq!(class.await, Class::Data);
-    a.send(NodeId(2), Class::Data, Bytes::from_static(b"again")).unwrap();
+    assert_eq!(class.await, MessageClass::Data);
+    a.send(NodeId(2), MessageClass::Data, Bytes::from_static(b"again")).unwrap();
 }
 
 #[tokio::test]
@@ -115,8 +115,8 @@ async fn what_a_receiver_asks_for_of_an_image_fits_into_the_window_and_a_heartbe
         a.send(NodeId(2), body.class(), bytes).unwrap();
     }
     // None of these chunks waits for credit, although the receiver has not taken any yet.
-    a.send(NodeId(2), Class::Bulk, Bytes::from_static(b"a little more")).unwrap();
-    a.send(NodeId(2), Class::Control, Bytes::from_static(b"beat")).unwrap();
+    a.send(NodeId(2), MessageClass::Bulk, Bytes::from_static(b"a little more")).unwrap();
+    a.send(NodeId(2), MessageClass::Control, Bytes::from_static(b"beat")).unwrap();
     let mut lengths = Vec::new();
     for _ in 0..4 {
         lengths.push(self::message(&mut inbox_b).await.len());
@@ -130,7 +130,7 @@ async fn what_a_receiver_asks_for_of_an_image_fits_into_the_window_and_a_heartbe
 async fn a_full_control_class_drops_and_counts() {
     let [(a, _inbox_a), (_b, _inbox_b)] = two(&Hub::new()).await;
     for _ in 0..70 {
-        a.send(NodeId(2), Class::Control, Bytes::from_static(b"beat")).unwrap();
+        a.send(NodeId(2), MessageClass::Control, Bytes::from_static(b"beat")).unwrap();
     }
     assert_eq!(a.counts().control_full, 6);
 }
@@ -139,12 +139,12 @@ async fn a_full_control_class_drops_and_counts() {
 async fn messages_before_a_kill_are_heard_before_down_and_evidence() {
     let hub = Hub::new();
     let [(a, mut inbox_a), (b, _inbox_b)] = two(&hub).await;
-    b.send(NodeId(1), Class::Data, Bytes::from_static(b"last words")).unwrap();
+    b.send(NodeId(1), MessageClass::Data, Bytes::from_static(b"last words")).unwrap();
     hub.kill(NodeId(2));
     assert_eq!(message(&mut inbox_a).await, "last words");
     assert_eq!(down(&mut inbox_a).await.1, Closed::ByPeer);
     assert_eq!(next(&mut inbox_a).await, LinkEvent::Evidence { node: NodeId(2), incarnation: Incarnation(1) });
-    assert_eq!(a.send(NodeId(2), Class::Data, Bytes::new()), Err(SendError::NoLink));
+    assert_eq!(a.send(NodeId(2), MessageClass::Data, Bytes::new()), Err(SendError::NoLink));
 }
 
 #[tokio::test]
@@ -177,8 +177,8 @@ async fn a_suspicion_closes_only_a_link_that_has_been_silent_for_long_enough() {
 async fn a_restarted_peer_replaces_its_older_run() {
     let hub = Hub::new();
     let [(a, mut inbox_a), (b, _inbox_b)] = two(&hub).await;
-    b.send(NodeId(1), Class::Data, Bytes::from_static(b"from the older run")).unwrap();
-    let (_again, _inbox) = hub.join(Identity { incarnation: Incarnation(2), ..identity(2) }, Some(b.address()));
+    b.send(NodeId(1), MessageClass::Data, Bytes::from_static(b"from the older run")).unwrap();
+    let (_again, _inbox) = hub.join(LinkIdentity { incarnation: Incarnation(2), ..identity(2) }, Some(b.address()));
     assert!(a.peers().iter().all(|peer| peer.incarnation == Incarnation(2)));
     assert_eq!(up(&mut inbox_a).await.incarnation, Incarnation(2));
 }
@@ -187,7 +187,7 @@ async fn a_restarted_peer_replaces_its_older_run() {
 async fn what_an_older_link_left_in_the_inbox_is_dropped() {
     let hub = Hub::new();
     let [(a, mut inbox_a), (b, _inbox_b)] = two(&hub).await;
-    b.send(NodeId(1), Class::Data, Bytes::from_static(b"old")).unwrap();
+    b.send(NodeId(1), MessageClass::Data, Bytes::from_static(b"old")).unwrap();
     while inbox_a.is_empty() {
         tokio::task::yield_now().await;
     }
@@ -195,7 +195,7 @@ async fn what_an_older_link_left_in_the_inbox_is_dropped() {
     while a.peers().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
-    b.send(NodeId(1), Class::Data, Bytes::from_static(b"new")).unwrap();
+    b.send(NodeId(1), MessageClass::Data, Bytes::from_static(b"new")).unwrap();
     assert_eq!(message(&mut inbox_a).await, "new");
     assert_eq!(a.counts().stale, 1);
 }
@@ -205,7 +205,7 @@ async fn a_partition_holds_messages_and_gives_up_in_the_end() {
     let hub = Hub::with_idle(Duration::from_millis(300));
     let [(a, mut inbox_a), (_b, mut inbox_b)] = two(&hub).await;
     hub.cut(NodeId(1), NodeId(2));
-    a.send(NodeId(2), Class::Data, Bytes::from_static(b"late")).unwrap();
+    a.send(NodeId(2), MessageClass::Data, Bytes::from_static(b"late")).unwrap();
     tokio::task::yield_now().await;
     assert_eq!(inbox_b.try_recv(), None);
     hub.heal(NodeId(1), NodeId(2));
@@ -222,7 +222,7 @@ async fn a_window_stays_full_until_what_was_taken_is_done_with() {
     let [(a, mut inbox_a), (_b, mut inbox_b)] = two(&Hub::new()).await;
     let body = Bytes::from(vec![7; 1024]);
     let mut sent = 0;
-    while a.send(NodeId(2), Class::Data, body.clone()).is_ok() {
+    while a.send(NodeId(2), MessageClass::Data, body.clone()).is_ok() {
         sent += 1;
     }
     let mut held = Vec::new();
@@ -232,10 +232,10 @@ async fn a_window_stays_full_until_what_was_taken_is_done_with() {
             held.push(credit);
         }
     }
-    assert_eq!(a.send(NodeId(2), Class::Data, body.clone()), Err(SendError::Busy), "taken, but not handled");
+    assert_eq!(a.send(NodeId(2), MessageClass::Data, body.clone()), Err(SendError::Busy), "taken, but not handled");
     drop(held);
     until(&mut inbox_a, |event| matches!(event, LinkEvent::Writable { .. }).then_some(())).await;
-    assert_eq!(a.send(NodeId(2), Class::Data, body), Ok(()));
+    assert_eq!(a.send(NodeId(2), MessageClass::Data, body), Ok(()));
 }
 
 #[tokio::test]
@@ -245,7 +245,7 @@ async fn lag_delays_and_keeps_the_order() {
     hub.lag(NodeId(1), NodeId(2), Duration::from_millis(40));
     let start = tokio::time::Instant::now();
     for word in ["one", "two", "three"] {
-        a.send(NodeId(2), Class::Data, Bytes::from(word)).unwrap();
+        a.send(NodeId(2), MessageClass::Data, Bytes::from(word)).unwrap();
     }
     for word in ["one", "two", "three"] {
         assert_eq!(message(&mut inbox_b).await, word);
@@ -256,13 +256,13 @@ async fn lag_delays_and_keeps_the_order() {
 #[tokio::test]
 async fn another_name_or_founding_or_node_is_refused_once() {
     let hub = Hub::new();
-    let (a, mut inbox) = hub.join(Identity { cluster: ClusterId(1), ..identity(1) }, None);
-    let (b, _b) = hub.join(Identity { cluster_name: "videos".into(), ..identity(2) }, None);
-    let (c, _c) = hub.join(Identity { cluster: ClusterId(9), ..identity(3) }, None);
+    let (a, mut inbox) = hub.join(LinkIdentity { cluster: ClusterId(1), ..identity(1) }, None);
+    let (b, _b) = hub.join(LinkIdentity { cluster_name: "videos".into(), ..identity(2) }, None);
+    let (c, _c) = hub.join(LinkIdentity { cluster: ClusterId(9), ..identity(3) }, None);
     let (d, _d) = hub.join(identity(4), None);
     let expected = NodeId(7);
     for _ in 0..2 {
-        a.set_targets(vec![target(&b), target(&c), Target { addr: d.address(), node: Some(expected) }]);
+        a.set_targets(vec![target(&b), target(&c), DialTarget { addr: d.address(), node: Some(expected) }]);
     }
     let mut refusals = Vec::new();
     while let Some(event) = inbox.try_recv() {
@@ -293,7 +293,7 @@ async fn a_node_recognises_itself_behind_an_address() {
 async fn a_node_that_leaves_loses_nothing_it_sent() {
     let [(a, mut inbox_a), (b, mut inbox_b)] = two(&Hub::new()).await;
     let long = Bytes::from(vec![7; wire::MAX_MESSAGE]);
-    a.send(NodeId(2), Class::Data, long.clone()).unwrap();
+    a.send(NodeId(2), MessageClass::Data, long.clone()).unwrap();
     let reader = tokio::spawn(async move {
         let body = message(&mut inbox_b).await;
         let why = down(&mut inbox_b).await.1;

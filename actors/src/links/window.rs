@@ -10,7 +10,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Class;
+use super::MessageClass;
 
 /// Numbers of messages and bytes since the link began.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(super) struct Total {
 
 /// The sender's side.
 #[derive(Clone, Debug)]
-pub(super) struct Window {
+pub(super) struct SendWindow {
     limit: Total,
     sent: Total,
     freed: Total,
@@ -29,15 +29,15 @@ pub(super) struct Window {
 
 /// The receiver's side.
 #[derive(Clone, Debug)]
-pub(super) struct Ledger {
+pub(super) struct ReceiveWindow {
     limit: Total,
     received: Total,
     freed: Total,
     announced: Total,
 }
 
-impl Window {
-    pub(super) fn new(class: Class) -> Self {
+impl SendWindow {
+    pub(super) fn new(class: MessageClass) -> Self {
         Self { limit: limit(class), sent: Total::default(), freed: Total::default() }
     }
 
@@ -60,8 +60,8 @@ impl Window {
     }
 }
 
-impl Ledger {
-    pub(super) fn new(class: Class) -> Self {
+impl ReceiveWindow {
+    pub(super) fn new(class: MessageClass) -> Self {
         Self { limit: limit(class), received: Total::default(), freed: Total::default(), announced: Total::default() }
     }
 
@@ -99,12 +99,12 @@ pub(super) fn cost(len: usize) -> u64 {
 }
 
 /// Returns the window of a class.
-pub(super) fn limit(class: Class) -> Total {
+pub(super) fn limit(class: MessageClass) -> Total {
     match class {
-        Class::Control => Total { messages: 64, bytes: 64 * 1024 },
-        Class::Data => Total { messages: 1 << 20, bytes: protocol::message::DATA_WINDOW as u64 },
-        Class::Bulk => Total { messages: 1 << 20, bytes: 512 * 1024 },
-        Class::Application => Total { messages: 1 << 20, bytes: 256 * 1024 },
+        MessageClass::Control => Total { messages: 64, bytes: 64 * 1024 },
+        MessageClass::Data => Total { messages: 1 << 20, bytes: protocol::message::DATA_WINDOW as u64 },
+        MessageClass::Bulk => Total { messages: 1 << 20, bytes: 512 * 1024 },
+        MessageClass::Application => Total { messages: 1 << 20, bytes: 256 * 1024 },
     }
 }
 
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_full_window_opens_when_the_receiver_takes_off() {
-        let (mut window, mut ledger) = (Window::new(Class::Data), Ledger::new(Class::Data));
+        let (mut window, mut ledger) = (SendWindow::new(MessageClass::Data), ReceiveWindow::new(MessageClass::Data));
         let mut sent = 0;
         while window.take(1000) {
             sent += 1;
@@ -137,13 +137,13 @@ mod tests {
 
     #[test]
     fn control_is_bounded_in_messages_too() {
-        let mut window = Window::new(Class::Control);
+        let mut window = SendWindow::new(MessageClass::Control);
         assert_eq!((0..1000).filter(|_| window.take(cost(1))).count(), 64);
     }
 
     #[test]
     fn credit_for_what_was_never_sent_is_worth_nothing() {
-        let mut window = Window::new(Class::Control);
+        let mut window = SendWindow::new(MessageClass::Control);
         assert!(window.take(100));
         window.credit(Total { messages: u64::MAX, bytes: u64::MAX });
         assert_eq!((0..1000).filter(|_| window.take(cost(1))).count(), 64);
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn credit_that_comes_late_or_twice_takes_nothing_back() {
-        let mut window = Window::new(Class::Control);
+        let mut window = SendWindow::new(MessageClass::Control);
         for _ in 0..64 {
             assert!(window.take(100));
         }
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_sender_beyond_its_window_is_seen() {
-        let mut ledger = Ledger::new(Class::Control);
+        let mut ledger = ReceiveWindow::new(MessageClass::Control);
         assert!((0..64).all(|_| ledger.receive(100)));
         assert!(!ledger.receive(100));
     }

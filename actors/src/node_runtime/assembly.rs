@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use protocol::durable::Durable;
-use protocol::effects::{Effects, Local};
+use protocol::effects::{Effects, LocalInput};
 use protocol::replica::Replica;
 use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile, client, master, replica, worker};
 use ractor::{Actor, ActorRef};
@@ -18,27 +18,27 @@ use crate::actor_thread::Built;
 use crate::archive::{ArchiveHandle, ArchiveThread};
 use crate::client::ClientHandle;
 use crate::connector;
-use crate::election::{self, Election, KnownMaster, Views};
+use crate::election::{self, ElectionActor, KnownMaster, Views};
 use crate::fatal::Fatal;
 use crate::join_names::JoinAddresses;
 use crate::links::cluster::JoinGate;
 use crate::links::{self, Inbox, Links, cluster};
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Mailbox;
-use crate::master::Master;
-use crate::outbound::{Outbound, Routes};
+use crate::master::MasterActor;
+use crate::outbound::{LocalActors, Outbound};
 use crate::store::{
-    self, DiskStore, LogStore, MemoryStore, Note, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
+    self, DiskStore, LogStore, MemoryStore, NoteFile, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
 };
-use crate::supervisor::{Stopping, Supervisor, child_name};
+use crate::supervisor::{ShutdownFlag, Supervisor, child_name};
 use crate::task_history::{HistoryHandle, HistoryThread};
 use crate::violations::Violations;
-use crate::worker::{Duty, Executor, Worker};
+use crate::worker::{Duty, Executor, WorkerActor};
 use crate::{admission, clock, inbound};
 
 /// The parts of a node that other threads may use.
 #[derive(Clone)]
-pub(super) struct Parts {
+pub(super) struct RuntimeParts {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     pub(super) address: SocketAddr,
@@ -62,24 +62,24 @@ pub(super) struct Parts {
 }
 
 /// The objects that live on the thread of the actors.
-pub(super) struct Inside {
-    parts: Parts,
+pub(super) struct ActorThreadParts {
+    parts: RuntimeParts,
     links: Arc<dyn Links>,
-    supervisor: ActorRef<Stopping>,
+    supervisor: ActorRef<ShutdownFlag>,
     store: StoreThread,
     history: Option<HistoryThread>,
     archive: ArchiveThread,
 }
 
-impl Built for Inside {
-    type Outside = Parts;
+impl Built for ActorThreadParts {
+    type Outside = RuntimeParts;
 
-    fn outside(&self) -> Parts {
+    fn outside(&self) -> RuntimeParts {
         self.parts.clone()
     }
 }
 
-pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<Inside, StartError> {
+pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<ActorThreadParts, StartError> {
     let (store, durable) = open_store(&settings)?;
     let worker = worker_of(&settings);
     if let Some(expected) = worker.filter(|worker| *worker != durable.node) {
@@ -96,7 +96,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let known = known(&settings).await;
     refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
     // Not earlier: until the store was open, the folder could belong to another process.
-    settings.notes.at_start.iter().try_for_each(Note::write)?;
+    settings.notes.at_start.iter().try_for_each(NoteFile::write)?;
     let store = Box::new(Noting { store, at_genesis: settings.notes.at_genesis.clone() });
     let (node, incarnation) = (durable.node, durable.incarnation);
     let workers = watch::Sender::new(None);
@@ -186,14 +186,14 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let driver = MachineDriver::new(replica, outbound.clone())?;
     let history_feed = history.as_ref().and_then(HistoryThread::feed);
     let election =
-        Mailbox::spawn(Election::new(driver, views.clone(), history_feed, archive.handle.clone()), parent()).await;
-    let master = Mailbox::spawn(Master::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
+        Mailbox::spawn(ElectionActor::new(driver, views.clone(), history_feed, archive.handle.clone()), parent()).await;
+    let master = Mailbox::spawn(MasterActor::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
-    let worker = Worker { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
+    let worker = WorkerActor { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
     let worker = Mailbox::spawn(worker, parent()).await;
     let client = ClientHandle::spawn(MachineDriver::new(client, outbound.clone())?, parent()).await;
-    outbound.connect(Routes {
+    outbound.connect(LocalActors {
         election: Some(election.clone()),
         master: Some(master),
         worker: Some(worker),
@@ -219,7 +219,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         tokio::spawn(fatal.guard("the admission of workers", admission));
     }
     let timeout = profile.election_timeout;
-    let parts = Parts {
+    let parts = RuntimeParts {
         node,
         incarnation,
         address,
@@ -238,14 +238,14 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         fatal,
         timeout,
     };
-    Ok(Inside { parts, links, supervisor, store, history, archive })
+    Ok(ActorThreadParts { parts, links, supervisor, store, history, archive })
 }
 
 /// Closes the links with a leave message, then stops the actors, then the store. In this order, nothing is acknowledged
 /// without the store.
-pub(super) async fn end(inside: Inside) {
-    let Inside { parts, links, supervisor, store, history, archive } = inside;
-    let _ = supervisor.cast(Stopping);
+pub(super) async fn end(inside: ActorThreadParts) {
+    let ActorThreadParts { parts, links, supervisor, store, history, archive } = inside;
+    let _ = supervisor.cast(ShutdownFlag);
     links.shutdown().await;
     let _ = supervisor.stop_and_wait(None, Some(STOP_MAX)).await;
     if let Some(history) = history {
@@ -299,19 +299,19 @@ fn worker_of(settings: &Settings) -> Option<NodeId> {
     }
 }
 
-fn identity(settings: &Settings, durable: &Durable) -> links::Identity {
-    links::Identity {
+fn identity(settings: &Settings, durable: &Durable) -> links::LinkIdentity {
+    links::LinkIdentity {
         cluster_name: settings.cluster.clone(),
         cluster: durable.cluster(),
         node: durable.node,
         incarnation: durable.incarnation,
-        role: if worker_of(settings).is_some() { links::Role::Worker } else { links::Role::Node },
+        role: if worker_of(settings).is_some() { links::LinkRole::Worker } else { links::LinkRole::Node },
     }
 }
 
 async fn open_links(
     settings: &Settings,
-    identity: links::Identity,
+    identity: links::LinkIdentity,
     tls: Option<Arc<Tls>>,
     gate: JoinGate,
 ) -> Result<(Arc<dyn Links>, Inbox, Fatal), StartError> {
@@ -359,7 +359,7 @@ fn on_store(outbound: Arc<OnceLock<Outbound>>) -> Box<dyn Fn(StoreEvent) + Send>
             StoreEvent::Image(done) => replica::Input::ImageDone(done),
             StoreEvent::Failed { message } => replica::Input::StorageFailed { why: message },
         };
-        outbound.get().expect("nothing is persisted before this is set").deliver(Local::Replica(input));
+        outbound.get().expect("nothing is persisted before this is set").deliver(LocalInput::Replica(input));
     })
 }
 

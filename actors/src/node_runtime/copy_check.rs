@@ -44,7 +44,7 @@ pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
 /// Returns an error if the other nodes know of another process with the identity of this node.
 pub(super) async fn refuse_copy(
     settings: &Settings,
-    identity: &links::Identity,
+    identity: &links::LinkIdentity,
     tls: Option<&Arc<Tls>>,
     known: &BTreeSet<SocketAddr>,
 ) -> Result<(), StartError> {
@@ -61,7 +61,7 @@ pub(super) async fn refuse_copy(
 /// At the start, maybe no node could answer. Gossip does not answer a copy, so without this search the copy would wait
 /// forever and not report why.
 pub(super) async fn look_for_original(
-    identity: links::Identity,
+    identity: links::LinkIdentity,
     tls: Option<Arc<Tls>>,
     known: BTreeSet<SocketAddr>,
     links: Arc<dyn Links>,
@@ -69,7 +69,7 @@ pub(super) async fn look_for_original(
 ) {
     loop {
         tokio::time::sleep(LOOK_AGAIN).await;
-        if known.is_empty() || links.peers().iter().any(|peer| peer.role == links::Role::Node) {
+        if known.is_empty() || links.peers().iter().any(|peer| peer.role == links::LinkRole::Node) {
             return;
         }
         let known = known.iter().copied();

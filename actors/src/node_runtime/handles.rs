@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use protocol::effects::Local;
+use protocol::effects::LocalInput;
 use protocol::replica::{Stats, Status};
 use protocol::state::Outlook;
 use protocol::{NodeId, SessionId, replica, worker};
@@ -29,7 +29,7 @@ impl Traces {
     #[must_use]
     pub fn peers(&self) -> Vec<NodeId> {
         let peers = self.outbound.links().peers();
-        peers.into_iter().filter(|peer| peer.role == links::Role::Node).map(|peer| peer.node).collect()
+        peers.into_iter().filter(|peer| peer.role == links::LinkRole::Node).map(|peer| peer.node).collect()
     }
 
     /// Returns the other ends of all links to nodes, including workers that have joined with a token.
@@ -53,11 +53,11 @@ impl Traces {
 
 /// Reads the status of a node.
 #[derive(Clone)]
-pub struct Probe {
+pub struct StatusReader {
     pub(super) election: Mailbox<election::Message>,
 }
 
-impl Probe {
+impl StatusReader {
     /// Returns the status of the node and of its cluster, read in one step. `None` if the node has stopped.
     pub async fn status(&self) -> Option<Status> {
         let (reply, status) = oneshot::channel();
@@ -132,6 +132,6 @@ pub struct WorkerFeed {
 impl WorkerFeed {
     /// Passes on one input. It is dropped if the node has stopped.
     pub fn tell(&self, input: worker::Input) {
-        self.outbound.deliver(Local::Worker(input));
+        self.outbound.deliver(LocalInput::Worker(input));
     }
 }

@@ -11,15 +11,15 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::effects::Local;
+use protocol::effects::LocalInput;
 use protocol::replica::Status;
 use protocol::{Incarnation, NodeId, replica, worker};
 use tokio::sync::watch;
 
 pub(crate) use self::assembly::client_config;
-use self::assembly::{Parts, begin, end};
-pub use self::handles::{MembershipFeed, Probe, Traces, WorkerFeed};
-pub use self::settings::{Notes, Settings, StartError, Storage, Transport};
+use self::assembly::{RuntimeParts, begin, end};
+pub use self::handles::{MembershipFeed, StatusReader, Traces, WorkerFeed};
+pub use self::settings::{NoteFiles, Settings, StartError, Storage, Transport};
 use self::succession::{await_quorum_of, hand_over};
 use crate::Boxed;
 use crate::actor_thread::{ActorThread, Frozen};
@@ -34,7 +34,7 @@ use crate::worker::Executor;
 
 /// A running node. If it is dropped, it stops without a leave message.
 pub struct NodeRuntime {
-    parts: Parts,
+    parts: RuntimeParts,
     actor_thread: ActorThread,
 }
 
@@ -95,8 +95,8 @@ impl NodeRuntime {
 
     /// Returns a handle that reads the status without borrowing the node.
     #[must_use]
-    pub fn probe(&self) -> Probe {
-        Probe { election: self.parts.election.clone() }
+    pub fn probe(&self) -> StatusReader {
+        StatusReader { election: self.parts.election.clone() }
     }
 
     /// Returns the exchange of the output of attempts with other nodes, if the transport has one.
@@ -200,7 +200,7 @@ impl NodeRuntime {
         last_calls: impl Future<Output = ()>,
     ) {
         let Self { parts, actor_thread } = self;
-        parts.outbound.deliver(Local::Replica(replica::Input::Leave));
+        parts.outbound.deliver(LocalInput::Replica(replica::Input::Leave));
         tokio::select! {
             () = leave(&parts, drain) => {}
             () = idle_without_quorum(&parts, is_last) => tracing::info!(
@@ -222,11 +222,11 @@ impl NodeRuntime {
 }
 
 /// Transfers leadership, ends the work of this node, and returns when the master knows.
-async fn leave(parts: &Parts, drain: Duration) {
+async fn leave(parts: &RuntimeParts, drain: Duration) {
     let mut followers = hand_over(parts).await;
     if !drain_worker(parts, drain).await {
         let mut is_idle = parts.is_idle.subscribe();
-        parts.outbound.deliver(Local::Worker(worker::Input::Stop));
+        parts.outbound.deliver(LocalInput::Worker(worker::Input::Stop));
         // The worker stops within `LAST_WORDS` and one election timeout. The limit here is longer, and ends the wait if
         // the thread of the actors is blocked.
         let _ = tokio::time::timeout(worker::LAST_WORDS + parts.timeout * 2, is_idle.wait_for(|idle| *idle)).await;
@@ -237,14 +237,14 @@ async fn leave(parts: &Parts, drain: Duration) {
 }
 
 /// Lets the worker take no new work. Returns true if its attempts have ended in time, and the master knows.
-async fn drain_worker(parts: &Parts, time: Duration) -> bool {
-    parts.outbound.deliver(Local::Worker(worker::Input::Drain));
+async fn drain_worker(parts: &RuntimeParts, time: Duration) -> bool {
+    parts.outbound.deliver(LocalInput::Worker(worker::Input::Drain));
     let mut is_idle = parts.is_idle.subscribe();
     tokio::time::timeout(time, is_idle.wait_for(|idle| *idle)).await.is_ok()
 }
 
 /// Waits until no quorum can form again, and no attempt runs.
-async fn idle_without_quorum(parts: &Parts, is_last: impl Future<Output = ()>) {
+async fn idle_without_quorum(parts: &RuntimeParts, is_last: impl Future<Output = ()>) {
     is_last.await;
     // The sender is in `parts`, so this cannot fail.
     let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;

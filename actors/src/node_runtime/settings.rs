@@ -13,7 +13,7 @@ use security::Keyring;
 
 use crate::clock::Clock;
 use crate::links::{cluster, memory};
-use crate::store::{Note, StoreError};
+use crate::store::{NoteFile, StoreError};
 use crate::task_history::HistorySettings;
 
 /// Settings of a node.
@@ -33,7 +33,7 @@ pub struct Settings {
     /// lost.
     pub had_others: bool,
     /// Small files that are written next to the log.
-    pub notes: Notes,
+    pub notes: NoteFiles,
     /// Addresses at which other nodes listened before the restart. They are asked whether this data folder is a copy in
     /// use.
     pub known: Vec<SocketAddr>,
@@ -63,11 +63,11 @@ pub struct Settings {
 
 /// Small files of the data folder that the next start reads. If one cannot be written, the node stops.
 #[derive(Clone, Debug, Default)]
-pub struct Notes {
+pub struct NoteFiles {
     /// Files that are durable before the node opens its links.
-    pub at_start: Vec<Note>,
+    pub at_start: Vec<NoteFile>,
     /// Files that are durable before the node reports that it is in a cluster.
-    pub at_genesis: Vec<Note>,
+    pub at_genesis: Vec<NoteFile>,
 }
 
 /// Location of a node's data.

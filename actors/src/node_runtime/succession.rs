@@ -2,18 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use protocol::client::{Consistency, Work};
-use protocol::effects::{Local, Role};
+use protocol::client::{CallWork, Consistency};
+use protocol::effects::{LocalInput, Role};
 use protocol::state::{Answer, Query};
 use protocol::{NodeId, replica};
 use tokio::time::{sleep, timeout};
 
-use super::Probe;
-use super::assembly::Parts;
+use super::StatusReader;
+use super::assembly::RuntimeParts;
 
 /// Transfers leadership if this node leads, so that the cluster is hardly interrupted. Returns the other nodes that have
 /// answered this leader. If none of them can lead, each of two attempts takes a little longer than an election timeout.
-pub(super) async fn hand_over(parts: &Parts) -> BTreeSet<NodeId> {
+pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
     let (mut mastership, mut followers) = (parts.mastership.subscribe(), BTreeSet::new());
     // The first transfer target may be stopping as well and not answer. The second attempt then picks another one. It is
     // refused while the first one still waits for slow disks.
@@ -21,10 +21,10 @@ pub(super) async fn hand_over(parts: &Parts) -> BTreeSet<NodeId> {
         if mastership.borrow_and_update().role != Role::Leader {
             return followers;
         }
-        let status = Probe { election: parts.election.clone() }.status().await;
+        let status = StatusReader { election: parts.election.clone() }.status().await;
         let Some(status) = status.filter(|status| status.heard.len() >= 2) else { return followers };
         followers.extend(status.heard.into_iter().filter(|node| *node != parts.node));
-        parts.outbound.deliver(Local::Replica(replica::Input::Transfer { to: None }));
+        parts.outbound.deliver(LocalInput::Replica(replica::Input::Transfer { to: None }));
         let _ = timeout(parts.timeout * 5 / 4, mastership.wait_for(|now| now.role != Role::Leader)).await;
     }
     if mastership.borrow().role == Role::Leader {
@@ -37,7 +37,7 @@ pub(super) async fn hand_over(parts: &Parts) -> BTreeSet<NodeId> {
 ///
 /// A voter answers only when its disk has stored the new epoch. If this node left before that, the next leader would lose
 /// its quorum, and no session could be renewed until another election had passed through that slow disk.
-pub(super) async fn await_quorum_of(parts: &Parts, followers: &BTreeSet<NodeId>) {
+pub(super) async fn await_quorum_of(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) {
     let wait = async {
         while !followers.is_empty() && is_needed(parts, followers).await {
             sleep(parts.timeout / 10).await;
@@ -46,8 +46,8 @@ pub(super) async fn await_quorum_of(parts: &Parts, followers: &BTreeSet<NodeId>)
     let _ = timeout(parts.timeout * STAY_MAX, wait).await;
 }
 
-async fn is_needed(parts: &Parts, followers: &BTreeSet<NodeId>) -> bool {
-    let Some(status) = Probe { election: parts.election.clone() }.status().await else { return false };
+async fn is_needed(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) -> bool {
+    let Some(status) = StatusReader { election: parts.election.clone() }.status().await else { return false };
     let is_quorum = |nodes: &dyn Fn(&NodeId) -> bool| {
         2 * status.voters.iter().filter(|voter| followers.contains(voter) && nodes(voter)).count() > status.voters.len()
     };
@@ -55,7 +55,7 @@ async fn is_needed(parts: &Parts, followers: &BTreeSet<NodeId>) -> bool {
     if status.role == Role::Leader || !is_quorum(&|voter| links.iter().any(|link| link.node == *voter)) {
         return false;
     }
-    match parts.client.call(Work::Read(Query::Roster, Consistency::Linearizable), parts.timeout).await {
+    match parts.client.call(CallWork::Read(Query::Roster, Consistency::Linearizable), parts.timeout).await {
         Ok(Answer::Roster(view)) => !is_quorum(&|voter| view.seats.iter().any(|it| it.node == *voter && it.is_here)),
         _ => true,
     }

@@ -12,11 +12,11 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use protocol::sharding::Frame;
+use protocol::sharding::ShardFrame;
 use protocol::{NodeId, wire};
 
-use super::{Packet, QUEUE_BYTES, Router, RouterMessage, Tables, Unsent};
-use crate::links::{Peer, Role};
+use super::{Packet, QUEUE_BYTES, Router, RouterMessage, SendFailure, Tables};
+use crate::links::{LinkRole, Peer};
 
 /// The state of the handshake, both for the shutdown of this process and for that of its peers.
 #[derive(Default)]
@@ -48,7 +48,7 @@ impl Shutdown {
     }
 
     pub(super) fn on_packet(&mut self, peer: NodeId, packet: &Packet, own: NodeId) {
-        self.served += u64::from(packet.to.node != own || matches!(packet.frame, Frame::Request(_)));
+        self.served += u64::from(packet.to.node != own || matches!(packet.frame, ShardFrame::Request(_)));
         if packet.is_batch() {
             self.batch_sources.insert(peer);
         }
@@ -112,7 +112,7 @@ impl Tables {
     /// Tells all peers, because a sender that avoids this node's link may still reach it through a relay.
     fn announce_leaving(&mut self) {
         for peer in self.routers() {
-            if self.tell(peer, &RouterMessage::Leaving) == Err(Unsent::NoLink) {
+            if self.tell(peer, &RouterMessage::Leaving) == Err(SendFailure::NoLink) {
                 self.shutdown.batch_sources.remove(&peer);
             }
         }
@@ -120,11 +120,11 @@ impl Tables {
 
     /// Returns the peers that take frames.
     fn routers(&self) -> impl Iterator<Item = NodeId> + use<> {
-        self.peers().filter(|peer| peer.role != Role::Worker).map(|peer| peer.node)
+        self.peers().filter(|peer| peer.role != LinkRole::Worker).map(|peer| peer.node)
     }
 
     /// Sends a message behind the packets that wait for a peer.
-    fn tell(&mut self, peer: NodeId, message: &RouterMessage) -> Result<(), Unsent> {
+    fn tell(&mut self, peer: NodeId, message: &RouterMessage) -> Result<(), SendFailure> {
         let bytes = wire::encode(message, wire::MAX_MESSAGE).expect("a message without a packet is small");
         self.put(peer, &bytes.into(), QUEUE_BYTES)
     }

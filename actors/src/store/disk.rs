@@ -40,19 +40,19 @@ use redb::backends::FileBackend;
 use redb::{Builder, Database, DatabaseError, ReadOnlyDatabase, StorageBackend};
 
 use super::error::ENGINE_FORMAT;
-use super::folder::Folder;
 use super::journal::{self, Journal};
 use super::journal_file::JournalFile;
+use super::locked_directory::LockedDirectory;
 use super::snapshots::Snapshots;
-use super::tables::{self, Extent, Reader, Writer};
+use super::tables::{self, Extent, TableReader, TableWriter};
 use super::yielding::Yielding;
-use super::{Change, LogStore, StoreError};
+use super::{LogStore, StoreChange, StoreError};
 
 /// The store that uses two files of the data folder.
 #[derive(Debug)]
 pub struct DiskStore {
     /// Must come before `folder`: closing the redb file writes to it, and that needs the folder's lock.
-    engine: Engine,
+    engine: RedbFile,
     path: PathBuf,
     node: NodeId,
     incarnation: Incarnation,
@@ -66,7 +66,7 @@ pub struct DiskStore {
     /// The first error. It is final.
     failed: Option<String>,
     /// `None` in tests that provide a disk.
-    folder: Option<Folder>,
+    folder: Option<LockedDirectory>,
 }
 
 impl DiskStore {
@@ -77,7 +77,7 @@ impl DiskStore {
     ///
     /// [`StoreError`] with the path and the cause.
     pub fn open(folder: &Path, unix_ms: u64, fresh: NodeId) -> Result<Self, StoreError> {
-        let mut folder = Folder::claim(folder)?;
+        let mut folder = LockedDirectory::claim(folder)?;
         let path = folder.file(FILE);
         let exists = path.try_exists().map_err(|cause| StoreError::io("open", &path, cause))?;
         check_journal(&folder.file(JOURNAL), &path, exists)?;
@@ -99,7 +99,7 @@ impl DiskStore {
     /// Renames the files of a damaged log, so that no node opens them, and marks their identity as retired if the file
     /// can still be written. Removes nothing. Returns the new path, and the node if it can be read.
     pub(super) fn set_aside(folder: &Path) -> Result<(PathBuf, Option<NodeId>), StoreError> {
-        let folder = Folder::claim(folder)?;
+        let folder = LockedDirectory::claim(folder)?;
         if !folder.file(FILE).exists() {
             return Ok((folder.set_aside(JOURNAL, JOURNAL_DAMAGED)?, None));
         }
@@ -112,7 +112,7 @@ impl DiskStore {
         let path = folder.set_aside(FILE, DAMAGED)?;
         let node = guarded(&path, || {
             let engine = reopen(&path)?;
-            let node = Reader::new(engine.db(), &path)?.row(tables::NODE)?;
+            let node = TableReader::new(engine.db(), &path)?.row(tables::NODE)?;
             let marked = tables::transaction(engine.db(), &path, |rows| rows.put(tables::RETIRED, &true));
             if let Err(error) = marked {
                 tracing::debug!(%error, "the damaged log could not be marked as retired");
@@ -128,11 +128,11 @@ impl DiskStore {
     /// The journal is not read. It is ahead of the redb file only after a crash, and then a damaged redb file cannot be
     /// opened at all.
     pub(super) fn last_voters(folder: &Path) -> Result<Option<(NodeId, BTreeSet<NodeId>)>, StoreError> {
-        let folder = Folder::claim(folder)?;
+        let folder = LockedDirectory::claim(folder)?;
         let path = folder.file(FILE);
         let said = guarded(&path, || {
             let engine = reopen(&path)?;
-            let rows = Reader::new(engine.db(), &path)?;
+            let rows = TableReader::new(engine.db(), &path)?;
             Ok((rows.row(tables::NODE)?, rows.last_readable_conf()?))
         });
         let Ok((node, Some(conf))) = said else { return Ok(None) };
@@ -149,7 +149,7 @@ impl DiskStore {
         let (path, journal) = (PathBuf::from("test.redb"), PathBuf::from("test.journal"));
         let engine = guarded(&path, || {
             fresh.map_or(Ok(()), |fresh| Journal::create(&disk.journal(), &journal, fresh))?;
-            let engine = Engine::new(builder().create_with_backend(disk.engine()), "open", &path)?;
+            let engine = RedbFile::new(builder().create_with_backend(disk.engine()), "open", &path)?;
             fresh.map_or(Ok(()), |fresh| found(&engine, &path, fresh))?;
             Ok(engine)
         })?;
@@ -161,13 +161,13 @@ impl DiskStore {
     /// Writes the commits that an earlier process left in the journal to the redb file, and makes the new incarnation
     /// durable, in one step.
     fn enter(
-        engine: Engine,
+        engine: RedbFile,
         path: PathBuf,
-        beginning: Beginning,
+        beginning: InitialData,
         (journal, ahead): (Journal, Vec<Persist>),
-        folder: Option<Folder>,
+        folder: Option<LockedDirectory>,
     ) -> Result<Self, StoreError> {
-        let Beginning { node, incarnation, extent, snapshots, .. } = beginning;
+        let InitialData { node, incarnation, extent, snapshots, .. } = beginning;
         let mut store = Self {
             engine,
             path,
@@ -206,14 +206,14 @@ impl DiskStore {
     /// snapshot nor the one before.
     #[cfg(test)]
     pub(super) fn garbage(&self) -> usize {
-        let rows = Reader::new(self.engine.db(), &self.path).expect("the disk of a test");
+        let rows = TableReader::new(self.engine.db(), &self.path).expect("the disk of a test");
         rows.garbage(self.extent, &self.snapshots).expect("the disk of a test")
     }
 
     /// Reads everything in the redb file.
     fn read_all(&self) -> Result<Durable, StoreError> {
         guarded(&self.path, || {
-            let rows = Reader::new(self.engine.db(), &self.path)?;
+            let rows = TableReader::new(self.engine.db(), &self.path)?;
             let snapshot = self.snapshots.current.clone().map(|row| rows.snapshot(row)).transpose()?;
             let covered = snapshot.as_ref().map_or(GENESIS, |snapshot| snapshot.meta.last);
             if self.extent.base > covered {
@@ -240,7 +240,7 @@ impl DiskStore {
     }
 
     /// Makes a commit durable in the journal. Returns false if the journal does not take it.
-    fn note(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
+    fn note(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         let batches: Vec<_> =
             changes.iter().map_while(|change| change.batch().filter(|b| b.install.is_none())).collect();
         if batches.is_empty() || batches.len() < changes.len() {
@@ -260,12 +260,12 @@ impl DiskStore {
 
     /// Writes the commits of the journal and then `changes` to the redb file, in one transaction, and begins a new
     /// round of the journal. If `is_tidying`, also removes a part of the unneeded rows.
-    fn settle(&mut self, changes: &[Change], is_tidying: bool) -> Result<(), StoreError> {
+    fn settle(&mut self, changes: &[StoreChange], is_tidying: bool) -> Result<(), StoreError> {
         let ahead = mem::take(&mut self.ahead);
-        let batches = || ahead.iter().chain(changes.iter().filter_map(Change::batch));
+        let batches = || ahead.iter().chain(changes.iter().filter_map(StoreChange::batch));
         let (before, was_swept, mut snapshots) = (self.extent, self.is_swept, self.snapshots.clone());
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
-        let format = changes.iter().filter_map(Change::version).max().map(tables::of_version);
+        let format = changes.iter().filter_map(StoreChange::version).max().map(tables::of_version);
         let mut last_word = Persist::default();
         batches().for_each(|batch| fold(batch, &mut last_word));
         (self.extent, self.is_swept) = self.write(|rows| {
@@ -291,7 +291,7 @@ impl DiskStore {
     }
 
     /// Writes to the redb file with `run`, in one durable transaction.
-    fn write<T>(&mut self, run: impl FnOnce(&Writer<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn write<T>(&mut self, run: impl FnOnce(&TableWriter<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
         self.attempt(|store| tables::transaction(store.engine.db(), &store.path, run))
     }
 
@@ -314,12 +314,12 @@ impl LogStore for DiskStore {
         self.read_all()
     }
 
-    fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
+    fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         if !self.note(changes)? {
             self.settle(changes, true)?;
         }
         // Checked after the sync, so that the next start finds everything that is acknowledged.
-        self.attempt(|store| store.folder.as_ref().map_or(Ok(()), Folder::check))?;
+        self.attempt(|store| store.folder.as_ref().map_or(Ok(()), LockedDirectory::check))?;
         Ok(!self.is_swept || !self.snapshots.is_swept() || self.journal.is_half_full())
     }
 
@@ -329,7 +329,7 @@ impl LogStore for DiskStore {
             return Ok(None);
         };
         guarded(&self.path, || {
-            let chunk = Reader::new(self.engine.db(), &self.path)?.chunk(snapshot, place)?;
+            let chunk = TableReader::new(self.engine.db(), &self.path)?.chunk(snapshot, place)?;
             Ok(Some((snapshot.count, chunk)))
         })
     }
@@ -348,7 +348,7 @@ impl Drop for DiskStore {
             self.write(|rows| rows.put(tables::CLOSED, &run))
         });
         match closed {
-            Ok(()) => self.folder.iter_mut().for_each(Folder::close),
+            Ok(()) => self.folder.iter_mut().for_each(LockedDirectory::close),
             Err(error) => tracing::warn!(%error, "the journal could not be emptied: the next start reads it"),
         }
     }
@@ -365,9 +365,9 @@ fn fold(batch: &Persist, last_word: &mut Persist) {
 }
 
 /// Checks that the file can be used, and reads the data that a process needs first.
-fn begin(engine: &Engine, path: &Path, unix_ms: u64) -> Result<Beginning, StoreError> {
+fn begin(engine: &RedbFile, path: &Path, unix_ms: u64) -> Result<InitialData, StoreError> {
     guarded(path, || {
-        let rows = Reader::new(engine.db(), path)?;
+        let rows = TableReader::new(engine.db(), path)?;
         rows.check_format()?;
         let node = rows.row(tables::NODE)?;
         if rows.row(tables::RETIRED)? {
@@ -377,12 +377,12 @@ fn begin(engine: &Engine, path: &Path, unix_ms: u64) -> Result<Beginning, StoreE
         let incarnation = last.next().max(Incarnation(unix_ms));
         let is_closed = rows.row_if_any(tables::CLOSED)? == Some(last);
         let (round, extent, snapshots) = (rows.row(tables::ROUND)?, rows.extent()?, Snapshots::open(&rows)?);
-        Ok(Beginning { node, incarnation, is_closed, round, extent, snapshots })
+        Ok(InitialData { node, incarnation, is_closed, round, extent, snapshots })
     })
 }
 
 /// The data that is read when a file is opened.
-struct Beginning {
+struct InitialData {
     node: NodeId,
     incarnation: Incarnation,
     /// True if the last process left nothing in the journal.
@@ -393,7 +393,7 @@ struct Beginning {
     snapshots: Snapshots,
 }
 
-impl Beginning {
+impl InitialData {
     /// Opens the journal that belongs to the file.
     fn journal(&self, file: Box<dyn StorageBackend>, path: PathBuf) -> Result<(Journal, Vec<Persist>), StoreError> {
         Journal::open(file, path, self.node, self.round)
@@ -401,7 +401,7 @@ impl Beginning {
 }
 
 /// Opens an existing redb file. An empty file is refused: it has lost its content, or it is not ours.
-pub(super) fn reopen(path: &Path) -> Result<Engine, StoreError> {
+pub(super) fn reopen(path: &Path) -> Result<RedbFile, StoreError> {
     read_format(path)?;
     let file = OpenOptions::new().read(true).write(true).open(path);
     let opened = file.map_err(DatabaseError::from).and_then(|file| {
@@ -410,7 +410,7 @@ pub(super) fn reopen(path: &Path) -> Result<Engine, StoreError> {
         }
         database(file, path)
     });
-    Engine::new(opened, "open", path)
+    RedbFile::new(opened, "open", path)
 }
 
 /// Opens the database in a file, or creates one if the file is empty.
@@ -433,7 +433,7 @@ pub(super) fn read_format(path: &Path) -> Result<Option<u32>, StoreError> {
     // After a crash, redb must repair the file first, and it cannot be read like this.
     let format = guarded(path, || {
         let db = ReadOnlyDatabase::open(path).map_err(|error| StoreError::engine("open", path, error))?;
-        Reader::new(&db, path)?.row(tables::FORMAT_ROW)
+        TableReader::new(&db, path)?.row(tables::FORMAT_ROW)
     });
     match format {
         Ok(found) if found > tables::NEWEST_FORMAT => {
@@ -469,7 +469,7 @@ fn reopen_journal(path: &Path) -> Result<Box<dyn StorageBackend>, StoreError> {
 }
 
 /// Replaces a journal that is missing or truncated. The caller must know that it was empty.
-fn mend_journal(folder: &Folder, node: NodeId) -> Result<(), StoreError> {
+fn mend_journal(folder: &LockedDirectory, node: NodeId) -> Result<(), StoreError> {
     let path = folder.file(JOURNAL);
     match fs::metadata(&path) {
         Ok(found) if found.len() == journal::LEN as u64 => return Ok(()),
@@ -491,7 +491,7 @@ fn mend_journal(folder: &Folder, node: NodeId) -> Result<(), StoreError> {
 
 /// Creates the journal and the redb file. The redb file has another name until both are complete, because a crash could
 /// otherwise leave a file that looks damaged. A journal without a redb file does not count.
-fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreError> {
+fn create(folder: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<RedbFile, StoreError> {
     let (journal, draft) = (folder.file(JOURNAL), folder.file(DRAFT));
     let create_journal = || {
         let file = JournalFile(create_file(&journal)?);
@@ -504,7 +504,7 @@ fn create(folder: &Folder, path: &Path, fresh: NodeId) -> Result<Engine, StoreEr
     let engine = thread::scope(|scope| {
         let other = thread::Builder::new().spawn_scoped(scope, create_journal);
         let other = other.map_err(|cause| StoreError::io("start a thread to create", &journal, cause))?;
-        let engine = Engine::new(database(create_file(&draft)?, &draft), "create", &draft)?;
+        let engine = RedbFile::new(database(create_file(&draft)?, &draft), "create", &draft)?;
         found(&engine, &draft, fresh)?;
         other.join().unwrap_or_else(|panic| resume_unwind(panic)).map(|()| engine)
     })?;
@@ -520,16 +520,16 @@ fn create_file(path: &Path) -> Result<File, StoreError> {
 }
 
 /// Writes every row of a new file.
-fn found(engine: &Engine, path: &Path, fresh: NodeId) -> Result<(), StoreError> {
+fn found(engine: &RedbFile, path: &Path, fresh: NodeId) -> Result<(), StoreError> {
     assert_ne!(fresh, NodeId(0), "zero is nobody's identity");
     tables::transaction(engine.db(), path, |rows| rows.found(&Durable::fresh(fresh, Incarnation(0))))
 }
 
 /// An open redb file. Closing it never panics, even after redb has panicked.
 #[derive(Debug)]
-pub(super) struct Engine(Option<Database>);
+pub(super) struct RedbFile(Option<Database>);
 
-impl Engine {
+impl RedbFile {
     fn new(opened: Result<Database, DatabaseError>, doing: &'static str, path: &Path) -> Result<Self, StoreError> {
         opened.map(|db| Self(Some(db))).map_err(|error| StoreError::engine(doing, path, error))
     }
@@ -539,7 +539,7 @@ impl Engine {
     }
 }
 
-impl Drop for Engine {
+impl Drop for RedbFile {
     fn drop(&mut self) {
         let db = self.0.take();
         if catch_unwind(AssertUnwindSafe(|| drop(db))).is_err() {

@@ -4,11 +4,11 @@ use std::path::Path;
 
 use super::StoreError;
 use super::disk::{self, FILE, JOURNAL};
-use super::folder;
+use super::locked_directory;
 
 /// The log in a data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Contents {
+pub enum StoredLog {
     /// There is no log.
     Nothing,
     /// A log of this format, which this build reads.
@@ -25,15 +25,15 @@ pub enum Contents {
 ///
 /// [`StoreError::InUse`] if a process uses the folder. [`StoreError::Format`] or [`StoreError::Engine`] if a later
 /// release wrote the log. Other errors if the log is missing beside its journal, or if a file cannot be read.
-pub fn inspect(path: &Path) -> Result<Contents, StoreError> {
-    folder::check_unused(path)?;
+pub fn inspect(path: &Path) -> Result<StoredLog, StoreError> {
+    locked_directory::check_unused(path)?;
     let log = path.join(FILE);
     let exists = log.try_exists().map_err(|cause| StoreError::io("open", &log, cause))?;
     disk::check_journal(&path.join(JOURNAL), &log, exists)?;
     if !exists {
-        return Ok(Contents::Nothing);
+        return Ok(StoredLog::Nothing);
     }
-    Ok(disk::read_format(&log)?.map_or(Contents::Unknown, Contents::Format))
+    Ok(disk::read_format(&log)?.map_or(StoredLog::Unknown, StoredLog::Format))
 }
 
 #[cfg(test)]
@@ -41,14 +41,14 @@ mod tests {
     use protocol::NodeId;
     use protocol::version::Version;
 
-    use super::super::{Change, DiskStore, LogStore as _, tables};
+    use super::super::{DiskStore, LogStore as _, StoreChange, tables};
     use super::*;
 
     #[test]
     fn a_folder_tells_its_format_unless_a_node_uses_it() {
         let folder = tempfile::tempdir().unwrap();
         let missing = folder.path().join("missing");
-        assert_eq!(inspect(&missing).unwrap(), Contents::Nothing);
+        assert_eq!(inspect(&missing).unwrap(), StoredLog::Nothing);
         assert!(!missing.exists(), "nothing was created");
 
         let mut store = DiskStore::open(folder.path(), 1, NodeId(7)).unwrap();
@@ -56,10 +56,10 @@ mod tests {
         assert!(matches!(inspect(folder.path()), Err(StoreError::InUse { pid: Some(pid), .. }) if pid == own));
         store.load().unwrap();
         drop(store);
-        assert_eq!(inspect(folder.path()).unwrap(), Contents::Format(tables::FORMAT));
+        assert_eq!(inspect(folder.path()).unwrap(), StoredLog::Format(tables::FORMAT));
 
         let mut store = DiskStore::open(folder.path(), 1, NodeId(7)).unwrap();
-        store.commit(&[Change::Version(Version::NEWEST.next())]).unwrap();
+        store.commit(&[StoreChange::Version(Version::NEWEST.next())]).unwrap();
         drop(store);
         let newer = tables::NEWEST_FORMAT + 1;
         assert!(matches!(inspect(folder.path()), Err(StoreError::Format { found, .. }) if found == newer));

@@ -41,7 +41,7 @@ use super::{StoreError, payload_bytes};
 pub(super) struct Journal {
     file: Box<dyn StorageBackend>,
     path: PathBuf,
-    key: Key,
+    key: RecordSeal,
     /// The place of the next record.
     end: usize,
 }
@@ -87,18 +87,18 @@ impl Journal {
         node: NodeId,
         round: u64,
     ) -> Result<(Self, Vec<Persist>), StoreError> {
-        let batches = read(&*file, &path, Key { node, round })?;
+        let batches = read(&*file, &path, RecordSeal { node, round })?;
         Ok((Self::unread(file, path, node, round), batches))
     }
 
     /// Opens a journal without reading it, because this process has just created it.
     pub(super) fn unread(file: Box<dyn StorageBackend>, path: PathBuf, node: NodeId, round: u64) -> Self {
-        Self { file, path, key: Key { node, round }, end: FRONT }
+        Self { file, path, key: RecordSeal { node, round }, end: FRONT }
     }
 
     /// Returns the records of `round` in the content of a damaged journal, up to the first one that cannot be read.
     pub(super) fn readable(image: &[u8], node: NodeId, round: u64) -> &[u8] {
-        let (key, image) = (Key { node, round }, &image[..image.len().min(LEN)]);
+        let (key, image) = (RecordSeal { node, round }, &image[..image.len().min(LEN)]);
         let mut end = FRONT;
         while let Some(body) = key.body(image, end).filter(|body| decode(body, &mut Vec::new()).is_ok()) {
             end += padded(HEADER + body.len());
@@ -108,7 +108,7 @@ impl Journal {
 
     /// Returns the content of a new journal with these records, which come from [`Journal::readable`].
     pub(super) fn image(node: NodeId, records: &[u8]) -> Vec<u8> {
-        let head = Key { node, round: HEAD_ROUND }.record(0, Vec::new());
+        let head = RecordSeal { node, round: HEAD_ROUND }.record(0, Vec::new());
         // Zeros that come from the allocator take no memory.
         let mut image = vec![0; LEN];
         image[..head.len()].copy_from_slice(&head);
@@ -157,18 +157,18 @@ impl Journal {
 /// Writes the head of a journal as a later format would.
 #[cfg(test)]
 pub(super) fn create_as(file: &dyn StorageBackend, node: NodeId, form: u32) {
-    let head = Key { node, round: HEAD_ROUND }.record(0, form.to_le_bytes().to_vec());
+    let head = RecordSeal { node, round: HEAD_ROUND }.record(0, form.to_le_bytes().to_vec());
     file.write(0, &head).expect("the disk of a test");
 }
 
 /// The values that show that a record belongs to this node and round.
 #[derive(Clone, Copy, Debug)]
-struct Key {
+struct RecordSeal {
     node: NodeId,
     round: u64,
 }
 
-impl Key {
+impl RecordSeal {
     /// Returns the record of `body` for this place.
     fn record(self, at: usize, body: Vec<u8>) -> Vec<u8> {
         let tag = self.tag(at);
@@ -200,7 +200,7 @@ impl Key {
     /// Returns the round in the first record, if that record is valid.
     fn newest_round(self, image: &[u8]) -> Option<u64> {
         let round = image.get(FRONT..)?.get(ROUND_AT..)?.first_chunk().map(|round| u64::from_le_bytes(*round))?;
-        Key { round, ..self }.body(image, FRONT).map(|_| round)
+        RecordSeal { round, ..self }.body(image, FRONT).map(|_| round)
     }
 
     fn tag(self, at: usize) -> u32 {
@@ -210,7 +210,7 @@ impl Key {
 }
 
 /// Reads all records of a round.
-fn read(file: &dyn StorageBackend, path: &Path, key: Key) -> Result<Vec<Persist>, StoreError> {
+fn read(file: &dyn StorageBackend, path: &Path, key: RecordSeal) -> Result<Vec<Persist>, StoreError> {
     let corrupt = |what: String| StoreError::corrupt(path, what);
     let failed = |cause| StoreError::io("read", path, cause);
     let len = file.len().map_err(failed)?;
@@ -219,7 +219,7 @@ fn read(file: &dyn StorageBackend, path: &Path, key: Key) -> Result<Vec<Persist>
     }
     let mut image = vec![0; LEN];
     file.read(0, &mut image).map_err(failed)?;
-    if (Key { round: HEAD_ROUND, ..key }).body(&image, 0).is_none() {
+    if (RecordSeal { round: HEAD_ROUND, ..key }).body(&image, 0).is_none() {
         return Err(corrupt(format!("not a journal of node {}", key.node)));
     }
     if let Some(round) = key.newest_round(&image).filter(|round| *round > key.round) {
@@ -241,7 +241,7 @@ fn read(file: &dyn StorageBackend, path: &Path, key: Key) -> Result<Vec<Persist>
 }
 
 /// A batch without its entries, and the number of entries that follow it.
-type Head = (Persist, u32);
+type BatchHeader = (Persist, u32);
 
 /// Encodes the batches of a commit. Each is a head and its entries, and each of these parts begins with its length.
 fn encode(batches: &[&Persist]) -> Result<Vec<u8>, WireError> {
@@ -249,7 +249,7 @@ fn encode(batches: &[&Persist]) -> Result<Vec<u8>, WireError> {
     for batch in batches {
         let count = u32::try_from(batch.append.len()).expect("a batch has fewer entries than that");
         let (genesis, install) = (batch.genesis.clone(), batch.install.clone());
-        let head: Head = (Persist { genesis, install, append: Vec::new(), ..**batch }, count);
+        let head: BatchHeader = (Persist { genesis, install, append: Vec::new(), ..**batch }, count);
         put(&head, &mut body)?;
         for entry in &batch.append {
             put(entry, &mut body)?;
@@ -270,7 +270,7 @@ fn put(part: &impl Serialize, body: &mut Vec<u8>) -> Result<(), WireError> {
 /// Decodes the body that [`encode`] made.
 fn decode(mut body: &[u8], batches: &mut Vec<Persist>) -> Result<(), WireError> {
     while !body.is_empty() {
-        let (mut batch, count): Head = wire::decode(piece(&mut body)?, wire::MAX_ENCODED)?;
+        let (mut batch, count): BatchHeader = wire::decode(piece(&mut body)?, wire::MAX_ENCODED)?;
         for _ in 0..count {
             batch.append.push(wire::decode::<Entry>(piece(&mut body)?, wire::MAX_ENCODED)?);
         }

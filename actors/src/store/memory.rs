@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::durable::Durable;
 use protocol::{Incarnation, LogId, NodeId};
 
-use super::{Change, LogStore, StoreError};
+use super::{LogStore, StoreChange, StoreError};
 
 /// A store for `--ephemeral` nodes and tests. After a restart, the node has a new identity.
 #[derive(Clone, Debug)]
@@ -27,16 +27,16 @@ impl LogStore for MemoryStore {
         Ok(self.durable.clone())
     }
 
-    fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
+    fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         for change in changes {
             match change {
-                Change::Batch(batch) => {
+                StoreChange::Batch(batch) => {
                     if batch.install.is_some() {
                         self.draft.clear();
                     }
                     self.durable.apply(batch);
                 }
-                Change::Save { place, chunk, whole } => {
+                StoreChange::Save { place, chunk, whole } => {
                     if *place == 0 {
                         self.draft.clear();
                     }
@@ -47,9 +47,9 @@ impl LogStore for MemoryStore {
                         self.durable.keep(meta.clone(), || chunks);
                     }
                 }
-                Change::Forget { last } => self.durable.forget(*last),
-                Change::Version(_) => {}
-                Change::Stage { last, place, chunk } => self.durable.stage(*last, *place, chunk.clone()),
+                StoreChange::Forget { last } => self.durable.forget(*last),
+                StoreChange::Version(_) => {}
+                StoreChange::Stage { last, place, chunk } => self.durable.stage(*last, *place, chunk.clone()),
             }
         }
         Ok(false)

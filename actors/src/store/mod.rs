@@ -22,10 +22,10 @@ pub mod backup;
 mod commit_times;
 mod disk;
 mod error;
-mod folder;
 mod inspect;
 mod journal;
 mod journal_file;
+mod locked_directory;
 mod memory;
 mod mutants;
 mod note;
@@ -44,9 +44,9 @@ mod yielding;
 pub use commit_times::CommitTimes;
 pub use disk::DiskStore;
 pub use error::StoreError;
-pub use inspect::{Contents, inspect};
+pub use inspect::{StoredLog, inspect};
 pub use memory::MemoryStore;
-pub use note::Note;
+pub use note::NoteFile;
 pub(crate) use note::Noting;
 pub use recovery::{Recovery, RecoveryError, complete_recovery};
 pub use repair::{Replaced, has_given_up, has_log, open_or_replace};
@@ -70,7 +70,7 @@ pub trait LogStore: Send {
     /// # Errors
     ///
     /// [`StoreError`]. The first error is final, and every later call fails too.
-    fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError>;
+    fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError>;
 
     /// Reads one chunk of the node's own snapshot or of the one before it, and returns it with the number of chunks.
     /// Returns `None` if neither snapshot ends with `last`, or if it has no such chunk.
@@ -83,7 +83,7 @@ pub trait LogStore: Send {
 
 /// A change to make durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change {
+pub enum StoreChange {
     /// A batch of the replica.
     Batch(Persist),
     /// The next chunk of the node's own snapshot. Place zero begins a new one and drops an unfinished one. An installed
@@ -116,7 +116,7 @@ pub enum Change {
     },
 }
 
-impl Change {
+impl StoreChange {
     /// Returns the version of the cluster, if it changes.
     fn version(&self) -> Option<Version> {
         match self {

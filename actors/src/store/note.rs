@@ -13,18 +13,18 @@ use bytes::Bytes;
 use protocol::LogId;
 use protocol::durable::Durable;
 
-use super::{Change, LogStore, StoreError};
+use super::{LogStore, StoreChange, StoreError};
 
 /// A small file and its new text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Note {
+pub struct NoteFile {
     /// The file.
     pub path: PathBuf,
     /// The whole content.
     pub text: String,
 }
 
-impl Note {
+impl NoteFile {
     /// Writes the text to the file, durably.
     ///
     /// # Errors
@@ -57,7 +57,7 @@ impl Note {
 pub(crate) struct Noting {
     pub(crate) store: Box<dyn LogStore>,
     /// The notes to write at that time.
-    pub(crate) at_genesis: Vec<Note>,
+    pub(crate) at_genesis: Vec<NoteFile>,
 }
 
 impl LogStore for Noting {
@@ -65,10 +65,10 @@ impl LogStore for Noting {
         self.store.load()
     }
 
-    fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
+    fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         let is_untidy = self.store.commit(changes)?;
-        if changes.iter().filter_map(Change::batch).any(|batch| batch.genesis.is_some()) {
-            self.at_genesis.iter().try_for_each(Note::write)?;
+        if changes.iter().filter_map(StoreChange::batch).any(|batch| batch.genesis.is_some()) {
+            self.at_genesis.iter().try_for_each(NoteFile::write)?;
         }
         Ok(is_untidy)
     }

@@ -22,7 +22,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 
 use super::spare::with_room;
-use super::{StoreError, folder};
+use super::{StoreError, locked_directory};
 
 /// Makes the readable content of a file in the folder `data` durable, if the file exists. The caller has locked the folder.
 pub(super) fn reconcile(data: &Path, name: &str) -> Result<(), StoreError> {
@@ -79,7 +79,7 @@ fn replace(data: &Path, file: &File, path: &Path) -> Result<File, StoreError> {
         let _ = fs::remove_file(&draft);
         StoreError::io("make a durable copy of", path, cause)
     })?;
-    folder::sync(path.parent().unwrap_or(data))?;
+    locked_directory::sync(path.parent().unwrap_or(data))?;
     Ok(new)
 }
 

@@ -10,11 +10,11 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// A table whose values are rows of this format.
-pub(super) type Rows<'txn, K> = Table<'txn, K, &'static [u8]>;
+pub(super) type RowTable<'txn, K> = Table<'txn, K, &'static [u8]>;
 
 /// Writes the row of `key`. The value is copied only once, directly into the page.
 pub(super) fn put<K: Key + 'static>(
-    table: &mut Rows<'_, K>,
+    table: &mut RowTable<'_, K>,
     key: K::SelfType<'_>,
     body: &[u8],
 ) -> Result<(), StorageError> {

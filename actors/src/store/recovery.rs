@@ -19,18 +19,18 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use protocol::durable::{Durable, Persist, Snapshot};
-use protocol::replica::{Remembered, Successor, Unrecoverable};
+use protocol::replica::{RecoveredIdentity, Remembered, Unrecoverable};
 use protocol::version::Version;
 
 use super::disk::{DiskStore, FILE, JOURNAL};
-use super::folder::{self, Folder};
+use super::locked_directory::{self, LockedDirectory};
 use super::spare::ARCHIVE;
-use super::{Change, LogStore, Note, StoreError, salvage};
+use super::{LogStore, NoteFile, StoreChange, StoreError, salvage};
 
 /// A data folder that can be recovered. It stays locked until this is dropped.
 #[derive(Debug)]
 pub struct Recovery {
-    folder: Folder,
+    folder: LockedDirectory,
     /// The data of the node.
     pub remembered: Remembered,
     /// The time of the last write to the log, if the file system knows it.
@@ -68,12 +68,12 @@ impl Recovery {
         if salvage::databases(path).is_empty() && !path.join(EXCHANGE).exists() {
             return Err(RecoveryError::NoData(path.to_path_buf()));
         }
-        let folder = Folder::claim(path)?;
-        let log = match Log::read(&folder, None, unix_ms) {
-            Err(error) if error.is_of_the_log() => Log::salvage(&folder, unix_ms, error)?,
+        let folder = LockedDirectory::claim(path)?;
+        let log = match RecoveredLog::read(&folder, None, unix_ms) {
+            Err(error) if error.is_of_the_log() => RecoveredLog::salvage(&folder, unix_ms, error)?,
             read => read?,
         };
-        let Log { remembered, journal, damaged } = log;
+        let RecoveredLog { remembered, journal, damaged } = log;
         let written = journal.and_then(|journal| fs::metadata(journal).and_then(|journal| journal.modified()).ok());
         Ok(Self { folder, remembered, written, damaged })
     }
@@ -101,7 +101,7 @@ impl Recovery {
     /// # Errors
     ///
     /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
-    pub fn finish(&self, new: Successor, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
+    pub fn finish(&self, new: RecoveredIdentity, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { folder, remembered, .. } = self;
         let new = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
         begin_anew(folder, new, None, name, unix_ms)
@@ -115,7 +115,7 @@ impl Recovery {
 ///
 /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
 pub(super) fn begin_anew(
-    folder: &Folder,
+    folder: &LockedDirectory,
     (new, version): (Durable, Version),
     archive: Option<&Path>,
     name: &str,
@@ -124,7 +124,7 @@ pub(super) fn begin_anew(
     let draft = new_draft(folder)?;
     let written = write_files(&draft, new, version, name, unix_ms).and_then(|()| {
         let Some(archive) = archive else { return Ok(()) };
-        rename(archive, &draft.join(NEW).join(ARCHIVE)).and_then(|()| folder::sync(&draft.join(NEW)))
+        rename(archive, &draft.join(NEW).join(ARCHIVE)).and_then(|()| locked_directory::sync(&draft.join(NEW)))
     });
     if let Err(error) = written.and_then(|()| rename(&draft, &folder.file(EXCHANGE))) {
         // Usually the disk is full. The node that uses the folder next needs the room.
@@ -142,14 +142,14 @@ fn write_files(draft: &Path, new: Durable, version: Version, name: &str, unix_ms
     write_store(&files, new, version, unix_ms)?;
     // The addresses of the old members are of no use, so the lists are empty.
     for (file, text) in [(NAME, &*format!("{name}\n")), (MEMBERS, ""), (JOIN, "{\"addresses\":[]}\n")] {
-        Note { path: files.join(file), text: text.to_owned() }.write()?;
+        NoteFile { path: files.join(file), text: text.to_owned() }.write()?;
     }
-    folder::sync(draft)
+    locked_directory::sync(draft)
 }
 
 /// Completes the exchange of files that a recovery has begun in this folder, if there is one. Returns the folder with
 /// the old files.
-pub(super) fn complete(folder: &Folder) -> Result<Option<PathBuf>, StoreError> {
+pub(super) fn complete(folder: &LockedDirectory) -> Result<Option<PathBuf>, StoreError> {
     // A recovery that was killed has left a draft, which may be as large as the data. It does no other harm.
     let _ = remove(&folder.file(DRAFT));
     let exchange = folder.file(EXCHANGE);
@@ -165,12 +165,12 @@ pub(super) fn complete(folder: &Folder) -> Result<Option<PathBuf>, StoreError> {
         }
         if place.exists() {
             rename(&place, &exchange.join(name))?;
-            folder::sync(&exchange)?;
+            locked_directory::sync(&exchange)?;
             folder.sync()?;
         }
         rename(&new, &place)?;
         folder.sync()?;
-        folder::sync(&files)?;
+        locked_directory::sync(&files)?;
     }
     remove(&files)?;
     folder.set_aside(EXCHANGE, ASIDE).map(Some)
@@ -182,11 +182,11 @@ pub(super) fn complete(folder: &Folder) -> Result<Option<PathBuf>, StoreError> {
 ///
 /// [`StoreError`] if the folder is in use or cannot be changed.
 pub fn complete_recovery(path: &Path) -> Result<(), StoreError> {
-    if path.join(EXCHANGE).exists() { Folder::claim(path).map(drop) } else { Ok(()) }
+    if path.join(EXCHANGE).exists() { LockedDirectory::claim(path).map(drop) } else { Ok(()) }
 }
 
 /// A log that was read.
-struct Log {
+struct RecoveredLog {
     remembered: Remembered,
     /// The journal that was read with it.
     journal: Option<PathBuf>,
@@ -194,10 +194,10 @@ struct Log {
     damaged: Option<PathBuf>,
 }
 
-impl Log {
+impl RecoveredLog {
     /// Reads a copy of the folder's log, because opening a log writes to it. With `damaged`, reads a copy of that log
     /// as far as possible.
-    fn read(folder: &Folder, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
+    fn read(folder: &LockedDirectory, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
         let draft = new_draft(folder)?;
         let database = damaged.clone().unwrap_or_else(|| folder.file(FILE));
         let read = || {
@@ -225,7 +225,7 @@ impl Log {
 
     /// Reads the damaged logs in the folder. `error` is the reason why its own log cannot be used. Among the logs of
     /// the node's last cluster, returns the one with the newest last entry.
-    fn salvage(folder: &Folder, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
+    fn salvage(folder: &LockedDirectory, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
         let mut newest: Option<Self> = None;
         for database in salvage::databases(folder.path()) {
             match Self::read(folder, Some(database), unix_ms) {
@@ -275,13 +275,14 @@ fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
 fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Result<(), StoreError> {
     let mut store = DiskStore::open(path, unix_ms, new.node)?;
     let Snapshot { meta, chunks } = new.snapshot.as_ref().expect("a recovered node begins with a snapshot");
-    let stage = |(place, chunk): (u32, &bytes::Bytes)| Change::Stage { last: meta.last, place, chunk: chunk.clone() };
-    let changes: Vec<Change> = (0..).zip(chunks).map(stage).collect();
+    let stage =
+        |(place, chunk): (u32, &bytes::Bytes)| StoreChange::Stage { last: meta.last, place, chunk: chunk.clone() };
+    let changes: Vec<StoreChange> = (0..).zip(chunks).map(stage).collect();
     for portion in changes.chunks(CHUNKS_AT_ONCE) {
         store.commit(portion)?;
     }
-    store.commit(&[Change::Version(version)])?;
-    store.commit(&[Change::Batch(Persist {
+    store.commit(&[StoreChange::Version(version)])?;
+    store.commit(&[StoreChange::Batch(Persist {
         seq: 1,
         promised: Some(new.promised),
         genesis: new.genesis.clone(),
@@ -296,7 +297,7 @@ fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Res
 }
 
 /// Creates the folder for the new files. Removes one that was left after a crash.
-fn new_draft(folder: &Folder) -> Result<PathBuf, StoreError> {
+fn new_draft(folder: &LockedDirectory) -> Result<PathBuf, StoreError> {
     let draft = folder.file(DRAFT);
     remove(&draft)?;
     fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;

@@ -13,13 +13,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use protocol::archive::{ArchiveDisk as _, FileName};
-use protocol::replica::{SavedState, Successor};
+use protocol::replica::{RecoveredIdentity, SavedState};
 
 use super::StoreError;
-use super::folder::{Folder, LOCK};
+use super::locked_directory::{LOCK, LockedDirectory};
 use super::recovery::{DRAFT, begin_anew};
 use super::spare::ARCHIVE;
-use crate::archive::Directory;
+use crate::archive::ArchiveDirectory;
 
 /// The reason why a backup cannot be restored into a folder.
 #[derive(Debug, thiserror::Error)]
@@ -43,9 +43,9 @@ pub enum RestoreError {
 pub struct Restoration {
     path: PathBuf,
     /// The locked data directory, from the first write on.
-    folder: Option<Folder>,
+    folder: Option<LockedDirectory>,
     /// The directory that takes the files of the archive.
-    archive: Option<Directory>,
+    archive: Option<ArchiveDirectory>,
     /// The files in it, until the restoration is finished.
     written: Vec<FileName>,
     /// The reason why a file was not written.
@@ -71,7 +71,13 @@ impl Restoration {
     /// # Errors
     ///
     /// As [`restore`].
-    pub fn finish(mut self, saved: &SavedState, new: Successor, name: &str, unix_ms: u64) -> Result<(), RestoreError> {
+    pub fn finish(
+        mut self,
+        saved: &SavedState,
+        new: RecoveredIdentity,
+        name: &str,
+        unix_ms: u64,
+    ) -> Result<(), RestoreError> {
         self.failure.take().map_or(Ok(()), Err)?;
         self.claim()?;
         // An error may leave a log that needs the files.
@@ -89,15 +95,15 @@ impl Restoration {
         let folder = self.claim()?;
         let parent = if folder.file(ARCHIVE).exists() { folder.path().to_owned() } else { folder.file(ARCHIVE_DRAFT) };
         self.written.push(name);
-        let written = self.archive.get_or_insert_with(|| Directory::new(&parent)).write(name, content, true);
+        let written = self.archive.get_or_insert_with(|| ArchiveDirectory::new(&parent)).write(name, content, true);
         Ok(written.map_err(|why| StoreError::io("restore the archive into", &self.path, io::Error::other(why)))?)
     }
 
-    fn claim(&mut self) -> Result<&Folder, RestoreError> {
+    fn claim(&mut self) -> Result<&LockedDirectory, RestoreError> {
         if self.folder.is_none() {
             // Checked before anything is created in a folder that may belong to another program, and again under the lock.
             check_empty(&self.path)?;
-            let folder = Folder::claim(&self.path)?;
+            let folder = LockedDirectory::claim(&self.path)?;
             check_empty(folder.path())?;
             let draft = folder.file(ARCHIVE_DRAFT);
             let _ = fs::remove_dir_all(&draft);
@@ -125,7 +131,13 @@ impl Drop for Restoration {
 /// # Errors
 ///
 /// [`RestoreError`]. If the folder was empty, it still is, or the next process that uses it completes the restoration.
-pub fn restore(path: &Path, saved: &SavedState, new: Successor, name: &str, unix_ms: u64) -> Result<(), RestoreError> {
+pub fn restore(
+    path: &Path,
+    saved: &SavedState,
+    new: RecoveredIdentity,
+    name: &str,
+    unix_ms: u64,
+) -> Result<(), RestoreError> {
     Restoration::new(path).finish(saved, new, name, unix_ms)
 }
 

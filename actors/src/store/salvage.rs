@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use super::StoreError;
 use super::disk::{self, DAMAGED, FILE, JOURNAL, JOURNAL_DAMAGED};
 use super::journal::Journal;
-use super::tables::{self, Reader};
+use super::tables::{self, TableReader};
 
 /// Returns the redb files in a data folder that may hold data: first its own, then those that were moved away, the
 /// newest first.
@@ -29,7 +29,7 @@ pub(super) fn mend(draft: &Path, folder: &Path) -> Result<Option<PathBuf>, Store
     let database = draft.join(FILE);
     let (node, round) = disk::guarded(&database, || {
         let engine = disk::reopen(&database)?;
-        let rows = Reader::new(engine.db(), &database)?;
+        let rows = TableReader::new(engine.db(), &database)?;
         rows.check_format()?;
         if rows.row(tables::RETIRED)? {
             tables::transaction(engine.db(), &database, |rows| rows.put(tables::RETIRED, &false))?;

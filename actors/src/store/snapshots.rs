@@ -21,9 +21,9 @@ use protocol::durable::{SnapMeta, Snapshot};
 use redb::TableDefinition;
 use serde::{Deserialize, Serialize};
 
-use super::record::{self, Rows};
-use super::tables::{Reader, Writer};
-use super::{Change, StoreError};
+use super::record::{self, RowTable};
+use super::tables::{TableReader, TableWriter};
+use super::{StoreChange, StoreError};
 
 /// The snapshots in the file.
 #[derive(Clone, Debug, Default)]
@@ -62,7 +62,7 @@ struct Partial {
 
 impl Snapshots {
     /// Reads the list of snapshots when the file is opened.
-    pub(super) fn open(rows: &Reader<'_>) -> Result<Self, StoreError> {
+    pub(super) fn open(rows: &TableReader<'_>) -> Result<Self, StoreError> {
         let current: Option<SnapshotRow> = rows.row(SNAPSHOT)?;
         let chunks = rows.chunks()?;
         let mut garbage = BTreeSet::new();
@@ -98,17 +98,17 @@ impl Snapshots {
     /// Applies the changes in order. `put` writes a chunk.
     fn follow(
         &mut self,
-        changes: &[Change],
-        mut put: impl FnMut(Key, &[u8]) -> Result<(), StoreError>,
+        changes: &[StoreChange],
+        mut put: impl FnMut(ChunkKey, &[u8]) -> Result<(), StoreError>,
     ) -> Result<(), StoreError> {
         for change in changes {
             match change {
-                Change::Batch(batch) => {
+                StoreChange::Batch(batch) => {
                     if let Some(meta) = &batch.install {
                         self.install(meta);
                     }
                 }
-                Change::Save { place, chunk, whole } => {
+                StoreChange::Save { place, chunk, whole } => {
                     if *place == 0 {
                         self.garbage.extend(self.draft.take().map(|draft| draft.generation));
                         self.draft = Some(self.begin());
@@ -124,13 +124,13 @@ impl Snapshots {
                         }
                     }
                 }
-                Change::Forget { last } => {
+                StoreChange::Forget { last } => {
                     if self.former.as_ref().is_some_and(|former| former.meta.last == *last) {
                         self.forget();
                     }
                 }
-                Change::Version(_) => {}
-                Change::Stage { last, place, chunk } => {
+                StoreChange::Version(_) => {}
+                StoreChange::Stage { last, place, chunk } => {
                     if *place == 0 {
                         self.garbage.extend(self.staged.take().map(|(_, staged)| staged.generation));
                         self.staged = Some((*last, self.begin()));
@@ -163,14 +163,14 @@ impl Snapshots {
 
 impl Partial {
     /// Returns the key of the next chunk, which must have this place.
-    fn next(&mut self, place: u32) -> Key {
+    fn next(&mut self, place: u32) -> ChunkKey {
         assert_eq!(place, self.count, "an image has no gaps");
         self.count += 1;
         (self.generation, place)
     }
 }
 
-impl Reader<'_> {
+impl TableReader<'_> {
     /// Reads a whole snapshot.
     pub(super) fn snapshot(&self, snapshot: SnapshotRow) -> Result<Snapshot, StoreError> {
         let chunks = (0..snapshot.count).map(|place| self.chunk(&snapshot, place)).collect::<Result<_, _>>()?;
@@ -184,27 +184,28 @@ impl Reader<'_> {
             |what: String| self.corrupt(format!("chunk {place} of the snapshot at {}: {what}", snapshot.meta.last));
         let row = self.chunks()?.get(key).map_err(|error| self.engine(error))?;
         let row = row.ok_or_else(|| bad(String::from("missing")))?;
-        record::body::<Key>(&key, row.value()).map(Bytes::copy_from_slice).map_err(bad)
+        record::body::<ChunkKey>(&key, row.value()).map(Bytes::copy_from_slice).map_err(bad)
     }
 
     /// Returns the number of rows that are not needed.
     #[cfg(test)]
     pub(super) fn garbage(&self, extent: super::tables::Extent, snapshots: &Snapshots) -> Result<usize, redb::Error> {
         let chunks = self.chunks().expect("there is such a table");
-        let needed =
-            |key: Key| snapshots.current.iter().chain(&snapshots.former).any(|snapshot| snapshot.generation == key.0);
+        let needed = |key: ChunkKey| {
+            snapshots.current.iter().chain(&snapshots.former).any(|snapshot| snapshot.generation == key.0)
+        };
         let chunks =
             chunks.range((0, 0)..)?.filter(|row| row.as_ref().is_ok_and(|(key, _)| !needed(key.value()))).count();
         let entries = self.txn.open_table(super::tables::LOG)?.range(..=extent.base.index.0)?.count();
         Ok(chunks + entries)
     }
 
-    fn chunks(&self) -> Result<redb::ReadOnlyTable<Key, &'static [u8]>, StoreError> {
+    fn chunks(&self) -> Result<redb::ReadOnlyTable<ChunkKey, &'static [u8]>, StoreError> {
         self.txn.open_table(CHUNKS).map_err(|error| self.engine(error))
     }
 }
 
-impl Writer<'_> {
+impl TableWriter<'_> {
     /// Creates the table and the row.
     pub(super) fn found_snapshots(&self) -> Result<(), StoreError> {
         self.chunks()?;
@@ -212,8 +213,13 @@ impl Writer<'_> {
     }
 
     /// Applies the changes that concern snapshots.
-    pub(super) fn change_snapshots(&self, changes: &[Change], snapshots: &mut Snapshots) -> Result<(), StoreError> {
-        let is_concerned = |change: &Change| !matches!(change, Change::Batch(batch) if batch.install.is_none());
+    pub(super) fn change_snapshots(
+        &self,
+        changes: &[StoreChange],
+        snapshots: &mut Snapshots,
+    ) -> Result<(), StoreError> {
+        let is_concerned =
+            |change: &StoreChange| !matches!(change, StoreChange::Batch(batch) if batch.install.is_none());
         if !changes.iter().any(is_concerned) {
             return Ok(());
         }
@@ -237,15 +243,15 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn chunks(&self) -> Result<Rows<'_, Key>, StoreError> {
+    fn chunks(&self) -> Result<RowTable<'_, ChunkKey>, StoreError> {
         self.txn.open_table(CHUNKS).map_err(|error| self.engine(error))
     }
 }
 
 /// The generation of a snapshot and the place of a chunk in it.
-type Key = (u64, u32);
+type ChunkKey = (u64, u32);
 
-const CHUNKS: TableDefinition<'_, Key, &'static [u8]> = TableDefinition::new("chunks");
+const CHUNKS: TableDefinition<'_, ChunkKey, &'static [u8]> = TableDefinition::new("chunks");
 
 /// The row for the current snapshot, if there is one: its generation and its description.
 pub(super) const SNAPSHOT: &str = "snapshot";

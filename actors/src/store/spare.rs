@@ -3,7 +3,7 @@
 //! They go in the order of their [`Worth`], and the occasion decides how far:
 //!
 //! 1. A writer of such files calls [`make_room`], and writes nothing if that fails.
-//! 2. Before the log is opened, and while the node runs, a [`Shortage`] costs files up to the history.
+//! 2. Before the log is opened, and while the node runs, a [`DiskShortage`] costs files up to the history.
 //! 3. If a write of the log finds the disk full nevertheless, the same files go, and the write is repeated. This
 //!    covers a disk that fills suddenly, and a quota, which the number of free bytes does not show.
 //!
@@ -33,14 +33,14 @@ pub use worth::Worth;
 /// The reserve is the size of the log, because a new snapshot is written beside the old one, and a margin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Shortage {
+pub struct DiskShortage {
     /// The missing bytes.
     pub bytes: u64,
     /// The missing inodes.
     pub files: u64,
 }
 
-impl Shortage {
+impl DiskShortage {
     /// Returns the shortage of the disk of a data folder, after `adding` more bytes. A disk of unknown size has none.
     #[must_use]
     pub fn of(data: &Path, adding: u64) -> Self {
@@ -86,12 +86,12 @@ pub(crate) fn evictable_size(data: &Path) -> u64 {
 /// Removes files up to this worth, the least and oldest first, until `adding` bytes fit beside the log's reserve.
 /// Returns true if they do.
 pub fn make_room(data: &Path, adding: u64, up_to: Worth) -> bool {
-    Shortage::of(data, adding).end(data, up_to)
+    DiskShortage::of(data, adding).end(data, up_to)
 }
 
 /// Does the same as [`make_room`], but removes nothing if the bytes would not fit even then.
 pub fn make_room_if_enough(data: &Path, adding: u64, up_to: Worth) -> bool {
-    let shortage = Shortage::of(data, adding);
+    let shortage = DiskShortage::of(data, adding);
     let can_end = shortage.bytes == 0 || shortage.bytes <= up_to.and_less().map(|worth| worth.space(data)).sum::<u64>();
     can_end && shortage.end(data, up_to)
 }
@@ -107,7 +107,7 @@ pub fn headroom(data: &Path) -> u64 {
 #[must_use]
 pub fn is_short(data: &Path) -> bool {
     let has_outputs = [Worth::Output, Worth::Copy].iter().any(|worth| data.join(worth.folder()).exists());
-    has_outputs && Shortage::of(data, 2 * headroom(data)).exists()
+    has_outputs && DiskShortage::of(data, 2 * headroom(data)).exists()
 }
 
 /// Returns the size of the disk of a folder in bytes, if it is known.
@@ -182,7 +182,7 @@ pub(super) fn with_room(data: &Path, write: impl Fn() -> io::Result<()>) -> io::
         trim_reports(data);
         let has_removed = Worth::History.and_less().any(|worth| {
             let bytes = if worth <= Worth::Log { MARGIN } else { STEP * retry as u64 };
-            worth.give_way(data, &mut Shortage { bytes, files: 0 }, Urgency::Full)
+            worth.give_way(data, &mut DiskShortage { bytes, files: 0 }, Urgency::Full)
         });
         if !has_removed && retry >= RETRIES {
             return Err(error);
@@ -304,7 +304,7 @@ mod tests {
     #[test]
     fn the_oldest_output_goes_until_the_shortage_has_ended() {
         let data = with_output(&["notes", "t9-1-0", "t1-1-0", "t5-1-0"]);
-        assert!(Shortage { bytes: 1, files: 2 }.end(data.path(), Worth::Log));
+        assert!(DiskShortage { bytes: 1, files: 2 }.end(data.path(), Worth::Log));
         assert_eq!(left(&data.path().join(OUTPUT)), ["notes", "t5-1-0"]);
     }
 
@@ -338,7 +338,7 @@ mod tests {
              history/common-2 history/dead-0 history/scheduled-2 copies/t2-1.stdout outputs/t3-1.stdout",
         );
         for step in 1..=6_usize {
-            assert_eq!(Shortage { bytes: 0, files: 1 }.end(data.path(), Worth::History), step <= 5);
+            assert_eq!(DiskShortage { bytes: 0, files: 1 }.end(data.path(), Worth::History), step <= 5);
             assert_eq!(existing(&paths), &paths[step.min(5)..]);
         }
     }

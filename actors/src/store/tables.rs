@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use std::ops::RangeInclusive;
 
 use super::StoreError;
-use super::record::{self, Rows};
+use super::record::{self, RowTable};
 use super::snapshots::{SNAPSHOT, SnapshotRow};
 
 /// The extent of the log.
@@ -41,13 +41,13 @@ pub(super) struct Extent {
 }
 
 /// A reader for one state of the file.
-pub(super) struct Reader<'a> {
+pub(super) struct TableReader<'a> {
     pub(super) txn: ReadTransaction,
     meta: ReadOnlyTable<&'static str, &'static [u8]>,
     path: &'a Path,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> TableReader<'a> {
     /// Opens the state after the last commit. `path` is for errors.
     pub(super) fn new(db: &impl ReadableDatabase, path: &'a Path) -> Result<Self, StoreError> {
         let txn = db.begin_read().map_err(|error| StoreError::engine("read", path, error))?;
@@ -132,12 +132,12 @@ impl<'a> Reader<'a> {
 }
 
 /// A writer for one transaction.
-pub(super) struct Writer<'a> {
+pub(super) struct TableWriter<'a> {
     pub(super) txn: &'a WriteTransaction,
     path: &'a Path,
 }
 
-impl Writer<'_> {
+impl TableWriter<'_> {
     /// Writes all rows of a new file, with the values of `blank`.
     pub(super) fn found(&self, blank: &Durable) -> Result<(), StoreError> {
         self.put(FORMAT_ROW, &FORMAT)?;
@@ -194,7 +194,12 @@ impl Writer<'_> {
         self.sweep(&mut self.log()?, 0..=base.index.0, SWEEP_ROWS + 2 * appended)
     }
 
-    fn change_log_once(&self, log: &mut Rows<'_, u64>, batch: &Persist, before: Extent) -> Result<Extent, StoreError> {
+    fn change_log_once(
+        &self,
+        log: &mut RowTable<'_, u64>,
+        batch: &Persist,
+        before: Extent,
+    ) -> Result<Extent, StoreError> {
         let mut extent = before;
         if batch.genesis.is_some() {
             self.truncate(log, Index(0))?;
@@ -221,7 +226,7 @@ impl Writer<'_> {
     }
 
     /// Replaces the log up to the snapshot's last entry. Later entries stay if the log holds exactly this entry.
-    fn install(&self, log: &mut Rows<'_, u64>, meta: &SnapMeta, before: Extent) -> Result<Extent, StoreError> {
+    fn install(&self, log: &mut RowTable<'_, u64>, meta: &SnapMeta, before: Extent) -> Result<Extent, StoreError> {
         let base = meta.last;
         if self.holds(log, base, before)? {
             return Ok(Extent { base, ..before });
@@ -231,7 +236,7 @@ impl Writer<'_> {
     }
 
     /// Returns true if the log holds exactly this entry.
-    fn holds(&self, log: &Rows<'_, u64>, id: LogId, extent: Extent) -> Result<bool, StoreError> {
+    fn holds(&self, log: &RowTable<'_, u64>, id: LogId, extent: Extent) -> Result<bool, StoreError> {
         let index = id.index;
         if index <= extent.base.index || index > extent.last {
             return Ok(false);
@@ -246,7 +251,7 @@ impl Writer<'_> {
     /// Removes at most `limit` rows of a range, and fewer if they are large. Returns true if none are left.
     pub(super) fn sweep<K: Key + 'static>(
         &self,
-        rows: &mut Rows<'_, K>,
+        rows: &mut RowTable<'_, K>,
         range: RangeInclusive<K::SelfType<'static>>,
         limit: usize,
     ) -> Result<bool, StoreError>
@@ -266,17 +271,17 @@ impl Writer<'_> {
     }
 
     /// Removes this entry and all that follow.
-    fn truncate(&self, log: &mut Rows<'_, u64>, from: Index) -> Result<(), StoreError> {
+    fn truncate(&self, log: &mut RowTable<'_, u64>, from: Index) -> Result<(), StoreError> {
         log.retain_in(from.0..END, |_, _| false).map_err(|error| self.engine(error))
     }
 
     /// Writes the row with the extent.
-    fn end(&self, log: &mut Rows<'_, u64>, extent: Extent) -> Result<(), StoreError> {
+    fn end(&self, log: &mut RowTable<'_, u64>, extent: Extent) -> Result<(), StoreError> {
         let body = record::encode(&extent)?;
         record::put(log, END, &body).map_err(|error| self.engine(error))
     }
 
-    fn log(&self) -> Result<Rows<'_, u64>, StoreError> {
+    fn log(&self) -> Result<RowTable<'_, u64>, StoreError> {
         self.txn.open_table(LOG).map_err(|error| self.engine(error))
     }
 
@@ -290,11 +295,11 @@ impl Writer<'_> {
 pub(super) fn transaction<T>(
     db: &Database,
     path: &Path,
-    run: impl FnOnce(&Writer<'_>) -> Result<T, StoreError>,
+    run: impl FnOnce(&TableWriter<'_>) -> Result<T, StoreError>,
 ) -> Result<T, StoreError> {
     let mut txn = db.begin_write().map_err(|error| StoreError::engine("write", path, error))?;
     txn.set_durability(Durability::Immediate).map_err(|error| StoreError::engine("write", path, error))?;
-    let result = run(&Writer { txn: &txn, path })?;
+    let result = run(&TableWriter { txn: &txn, path })?;
     platform::conditions::delay_log_sync();
     txn.commit().map_err(|error| StoreError::engine("write", path, error))?;
     Ok(result)

@@ -35,13 +35,13 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 use protocol::durable::{Entry, Persist, SnapMeta};
-use protocol::image::Done;
+use protocol::image::ImageWorkDone;
 use protocol::version::Version;
 use protocol::{LogId, NodeId};
 use tokio::sync::oneshot;
 
 use super::commit_times::{CommitTimer, CommitTimes};
-use super::{Change, LogStore, StoreError, payload_bytes};
+use super::{LogStore, StoreChange, StoreError, payload_bytes};
 
 /// An event for the owner of the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,7 +52,7 @@ pub enum StoreEvent {
         seq: u64,
     },
     /// An operation on a snapshot is done.
-    Image(Done),
+    Image(ImageWorkDone),
     /// The store has failed and cannot continue. The node must stop. The queued batches may or may not be durable.
     Failed {
         /// The error, for the operator.
@@ -114,34 +114,35 @@ impl StoreHandle {
     /// Queues a batch. The answer is [`StoreEvent::Persisted`], or [`StoreEvent::Failed`], which comes only once. After
     /// the store was shut down there is no answer.
     pub fn persist(&self, batch: Persist) {
-        self.shared.push(Job::Persist(batch));
+        self.shared.push(StoreJob::Persist(batch));
     }
 
     /// Queues the node's own snapshot. It must have at least one chunk. The chunks are made on the store's thread, one
-    /// per commit. The answer is [`Done::Saved`] when the snapshot is durable.
+    /// per commit. The answer is [`ImageWorkDone::Saved`] when the snapshot is durable.
     pub fn save(&self, meta: SnapMeta, chunks: impl Iterator<Item = Bytes> + Send + 'static) {
         let chunks: Box<dyn Iterator<Item = Bytes> + Send> = Box::new(chunks);
-        self.shared.push(Job::Save(Saving { meta, chunks: chunks.peekable(), place: 0, written: 0, log: 0 }));
+        self.shared.push(StoreJob::Save(Saving { meta, chunks: chunks.peekable(), place: 0, written: 0, log: 0 }));
     }
 
     /// Allows the store to remove the snapshot before the current one, if it ends with `last`.
     pub fn forget(&self, last: LogId) {
-        self.shared.push(Job::Forget { last });
+        self.shared.push(StoreJob::Forget { last });
     }
 
     /// Notes the version of the cluster. Builds that do not speak it then refuse the data folder.
     pub fn note_version(&self, version: Version) {
-        self.shared.push(Job::Version(version));
+        self.shared.push(StoreJob::Version(version));
     }
 
-    /// Queues a chunk of a snapshot from another node. The answer is [`Done::Staged`] with `turn`.
+    /// Queues a chunk of a snapshot from another node. The answer is [`ImageWorkDone::Staged`] with `turn`.
     pub fn stage(&self, turn: u64, last: LogId, place: u32, chunk: Bytes) {
-        self.shared.push(Job::Stage { turn, last, place, chunk });
+        self.shared.push(StoreJob::Stage { turn, last, place, chunk });
     }
 
-    /// Reads a chunk of the current snapshot, or of the one before it, for the node `to`. The answer is [`Done::Read`].
+    /// Reads a chunk of the current snapshot, or of the one before it, for the node `to`. The answer is
+    /// [`ImageWorkDone::Read`].
     pub fn read(&self, to: NodeId, last: LogId, place: u32) {
-        self.shared.push(Job::Read { to, last, place });
+        self.shared.push(StoreJob::Read { to, last, place });
     }
 
     /// Checks that the disk still answers. The receiver gets its answer when everything queued before is durable. If
@@ -150,7 +151,7 @@ impl StoreHandle {
     #[must_use]
     pub fn sign(&self) -> oneshot::Receiver<()> {
         let (signed, sign) = oneshot::channel();
-        self.shared.push(Job::Sign(signed));
+        self.shared.push(StoreJob::Sign(signed));
         sign
     }
 
@@ -168,7 +169,7 @@ impl StoreHandle {
 }
 
 /// A task for the thread.
-enum Job {
+enum StoreJob {
     Persist(Persist),
     Save(Saving),
     Forget { last: LogId },
@@ -178,7 +179,7 @@ enum Job {
     Sign(oneshot::Sender<()>),
 }
 
-impl Job {
+impl StoreJob {
     /// Returns the approximate memory that the job uses, in bytes. A snapshot counts as nothing, because it shares its
     /// memory with the replica.
     fn weight(&self) -> usize {
@@ -204,12 +205,12 @@ struct Saving {
 
 impl Saving {
     /// Returns the next chunk.
-    fn next(&mut self) -> Change {
+    fn next(&mut self) -> StoreChange {
         let chunk = self.chunks.next().expect("an image has a chunk, and is done with its last");
         let place = self.place;
         self.place += 1;
         self.written += chunk.len();
-        Change::Save { place, chunk, whole: self.chunks.peek().is_none().then(|| self.meta.clone()) }
+        StoreChange::Save { place, chunk, whole: self.chunks.peek().is_none().then(|| self.meta.clone()) }
     }
 
     /// Returns true if the log grows too fast for pauses.
@@ -221,14 +222,14 @@ impl Saving {
 /// The data that the thread shares with the handles.
 #[derive(Default)]
 struct Shared {
-    queue: Mutex<Queue>,
+    queue: Mutex<JobQueue>,
     wake: Condvar,
     is_full: AtomicBool,
     timer: CommitTimer,
 }
 
 impl Shared {
-    fn push(&self, job: Job) {
+    fn push(&self, job: StoreJob) {
         let mut queue = self.queue.lock();
         if queue.is_closed {
             return;
@@ -245,7 +246,7 @@ impl Shared {
 
     /// Waits for jobs, or until `else_at`, and takes all that are queued. Returns `None` when the queue is closed and
     /// empty.
-    fn take(&self, else_at: Option<Instant>) -> Option<Queue> {
+    fn take(&self, else_at: Option<Instant>) -> Option<JobQueue> {
         let mut queue = self.queue.lock();
         while queue.jobs.is_empty() && !queue.is_closed {
             match else_at {
@@ -258,7 +259,7 @@ impl Shared {
         if is_closed && queue.jobs.is_empty() {
             return None;
         }
-        Some(mem::replace(&mut *queue, Queue { is_closed, ..Queue::default() }))
+        Some(mem::replace(&mut *queue, JobQueue { is_closed, ..JobQueue::default() }))
     }
 
     /// Accepts no more jobs.
@@ -269,7 +270,7 @@ impl Shared {
 
     /// Accepts no more jobs and drops the queued ones.
     fn abandon(&self) {
-        *self.queue.lock() = Queue { is_closed: true, ..Queue::default() };
+        *self.queue.lock() = JobQueue { is_closed: true, ..JobQueue::default() };
     }
 }
 
@@ -281,8 +282,8 @@ impl fmt::Debug for Shared {
 
 /// The jobs that wait for the thread.
 #[derive(Default)]
-struct Queue {
-    jobs: Vec<Job>,
+struct JobQueue {
+    jobs: Vec<StoreJob>,
     bytes: usize,
     is_closed: bool,
 }
@@ -306,7 +307,7 @@ impl Worker {
 
     /// Commits until the queue is closed or there is an error.
     fn run(mut self, shared: &Shared, on_event: &dyn Fn(StoreEvent)) {
-        while let Some(Queue { jobs, bytes, .. }) = shared.take(self.else_at()) {
+        while let Some(JobQueue { jobs, bytes, .. }) = shared.take(self.else_at()) {
             let done = if bytes > QUEUE_BYTES_MAX {
                 Err(format!("{bytes} bytes wait for the disk, more than the {QUEUE_BYTES_MAX} allowed"))
             } else {
@@ -333,7 +334,12 @@ impl Worker {
     }
 
     /// Makes the changes of all jobs durable in one commit, answers them, and then reads chunks.
-    fn round(&mut self, jobs: Vec<Job>, timer: &CommitTimer, on_event: &dyn Fn(StoreEvent)) -> Result<(), StoreError> {
+    fn round(
+        &mut self,
+        jobs: Vec<StoreJob>,
+        timer: &CommitTimer,
+        on_event: &dyn Fn(StoreEvent),
+    ) -> Result<(), StoreError> {
         let mut changes = Vec::with_capacity(jobs.len() + 1);
         let mut batches = 0u32;
         let mut persisted = None;
@@ -342,31 +348,33 @@ impl Worker {
         let mut signs = Vec::new();
         for job in jobs {
             match job {
-                Job::Persist(batch) => {
+                StoreJob::Persist(batch) => {
                     if batch.install.is_some() {
-                        done.extend(self.saving.drain(..).map(|saving| Done::Saved { last: saving.meta.last }));
+                        done.extend(
+                            self.saving.drain(..).map(|saving| ImageWorkDone::Saved { last: saving.meta.last }),
+                        );
                     }
                     batches += 1;
                     if let Some(saving) = self.saving.front_mut() {
                         saving.log += payload_bytes(&batch);
                     }
                     persisted = persisted.max(Some(batch.seq));
-                    changes.push(Change::Batch(batch));
+                    changes.push(StoreChange::Batch(batch));
                 }
-                Job::Save(saving) => self.saving.push_back(saving),
-                Job::Forget { last } => changes.push(Change::Forget { last }),
-                Job::Version(version) => changes.push(Change::Version(version)),
-                Job::Stage { turn, last, place, chunk } => {
-                    done.push(Done::Staged { turn, place });
-                    changes.push(Change::Stage { last, place, chunk });
+                StoreJob::Save(saving) => self.saving.push_back(saving),
+                StoreJob::Forget { last } => changes.push(StoreChange::Forget { last }),
+                StoreJob::Version(version) => changes.push(StoreChange::Version(version)),
+                StoreJob::Stage { turn, last, place, chunk } => {
+                    done.push(ImageWorkDone::Staged { turn, place });
+                    changes.push(StoreChange::Stage { last, place, chunk });
                 }
-                Job::Read { to, last, place } => reads.push((to, last, place)),
-                Job::Sign(signed) => signs.push(signed),
+                StoreJob::Read { to, last, place } => reads.push((to, last, place)),
+                StoreJob::Sign(signed) => signs.push(signed),
             }
         }
         if changes.is_empty() && !signs.is_empty() {
             // An empty batch is one small record in the journal.
-            changes.push(Change::Batch(Persist::default()));
+            changes.push(StoreChange::Batch(Persist::default()));
         }
         let begun = Instant::now();
         let has_rested = begun >= self.rest_until;
@@ -376,8 +384,8 @@ impl Worker {
                 break;
             }
             let change = saving.next();
-            if matches!(change, Change::Save { whole: Some(_), .. }) {
-                done.push(Done::Saved { last: saving.meta.last });
+            if matches!(change, StoreChange::Save { whole: Some(_), .. }) {
+                done.push(ImageWorkDone::Saved { last: saving.meta.last });
                 self.saving.pop_front();
             }
             changes.push(change);
@@ -398,12 +406,12 @@ impl Worker {
         }
         for (to, last, place) in reads {
             let found = self.store.read(last, place)?;
-            on_event(StoreEvent::Image(Done::Read { to, last, place, found }));
+            on_event(StoreEvent::Image(ImageWorkDone::Read { to, last, place, found }));
         }
         Ok(())
     }
 
-    fn commit(&mut self, changes: &[Change], batches: u32, timer: &CommitTimer) -> Result<(), StoreError> {
+    fn commit(&mut self, changes: &[StoreChange], batches: u32, timer: &CommitTimer) -> Result<(), StoreError> {
         let (is_untidy, duration) = timer.measure(|| self.store.commit(changes));
         self.is_untidy = is_untidy?;
         metrics::counter!("tenure_store_commits_total").increment(1);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 /// A class of tasks. Each has files of its own, so that a flood of one neither evicts the others nor slows their search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(super) enum Class {
+pub(super) enum HistoryClass {
     /// Tasks without a schedule that are done or cancelled.
     Common,
     /// Tasks without a schedule that have failed or are lost.
@@ -15,7 +15,7 @@ pub(super) enum Class {
     Scheduled,
 }
 
-impl Class {
+impl HistoryClass {
     /// All classes in the order of their declaration, the least valuable first.
     pub(super) const ALL: [Self; 3] = [Self::Common, Self::Dead, Self::Scheduled];
 
@@ -55,5 +55,5 @@ impl Class {
 
 /// Returns true for the name of a segment. In the order of these names, the least valuable segment comes first.
 pub(crate) fn is_segment(name: &str) -> bool {
-    Class::ALL.iter().any(|class| class.serial_in(name).is_some())
+    HistoryClass::ALL.iter().any(|class| class.serial_in(name).is_some())
 }

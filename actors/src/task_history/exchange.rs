@@ -3,7 +3,7 @@
 use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark};
 use serde::{Deserialize, Serialize};
 
-use super::class::Class;
+use super::class::HistoryClass;
 use super::excerpt::Excerpt;
 
 /// A request to the history of another node. It may be repeated.
@@ -37,7 +37,7 @@ pub enum HistoryReply {
 /// A gap that a node wants to fill. It names ends, because the boundaries of the files differ between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Wanted {
-    pub(super) class: Class,
+    pub(super) class: HistoryClass,
     pub(super) after: Mark,
     pub(super) last: Mark,
     /// The greatest length of the records in one reply, in bytes.

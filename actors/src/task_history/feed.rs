@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 use protocol::replica::{Replica, TaskNews};
-use protocol::task_history::{Ending, GapCause, HistoryPage, HistorySearch, Mark};
+use protocol::task_history::{EndedTask, GapCause, HistoryPage, HistorySearch, Mark};
 use protocol::{ClusterId, ClusterTime, NodeId};
 
 use super::history_store::HistoryStore;
@@ -17,21 +17,21 @@ pub(crate) struct HistoryFeed(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    round: Mutex<Round>,
+    round: Mutex<FeedBatch>,
     is_urgent: Condvar,
-    completion: OnceLock<Completion>,
+    completion: OnceLock<PageCompleter>,
 }
 
 /// The work that the thread takes at once.
 #[derive(Default)]
-pub(super) struct Round {
+pub(super) struct FeedBatch {
     /// The lists as the replica has made them, so that no item is copied.
     pub(super) news: Vec<Vec<TaskNews>>,
     /// The orders, which follow the news.
-    pub(super) orders: Vec<Order>,
+    pub(super) orders: Vec<HistoryJob>,
     /// The last end that found no room. All ends between the news and this one are dropped, too.
     dropped: Option<Mark>,
-    pub(super) position: Position,
+    pub(super) position: ReplicaPosition,
     pub(super) is_last: bool,
     /// The memory that the news take, in bytes.
     bytes: usize,
@@ -39,15 +39,15 @@ pub(super) struct Round {
 }
 
 /// Work of the node with the files.
-pub(super) type Order = Box<dyn FnOnce(&mut HistoryStore) + Send>;
+pub(super) type HistoryJob = Box<dyn FnOnce(&mut HistoryStore) + Send>;
 
 /// The function that adds the tasks of other nodes to a page, before the asking process gets it.
-pub(super) type Completion =
+pub(super) type PageCompleter =
     Box<dyn Fn(NodeId, HistorySearch, HistoryPage) -> Pin<Box<dyn Future<Output = HistoryPage> + Send>> + Send + Sync>;
 
 /// The position of the replica after its news.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Position {
+pub(super) struct ReplicaPosition {
     pub(super) cluster: ClusterId,
     pub(super) time: ClusterTime,
     pub(super) mark: Mark,
@@ -57,12 +57,12 @@ impl HistoryFeed {
     /// Takes the news from the replica.
     pub(crate) fn fill(&self, replica: &mut Replica) {
         let cluster = replica.founding().genesis().map_or(ClusterId::NONE, |genesis| genesis.cluster);
-        let position = Position { cluster, time: replica.state().time(), mark: replica.state().history_mark() };
+        let position = ReplicaPosition { cluster, time: replica.state().time(), mark: replica.state().history_mark() };
         self.push(replica.take_task_news(), position);
     }
 
     /// Adds news, or drops them if too many wait. A client repeats a search that gets no answer.
-    pub(super) fn push(&self, mut news: Vec<TaskNews>, position: Position) {
+    pub(super) fn push(&self, mut news: Vec<TaskNews>, position: ReplicaPosition) {
         let mut round = self.0.round.lock();
         round.position = position;
         if news.is_empty() {
@@ -83,7 +83,7 @@ impl HistoryFeed {
     }
 
     /// Adds an order, or drops it if too many wait or the thread ends.
-    pub(super) fn order(&self, order: Order) {
+    pub(super) fn order(&self, order: HistoryJob) {
         let mut round = self.0.round.lock();
         if !round.is_last && round.orders.len() < ORDERS_MAX {
             round.orders.push(order);
@@ -91,7 +91,7 @@ impl HistoryFeed {
         }
     }
 
-    pub(super) fn complete_with(&self, completion: Completion) {
+    pub(super) fn complete_with(&self, completion: PageCompleter) {
         drop(self.0.completion.set(completion));
     }
 
@@ -105,12 +105,12 @@ impl HistoryFeed {
         }
     }
 
-    pub(super) fn position(&self) -> Position {
+    pub(super) fn position(&self) -> ReplicaPosition {
         self.0.round.lock().position
     }
 
     /// Waits for urgent news, at most for [`INTERVAL`], and returns all that there are.
-    pub(super) fn take(&self) -> Round {
+    pub(super) fn take(&self) -> FeedBatch {
         let mut waiting = self.0.round.lock();
         self.0.is_urgent.wait_while_for(&mut waiting, |round| !round.is_urgent(), INTERVAL);
         let mut round = std::mem::take(&mut *waiting);
@@ -126,18 +126,18 @@ impl HistoryFeed {
     }
 }
 
-impl Position {
+impl ReplicaPosition {
     /// Returns true if the replica has applied entries or a snapshot.
     pub(super) fn has_state(self) -> bool {
         self.time.0 > 0 || self.mark.serial > 0
     }
 }
 
-impl Round {
+impl FeedBatch {
     /// Counts an item. Returns false for a search beyond the limit.
     fn admit(&mut self, item: &TaskNews) -> bool {
         match item {
-            TaskNews::Ended(Ending { task, output }) => {
+            TaskNews::Ended(EndedTask { task, output }) => {
                 self.bytes += task.input.len() + task.message.len() + output.len();
             }
             TaskNews::Skipped(..) => {}

@@ -4,14 +4,14 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::erasure::TaskSet;
 use protocol::state::{Answer, Query};
 use protocol::task_history::{HistoryPage, HistorySearch};
 use protocol::{ClusterTime, NodeId};
 use tokio::sync::oneshot;
 
-use super::feed::Completion;
+use super::feed::PageCompleter;
 use super::history_store::HistoryStore;
 use super::segment::SEGMENT_MAX;
 use super::{HistoryFeed, HistoryReply, Wanted};
@@ -68,7 +68,7 @@ impl HistoryHandle {
 
     /// Answers the search of another node. It passes the replica, which waits for the last ends and hides erased tasks.
     pub async fn search(&self, search: Box<HistorySearch>, timeout: Duration) -> Result<HistoryReply, String> {
-        match self.client.call(Work::Read(Query::TaskHistory(search), Consistency::Linearizable), timeout).await {
+        match self.client.call(CallWork::Read(Query::TaskHistory(search), Consistency::Linearizable), timeout).await {
             Ok(Answer::TaskHistory(page)) => Ok(HistoryReply::Page(page)),
             Ok(_) => Err("the search was refused".to_owned()),
             Err(error) => Err(error.to_string()),
@@ -81,7 +81,7 @@ impl HistoryHandle {
     where
         F: Future<Output = HistoryPage> + Send + 'static,
     {
-        let completion: Completion = Box::new(move |asker, search, page| Box::pin(complete(asker, search, page)));
+        let completion: PageCompleter = Box::new(move |asker, search, page| Box::pin(complete(asker, search, page)));
         self.feed.complete_with(completion);
     }
 

@@ -11,10 +11,10 @@
 //! * A search returns each end that meets its conditions and is not erased, or a gap that covers it.
 
 mod class;
+mod class_directory;
 mod excerpt;
 mod exchange;
 mod feed;
-mod folder;
 mod frames;
 mod handle;
 mod history_store;
@@ -30,7 +30,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use protocol::task_history::Ending;
+use protocol::task_history::EndedTask;
 use tokio::sync::oneshot;
 
 pub(crate) use self::class::is_segment;
@@ -39,7 +39,7 @@ pub use self::exchange::{HistoryReply, HistoryRequest, Wanted};
 pub(crate) use self::feed::HistoryFeed;
 pub use self::handle::HistoryHandle;
 pub use self::merge::merge;
-use self::writer::Writer;
+use self::writer::HistoryWriter;
 use crate::client::ClientHandle;
 use crate::fatal::Fatal;
 use crate::outbound::Outbound;
@@ -53,7 +53,7 @@ pub struct HistorySettings {
     /// The size of all files, in bytes. Zero turns the history off.
     pub bytes: u64,
     /// The function that finds the command, the exit code and stderr in the input and output of a task.
-    pub interpret: fn(&mut Ending),
+    pub interpret: fn(&mut EndedTask),
 }
 
 impl Default for HistorySettings {
@@ -88,7 +88,7 @@ impl HistoryThread {
             (false, false) => return Ok(None),
         };
         let (feed, (end, has_ended)) = (HistoryFeed::default(), oneshot::channel());
-        let writer = Writer::new(folder, settings, feed.clone(), outbound);
+        let writer = HistoryWriter::new(folder, settings, feed.clone(), outbound);
         std::thread::Builder::new().name("tenure-history".into()).spawn(move || {
             fatal.catch("the writer of the task history", || writer.run());
             drop(end);

@@ -11,7 +11,7 @@ use std::io::ErrorKind;
 use protocol::sorting::OrderBy as _;
 use protocol::task_history::{GapCause, HistoryGap, HistoryPage, HistorySearch, PastTask};
 
-use super::class::Class;
+use super::class::HistoryClass;
 use super::frames;
 use super::segment::{SEGMENT_MAX, Segment};
 use super::series::{Gap, Series};
@@ -25,7 +25,7 @@ pub(super) struct Scan<'a> {
     tasks: Vec<PastTask>,
     gaps: Vec<Gap>,
     /// The segments that could not be read as a whole.
-    pub(super) flawed: Vec<(Class, Segment)>,
+    pub(super) flawed: Vec<(HistoryClass, Segment)>,
 }
 
 impl<'a> Scan<'a> {

@@ -14,16 +14,16 @@ use protocol::erasure::TaskSet;
 use protocol::task_history::{GapCause, Mark, PastTask};
 use protocol::{ClusterId, ClusterTime};
 
-use super::class::Class;
+use super::class::HistoryClass;
+use super::class_directory::ClassDirectory;
 use super::excerpt::Excerpt;
-use super::feed::Position;
-use super::folder::Folder;
+use super::feed::ReplicaPosition;
 use super::frames;
 use super::segment::Segment;
 
 /// The segments of one class.
 pub(super) struct Series {
-    pub(super) class: Class,
+    pub(super) class: HistoryClass,
     /// Oldest first.
     pub(super) closed: VecDeque<Segment>,
     pub(super) open: Segment,
@@ -32,7 +32,7 @@ pub(super) struct Series {
     /// The part of the open segment that is in its file, and the records after that part.
     stored: Option<Segment>,
     unwritten: Vec<u8>,
-    folder: Folder,
+    folder: ClassDirectory,
     cluster: ClusterId,
 }
 
@@ -46,8 +46,8 @@ pub(super) struct Gap {
 
 impl Series {
     /// Reads the heads of the files, and cuts a torn end off the last one.
-    pub(super) fn open(folder: &Path, class: Class, now: ClusterTime) -> io::Result<Self> {
-        let folder = Folder::new(folder, class);
+    pub(super) fn open(folder: &Path, class: HistoryClass, now: ClusterTime) -> io::Result<Self> {
+        let folder = ClassDirectory::new(folder, class);
         let mut closed = VecDeque::from(folder.read_heads(now)?);
         let stored = match closed.pop_back() {
             Some(last) => Some(last.repaired(&last.read_records(&folder.path(&last))?)),
@@ -59,7 +59,7 @@ impl Series {
     }
 
     /// Makes this the series of the replica's cluster, and removes the files of a foreign one.
-    pub(super) fn join(&mut self, Position { cluster, time, mark }: Position) -> io::Result<()> {
+    pub(super) fn join(&mut self, ReplicaPosition { cluster, time, mark }: ReplicaPosition) -> io::Result<()> {
         if self.open.cluster == ClusterId::NONE {
             self.open.cluster = cluster;
         }
@@ -80,7 +80,7 @@ impl Series {
         }
         self.skip(Mark { serial: task.serial - 1, date: task.ended }, GapCause::Disk, now);
         self.open.last = task.into();
-        if Class::of(task) == self.class && !erased.contains(task.id) {
+        if HistoryClass::of(task) == self.class && !erased.contains(task.id) {
             self.open.add(task, now, &mut self.unwritten);
         }
     }

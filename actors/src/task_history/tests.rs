@@ -9,13 +9,13 @@ use protocol::erasure::TaskSet;
 use protocol::forms::Forms;
 use protocol::replica::TaskNews;
 use protocol::state::TaskStage;
-use protocol::task_history::{Ending, GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
+use protocol::task_history::{EndedTask, GapCause, HistoryGap, HistoryPage, HistorySearch, Mark, PastTask};
 use protocol::{ClusterId, ClusterTime, NodeId, TaskId, UnixTime};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use tempfile::TempDir;
 
-use super::feed::{Position, WAITING_MAX};
+use super::feed::{ReplicaPosition, WAITING_MAX};
 use super::history_store::HistoryStore;
 use super::segment::Segment;
 use super::{HistoryFeed, HistorySettings, Wanted, frames, merge};
@@ -25,7 +25,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 /// Opens the store of a cluster that has reached this end.
 fn open(data: &TempDir, cluster: u128, serial: u64) -> HistoryStore {
-    let position = Position { cluster: ClusterId(cluster), time: ClusterTime(1), mark: mark(serial) };
+    let position = ReplicaPosition { cluster: ClusterId(cluster), time: ClusterTime(1), mark: mark(serial) };
     let settings = HistorySettings { bytes: BYTES, ..HistorySettings::default() };
     let mut store = HistoryStore::open(&data.path().join("history"), settings, position.time).unwrap();
     store.follow(position).unwrap();
@@ -394,7 +394,7 @@ fn a_node_without_the_log_keeps_its_files_until_they_expire() {
         HistoryStore::open(&data.path().join("history"), HistorySettings::default(), ClusterTime(0)).unwrap();
     for (days, count) in [(29, 60), (31, 0)] {
         store.set_time(ClusterTime(days * DAY_MS));
-        store.follow(Position::default()).and(store.trim()).unwrap();
+        store.follow(ReplicaPosition::default()).and(store.trim()).unwrap();
         assert_eq!(find(&mut store, |_| {}).0.len(), count);
     }
 }
@@ -419,8 +419,8 @@ fn merged_pages_lack_only_the_tasks_that_all_nodes_lack() {
 fn a_full_queue_leaves_one_gap() {
     let (feed, output) = (HistoryFeed::default(), Bytes::from(vec![0; WAITING_MAX / 8]));
     for serial in 1..=20 {
-        let ended = TaskNews::Ended(Ending { task: task(serial), output: output.clone() });
-        feed.push(vec![ended], Position { mark: mark(serial), ..Position::default() });
+        let ended = TaskNews::Ended(EndedTask { task: task(serial), output: output.clone() });
+        feed.push(vec![ended], ReplicaPosition { mark: mark(serial), ..ReplicaPosition::default() });
     }
     let news = feed.take().news.concat();
     assert_eq!(news.len(), 9);

@@ -8,13 +8,13 @@ use protocol::state::Answer;
 use protocol::task_history::{GapCause, HistoryPage};
 use tokio::runtime::Handle;
 
-use super::feed::{Position, Round};
+use super::feed::{FeedBatch, ReplicaPosition};
 use super::history_store::HistoryStore;
 use super::{HistoryFeed, HistorySettings, show_failing};
 use crate::outbound::Outbound;
 
 /// The state of the thread.
-pub(super) struct Writer {
+pub(super) struct HistoryWriter {
     folder: PathBuf,
     settings: HistorySettings,
     feed: HistoryFeed,
@@ -25,7 +25,7 @@ pub(super) struct Writer {
     store: Option<HistoryStore>,
 }
 
-impl Writer {
+impl HistoryWriter {
     /// Creates the writer. Called on the thread of the actors.
     pub(super) fn new(folder: PathBuf, settings: HistorySettings, feed: HistoryFeed, outbound: Outbound) -> Self {
         show_failing(false);
@@ -51,7 +51,7 @@ impl Writer {
         }
     }
 
-    fn handle(&mut self, Round { mut news, orders, position, .. }: Round) -> io::Result<()> {
+    fn handle(&mut self, FeedBatch { mut news, orders, position, .. }: FeedBatch) -> io::Result<()> {
         if self.store.is_none() && news.is_empty() && orders.is_empty() && !position.has_state() {
             return Ok(());
         }
@@ -78,7 +78,7 @@ impl Writer {
         result
     }
 
-    fn take_store(&mut self, position: Position) -> io::Result<HistoryStore> {
+    fn take_store(&mut self, position: ReplicaPosition) -> io::Result<HistoryStore> {
         let mut store = match self.store.take() {
             Some(store) => store,
             None => HistoryStore::open(&self.folder, self.settings, position.time)?,

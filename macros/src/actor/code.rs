@@ -6,10 +6,10 @@ use syn::Ident;
 use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
 
-use super::method::{Argument, Method, Parameter, Reach};
-use super::{Actor, last_name};
+use super::method::{Argument, Method, MethodParameter, MethodVisibility};
+use super::{ActorImpl, last_name};
 
-impl Actor {
+impl ActorImpl {
     pub(super) fn code(&self) -> TokenStream {
         let Self { name, block, methods, .. } = self;
         let (actor, durable) = (&block.self_ty, self.durable());
@@ -68,7 +68,7 @@ impl Actor {
     fn durable(&self) -> TokenStream {
         let Self { block, settings, methods, .. } = self;
         let (actor, arms) = (&block.self_ty, methods.iter().map(Method::arm));
-        let public = methods.iter().filter(|it| matches!(it.reach, Reach::Public)).map(|method| {
+        let public = methods.iter().filter(|it| matches!(it.reach, MethodVisibility::Public)).map(|method| {
             let (conditions, word) = (&method.conditions, method.word());
             quote! { #(#conditions)* #word }
         });
@@ -125,15 +125,17 @@ impl Method {
         let Self { name, conditions, .. } = self;
         let (word, record, result) = (self.word(), self.record(), self.result());
         let admission = match &self.reach {
-            Reach::Public => quote! {},
-            Reach::Internal => quote! { __message.require_internal(__turn)?; },
-            Reach::Answer(ty) => quote_spanned! { at(ty.span()) => let __answer: #ty = __message.answer(__turn)?; },
+            MethodVisibility::Public => quote! {},
+            MethodVisibility::Internal => quote! { __message.require_internal(__turn)?; },
+            MethodVisibility::Answer(ty) => {
+                quote_spanned! { at(ty.span()) => let __answer: #ty = __message.answer(__turn)?; }
+            }
         };
         let passed = self.parameters.iter().map(|parameter| match parameter {
-            Parameter::Turn(span) => quote_spanned! { at(*span) => __turn },
-            Parameter::State(span) => quote_spanned! { at(*span) => __state },
-            Parameter::Answer(_) => quote! { __answer },
-            Parameter::Argument(argument) => {
+            MethodParameter::Turn(span) => quote_spanned! { at(*span) => __turn },
+            MethodParameter::State(span) => quote_spanned! { at(*span) => __state },
+            MethodParameter::Answer(_) => quote! { __answer },
+            MethodParameter::Argument(argument) => {
                 let name = &argument.name;
                 quote! { __arguments.#name }
             }
@@ -153,14 +155,14 @@ impl Method {
 
     fn call(&self) -> Option<TokenStream> {
         let (head, result, message) = (self.head(&quote! { &self }), self.result(), self.message());
-        matches!(self.reach, Reach::Public).then(|| quote! {
+        matches!(self.reach, MethodVisibility::Public).then(|| quote! {
             #head -> ::tenure::actor::MethodCall<#result::Value, #result::Error> { __tenure::call(&self.0, #message) }
         })
     }
 
     fn send(&self) -> Option<TokenStream> {
         let (head, result, message) = (self.head(&quote! { self }), self.result(), self.message());
-        matches!(self.reach, Reach::Public | Reach::Internal).then(|| {
+        matches!(self.reach, MethodVisibility::Public | MethodVisibility::Internal).then(|| {
             quote! {
                 #head -> ::tenure::actor::Pending<'t, __A, ::core::result::Result<#result::Value, #result::Error>> {
                     self.0.send(#message)
@@ -170,7 +172,7 @@ impl Method {
     }
 
     fn await_answer(&self) -> Option<TokenStream> {
-        let Reach::Answer(ty) = &self.reach else { return None };
+        let MethodVisibility::Answer(ty) = &self.reach else { return None };
         let (head, message) = (self.head(&quote! { self }), self.message());
         Some(quote! { #head where __X: __tenure::IsAnswer<#ty> { __tenure::await_with(self.0, #message) } })
     }

@@ -12,24 +12,24 @@ use super::last_name;
 /// A function that messages can reach.
 pub(super) struct Method {
     pub(super) name: Ident,
-    pub(super) reach: Reach,
+    pub(super) reach: MethodVisibility,
     pub(super) is_async: bool,
     /// The parameters after `&self`.
-    pub(super) parameters: Vec<Parameter>,
+    pub(super) parameters: Vec<MethodParameter>,
     pub(super) returned: Type,
     pub(super) docs: Vec<Attribute>,
     pub(super) conditions: Vec<Attribute>,
 }
 
 /// The senders that reach a method.
-pub(super) enum Reach {
+pub(super) enum MethodVisibility {
     Public,
     Internal,
     /// Only an answer of this type does.
     Answer(Box<Type>),
 }
 
-pub(super) enum Parameter {
+pub(super) enum MethodParameter {
     Turn(Span),
     State(Span),
     Answer(Box<Type>),
@@ -59,15 +59,18 @@ impl Method {
         let mut parameters = Vec::new();
         for input in &mut function.sig.inputs {
             if let FnArg::Typed(input) = input {
-                parameters.push(Parameter::take_from(input, &parameters)?);
+                parameters.push(MethodParameter::take_from(input, &parameters)?);
             }
         }
         let answer =
-            parameters.iter().find_map(|it| if let Parameter::Answer(ty) = it { Some(ty.clone()) } else { None });
+            parameters.iter().find_map(|it| if let MethodParameter::Answer(ty) = it { Some(ty.clone()) } else { None });
         let copy = |word| function.attrs.iter().filter(|it| named(word)(it)).cloned().collect();
         Ok(Some(Self {
             name: function.sig.ident.clone(),
-            reach: answer.map_or(if is_internal { Reach::Internal } else { Reach::Public }, Reach::Answer),
+            reach: answer.map_or(
+                if is_internal { MethodVisibility::Internal } else { MethodVisibility::Public },
+                MethodVisibility::Answer,
+            ),
             is_async: function.sig.asyncness.is_some(),
             parameters,
             returned: match &function.sig.output {
@@ -82,11 +85,11 @@ impl Method {
     pub(super) fn arguments(&self) -> impl Iterator<Item = &Argument> {
         self.parameters
             .iter()
-            .filter_map(|it| if let Parameter::Argument(argument) = it { Some(&**argument) } else { None })
+            .filter_map(|it| if let MethodParameter::Argument(argument) = it { Some(&**argument) } else { None })
     }
 }
 
-impl Parameter {
+impl MethodParameter {
     fn take_from(input: &mut PatType, earlier: &[Self]) -> Result<Self> {
         let (is_answer, serde) = (!take(&mut input.attrs, "answer").is_empty(), take(&mut input.attrs, "serde"));
         let is = |ty: &Type, name| last_name(ty).is_some_and(|it| it == name);

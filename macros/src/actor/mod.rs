@@ -19,7 +19,7 @@ use syn::{Error, Ident, ImplItem, ItemImpl, Result, Type};
 use self::method::Method;
 
 /// An `impl` block, taken apart.
-struct Actor {
+struct ActorImpl {
     name: Ident,
     /// The block with its methods and helpers, as plain Rust.
     block: ItemImpl,
@@ -37,10 +37,10 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
         ));
     }
     let block = syn::parse2(item).map_err(|error| Error::new(error.span(), format!("{PLACE}: {error}")))?;
-    Ok(Actor::of(block)?.code())
+    Ok(ActorImpl::of(block)?.code())
 }
 
-impl Actor {
+impl ActorImpl {
     fn of(mut block: ItemImpl) -> Result<Self> {
         let name = name_of(&block)?;
         let (settings, others): (Vec<_>, _) =

@@ -10,7 +10,7 @@ use protocol::{Incarnation, NodeId};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
 
-use super::outbox::Outbox;
+use super::outbox::FocaOutbox;
 use crate::broadcasts::SharedBroadcasts;
 use crate::codec::{Codec, scan};
 use crate::identity::Identity;
@@ -23,11 +23,11 @@ type Raw = Foca<Identity, Codec, SmallRng, Anything>;
 struct Anything;
 
 impl foca::BroadcastHandler<Identity> for Anything {
-    type Key = crate::broadcasts::Key;
+    type Key = crate::broadcasts::BroadcastKey;
     type Error = std::convert::Infallible;
 
     fn receive_item(&mut self, _: &[u8], _: Option<&Identity>) -> Result<Option<Self::Key>, Self::Error> {
-        Ok(Some(crate::broadcasts::Key::Master))
+        Ok(Some(crate::broadcasts::BroadcastKey::Master))
     }
 }
 
@@ -37,16 +37,16 @@ fn name(node: u64) -> Identity {
 }
 
 /// Returns foca as node 1, which knows node 2.
-fn raw() -> (Raw, Outbox) {
+fn raw() -> (Raw, FocaOutbox) {
     let config = super::foca_config(&Timing::LAN);
     let mut foca = Foca::with_custom_broadcast(name(1), config, SmallRng::seed_from_u64(1), Codec, Anything);
-    let mut outbox = Outbox::default();
+    let mut outbox = FocaOutbox::default();
     foca.apply_many([Member::alive(name(2))].into_iter(), true, &mut outbox).unwrap();
     outbox.sends.clear();
     (foca, outbox)
 }
 
-fn said(outbox: &Outbox) -> Vec<Message<Identity>> {
+fn said(outbox: &FocaOutbox) -> Vec<Message<Identity>> {
     outbox.sends.iter().map(|(_, packet)| scan(packet).unwrap().0.message).collect()
 }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use foca::State;
 use protocol::{Nanos, NodeId};
 
-use super::neighbours::Row;
+use super::neighbours::FocaMember;
 use super::table::Absence;
 use super::{Effects, Engine, Identity};
 use crate::broadcasts::Item;
@@ -22,7 +22,7 @@ use crate::packet::Message;
 impl Engine {
     /// Returns true if a report about an unknown member should be listed. An absent worker gets a tombstone instead,
     /// because an older report may still arrive.
-    pub(super) fn adopt_or_bury(&self, row: &Row) -> bool {
+    pub(super) fn adopt_or_bury(&self, row: &FocaMember) -> bool {
         let mut broadcasts = self.broadcasts.lock();
         if broadcasts.tombstones.covering(row.id()).is_some() {
             return false;

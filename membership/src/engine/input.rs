@@ -39,7 +39,7 @@ pub struct Setup {
 
 /// Identities and tags that the engines of a simulation store only once. A pool never shrinks.
 #[derive(Clone, Debug, Default)]
-pub struct Pool {
+pub struct InternPool {
     pub(super) identities: Arc<Interner<Identity, Identity>>,
     pub(super) tags: Arc<Interner<Bytes, Tagged>>,
 }

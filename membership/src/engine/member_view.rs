@@ -16,9 +16,9 @@ use std::sync::Arc;
 use foca::{Header, Message as FocaMessage, State};
 use protocol::{Nanos, NodeId};
 
-use super::neighbours::Row;
+use super::neighbours::FocaMember;
 use super::settings::sized_config;
-use super::table::Peer;
+use super::table::MemberRecord;
 use super::{Effects, Engine, Identity, MAINTAIN_EVERY};
 use crate::interner::intern;
 use crate::member::{Event, Member, MemberState, View};
@@ -41,7 +41,7 @@ impl Engine {
     /// Returns another member if it is listed.
     #[must_use]
     pub fn member(&self, node: NodeId) -> Option<Member> {
-        self.peers.get(node).map(Peer::member)
+        self.peers.get(node).map(MemberRecord::member)
     }
 
     /// Updates a view in place. `events` are all events since the view was last up to date.
@@ -82,9 +82,9 @@ impl Engine {
         let mut compared = std::mem::take(&mut self.compared);
         // A member that is down may have left since, or may be forgotten.
         let has_changed =
-            |(index, row): &(usize, &Row)| row.state() == State::Down || compared.get(*index) != Some(row);
+            |(index, row): &(usize, &FocaMember)| row.state() == State::Down || compared.get(*index) != Some(row);
         let rows = self.foca.iter_membership_state().enumerate();
-        let changed: Vec<Row> = rows.filter(has_changed).map(|(_, row)| row.clone()).collect();
+        let changed: Vec<FocaMember> = rows.filter(has_changed).map(|(_, row)| row.clone()).collect();
         compared.clear();
         compared.extend(self.foca.iter_membership_state().cloned());
         self.compared = compared;
@@ -170,7 +170,7 @@ impl Engine {
     }
 
     /// Updates the view from one row of foca's table. Returns the event if there is one.
-    fn update(&mut self, row: &Row, now: Nanos) -> Option<Event> {
+    fn update(&mut self, row: &FocaMember, now: Nanos) -> Option<Event> {
         let (id, generation) = (*row.id(), row.incarnation());
         let state = self.seen_as(&id, row.state());
         let old = self.peers.get(id.node);
@@ -179,7 +179,7 @@ impl Engine {
         }
         let old = old.cloned();
         let tags = self.broadcasts.lock().tags(id.node, id.incarnation).unwrap_or_else(|| self.no_tags.clone());
-        let mut peer = Peer::new(intern(self.interner.as_deref(), id, id), generation, state, tags, now);
+        let mut peer = MemberRecord::new(intern(self.interner.as_deref(), id, id), generation, state, tags, now);
         if let Some(old) = old.as_ref().filter(|old| old.id.incarnation == id.incarnation) {
             // The process is the same, so the data about it is still valid.
             peer.rtt_us = old.rtt_us;
@@ -200,13 +200,13 @@ impl Engine {
         }
     }
 
-    fn store(&mut self, peer: Peer) {
+    fn store(&mut self, peer: MemberRecord) {
         let version = self.broadcasts.lock().tags_version(peer.id.node, peer.id.incarnation);
         self.peers.insert(peer, version);
     }
 
     /// Updates the data beside the table after a member has changed.
-    fn track(&mut self, id: Identity, is_active: bool, old: Option<&Peer>) {
+    fn track(&mut self, id: Identity, is_active: bool, old: Option<&MemberRecord>) {
         self.accused.remove(&id.node);
         self.unlisted.remove(&id.node);
         if !is_active || old.is_some_and(|old| *old.id != id) {
@@ -217,7 +217,7 @@ impl Engine {
         }
         if !is_active {
             self.neighbours.retain(|node| *node != id.node);
-        } else if !old.is_some_and(Peer::is_active) {
+        } else if !old.is_some_and(MemberRecord::is_active) {
             self.draw_neighbour(id.node);
         }
         let mut broadcasts = self.broadcasts.lock();
@@ -276,7 +276,7 @@ fn first_event(member: Member) -> Event {
     }
 }
 
-fn next_event(old: &Peer, member: Member) -> Option<Event> {
+fn next_event(old: &MemberRecord, member: Member) -> Option<Event> {
     use MemberState::{Alive, Left, Suspect, Unreachable};
     let is_restart = member.incarnation > old.id.incarnation;
     Some(match (old.state, member.state) {

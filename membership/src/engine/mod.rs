@@ -54,25 +54,25 @@ use crate::codec::{self, Codec};
 use crate::identity::Identity;
 use crate::interner::Interner;
 use crate::member::{Event, Tags, View};
-use crate::packet::{self, Message, Opened, Refused};
+use crate::packet::{self, DropReason, Message, OpenedDatagram};
 use crate::stats::Stats;
 use crate::timing::Timing;
-pub use input::{CheckedTags, Effects, Input, Pool, Setup, TagsTooLong};
-use outbox::Outbox;
+pub use input::{CheckedTags, Effects, Input, InternPool, Setup, TagsTooLong};
+use outbox::FocaOutbox;
 use settings::foca_config;
-use table::{Peer, Table};
-use timers::{Due, Timers};
+use table::{MemberRecord, MemberTable};
+use timers::{DueTimer, Timers};
 
 /// The state machine of the membership.
 pub struct Engine {
     foca: Foca<Identity, Codec, SmallRng, SharedBroadcasts>,
-    outbox: Outbox,
+    outbox: FocaOutbox,
     timers: Timers,
     broadcasts: SharedBroadcasts,
-    peers: Table,
+    peers: MemberTable,
     neighbours: Vec<NodeId>,
     /// foca's table as it was last compared with `peers`.
-    compared: Vec<neighbours::Row>,
+    compared: Vec<neighbours::FocaMember>,
     /// The member that was last active at each seed address.
     seed_members: BTreeMap<SocketAddr, NodeId>,
     /// Nodes whose tags have arrived although they are not listed, with the time of arrival.
@@ -94,7 +94,7 @@ pub struct Engine {
     is_insecure: bool,
     rng: SmallRng,
 
-    phase: Phase,
+    phase: EnginePhase,
     tags: CheckedTags,
     tags_version: u64,
     /// foca's refutation counter of this node. foca shows it only in the packets that it sends.
@@ -129,7 +129,7 @@ pub struct Engine {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum EnginePhase {
     Running,
     /// The leave message is sent `left` more times. The next step is due at `at`.
     Leaving {
@@ -151,10 +151,10 @@ impl Engine {
         let foca_rng = SmallRng::seed_from_u64(rng.random());
         let mut engine = Self {
             foca: Foca::with_custom_broadcast(identity, foca_config(&timing), foca_rng, Codec, broadcasts.clone()),
-            outbox: Outbox::default(),
+            outbox: FocaOutbox::default(),
             timers: Timers::default(),
             broadcasts,
-            peers: Table::new(),
+            peers: MemberTable::new(),
             neighbours: Vec::new(),
             compared: Vec::new(),
             seed_members: BTreeMap::new(),
@@ -169,7 +169,7 @@ impl Engine {
             timing,
             is_insecure: insecure,
             rng,
-            phase: Phase::Running,
+            phase: EnginePhase::Running,
             tags: tags.clone(),
             tags_version: 0,
             generation: 0,
@@ -198,7 +198,7 @@ impl Engine {
 
     /// Lets the engine share identities and tags with the other engines of a simulation. Its behaviour is the same.
     #[must_use]
-    pub fn with_pool(mut self, pool: &Pool) -> Self {
+    pub fn with_pool(mut self, pool: &InternPool) -> Self {
         self.interner = Some(pool.identities.clone());
         self.broadcasts.lock().interner = Some(pool.tags.clone());
         self
@@ -213,16 +213,16 @@ impl Engine {
     /// Handles one input and adds the results to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input<'_>, effects: &mut Effects) {
         match (self.phase, input) {
-            (Phase::Gone, _) => {}
-            (Phase::Leaving { left, at }, Input::Time) if at <= now => self.say_farewell(now, left, effects),
-            (Phase::Leaving { .. }, _) => {}
-            (Phase::Running, Input::Datagram { from, bytes }) => self.on_datagram(now, from, bytes, effects),
-            (Phase::Running, Input::Time) => self.on_time(now, effects),
-            (Phase::Running, Input::Tags(tags)) => self.on_tags(now, tags, effects),
-            (Phase::Running, Input::Seeds(seeds)) => self.on_seeds(now, seeds, effects),
-            (Phase::Running, Input::Master { epoch, node }) => self.on_master(now, epoch, node, effects),
-            (Phase::Running, Input::Remove(node)) => self.on_remove(now, node, effects),
-            (Phase::Running, Input::Leave) => self.on_leave(now, effects),
+            (EnginePhase::Gone, _) => {}
+            (EnginePhase::Leaving { left, at }, Input::Time) if at <= now => self.say_farewell(now, left, effects),
+            (EnginePhase::Leaving { .. }, _) => {}
+            (EnginePhase::Running, Input::Datagram { from, bytes }) => self.on_datagram(now, from, bytes, effects),
+            (EnginePhase::Running, Input::Time) => self.on_time(now, effects),
+            (EnginePhase::Running, Input::Tags(tags)) => self.on_tags(now, tags, effects),
+            (EnginePhase::Running, Input::Seeds(seeds)) => self.on_seeds(now, seeds, effects),
+            (EnginePhase::Running, Input::Master { epoch, node }) => self.on_master(now, epoch, node, effects),
+            (EnginePhase::Running, Input::Remove(node)) => self.on_remove(now, node, effects),
+            (EnginePhase::Running, Input::Leave) => self.on_leave(now, effects),
         }
     }
 
@@ -235,9 +235,9 @@ impl Engine {
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         match self.phase {
-            Phase::Gone => Nanos::NEVER,
-            Phase::Leaving { at, .. } => at,
-            Phase::Running => [self.rejoin_at, self.sync_at, self.sync_down_at, self.maintain_at]
+            EnginePhase::Gone => Nanos::NEVER,
+            EnginePhase::Leaving { at, .. } => at,
+            EnginePhase::Running => [self.rejoin_at, self.sync_at, self.sync_down_at, self.maintain_at]
                 .into_iter()
                 .chain(self.timers.first())
                 .min()
@@ -248,7 +248,7 @@ impl Engine {
     /// Returns true if all leave messages are sent. The engine may then be dropped.
     #[must_use]
     pub fn is_gone(&self) -> bool {
-        self.phase == Phase::Gone
+        self.phase == EnginePhase::Gone
     }
 
     /// Returns the counters since the start.
@@ -262,10 +262,10 @@ impl Engine {
         self.stats.received += 1;
         self.stats.received_bytes += bytes.len() as u64;
         match packet::open(self.cluster, bytes) {
-            Ok(Opened::Gossip(packet)) => self.on_gossip(now, from, packet, effects),
-            Ok(Opened::Message(message)) => self.on_message(now, from, message, effects),
-            Err(Refused::Foreign) => self.stats.foreign += 1,
-            Err(Refused::Malformed) => self.stats.malformed += 1,
+            Ok(OpenedDatagram::Gossip(packet)) => self.on_gossip(now, from, packet, effects),
+            Ok(OpenedDatagram::Message(message)) => self.on_message(now, from, message, effects),
+            Err(DropReason::Foreign) => self.stats.foreign += 1,
+            Err(DropReason::Malformed) => self.stats.malformed += 1,
         }
     }
 
@@ -281,7 +281,7 @@ impl Engine {
             return;
         }
         // foca drops the reports in a packet for another identity, and those of a sender that is down.
-        let is_outdated = |peer: &Peer| *peer.id > header.src || (*peer.id == header.src && !peer.is_active());
+        let is_outdated = |peer: &MemberRecord| *peer.id > header.src || (*peer.id == header.src && !peer.is_active());
         let is_valid = header.dst == *self.me() && !self.peers.get(header.src.node).is_some_and(is_outdated);
         self.load(header.src.node);
         rows.retain(|row| is_valid && self.admit(row));
@@ -339,12 +339,12 @@ impl Engine {
         self.forgive_stall(now);
         while let Some(due) = self.timers.pop(now) {
             match due {
-                Due::Foca(timer) => self.pass_on(now, timer, effects),
-                Due::Suspicion { timer, held } => self.on_suspicion_over(now, timer, held, effects),
-                Due::Recheck { name, left } => self.recheck(now, name, left, effects),
-                Due::Doubt { name, tries } => self.on_doubt_over(now, name, tries, effects),
+                DueTimer::Foca(timer) => self.pass_on(now, timer, effects),
+                DueTimer::Suspicion { timer, held } => self.on_suspicion_over(now, timer, held, effects),
+                DueTimer::Recheck { name, left } => self.recheck(now, name, left, effects),
+                DueTimer::Doubt { name, tries } => self.on_doubt_over(now, name, tries, effects),
             }
-            if self.phase != Phase::Running {
+            if self.phase != EnginePhase::Running {
                 return;
             }
         }
@@ -431,10 +431,10 @@ impl Engine {
         for (timer, after) in std::mem::take(&mut self.outbox.timers) {
             if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
                 self.accuse(now, *member_id, *incarnation);
-                self.timers.set(now + self.suspicion_time(), Due::Suspicion { timer, held: 0 });
+                self.timers.set(now + self.suspicion_time(), DueTimer::Suspicion { timer, held: 0 });
             } else {
                 let at = now + self.stretch(now, &timer, after);
-                self.timers.set(at, Due::Foca(timer));
+                self.timers.set(at, DueTimer::Foca(timer));
             }
         }
         for note in std::mem::take(&mut self.outbox.notes) {
@@ -552,12 +552,12 @@ impl Engine {
     }
 
     /// Returns the active member at a seed address.
-    fn member_at(&self, seed: SocketAddr) -> Option<&Peer> {
+    fn member_at(&self, seed: SocketAddr) -> Option<&MemberRecord> {
         self.peers.get(*self.seed_members.get(&seed)?).filter(|peer| peer.is_active() && peer.id.addr == seed)
     }
 
     fn has_capacity_for(&self, node: NodeId) -> bool {
-        self.peers.active().len() < MAX_MEMBERS || self.peers.get(node).is_some_and(Peer::is_active)
+        self.peers.active().len() < MAX_MEMBERS || self.peers.get(node).is_some_and(MemberRecord::is_active)
     }
 }
 

@@ -15,16 +15,16 @@ use protocol::NodeId;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::table::Peer;
+use super::table::MemberRecord;
 use super::{Engine, Identity};
 use crate::member::MemberState;
 
 /// A row of foca's table, or a report about a member.
-pub(super) type Row = foca::Member<Identity>;
+pub(super) type FocaMember = foca::Member<Identity>;
 
 impl Engine {
     /// Returns true if foca should get this report of another node, and loads the member then.
-    pub(super) fn admit(&mut self, row: &Row) -> bool {
+    pub(super) fn admit(&mut self, row: &FocaMember) -> bool {
         let name = row.id();
         if name.node == self.me().node {
             return !self.is_double(name);
@@ -43,14 +43,14 @@ impl Engine {
     /// Copies a listed member into foca's table, unless foca has a newer row.
     pub(super) fn load(&mut self, node: NodeId) {
         if !self.neighbours.contains(&node)
-            && let Some(row) = self.peers.get(node).map(Peer::row)
+            && let Some(row) = self.peers.get(node).map(MemberRecord::row)
         {
             self.apply([row], false);
         }
     }
 
     /// Passes rows to foca, which gossips the new ones if `is_spread`.
-    pub(super) fn apply(&mut self, rows: impl IntoIterator<Item = Row>, is_spread: bool) {
+    pub(super) fn apply(&mut self, rows: impl IntoIterator<Item = FocaMember>, is_spread: bool) {
         let outcome = self.foca.apply_many(rows.into_iter(), is_spread, &mut self.outbox);
         self.count(outcome);
     }
@@ -58,7 +58,7 @@ impl Engine {
     /// Declares a member down in foca's table.
     pub(super) fn declare_down(&mut self, name: Identity) {
         self.load(name.node);
-        self.apply([Row::down(name)], !self.is_congested());
+        self.apply([FocaMember::down(name)], !self.is_congested());
     }
 
     /// Gives a member that has become active the same chance to be a neighbour as all others (reservoir sampling).
@@ -82,25 +82,25 @@ impl Engine {
             }
         }
         let me = self.me().node;
-        let is_loaded = |row: &&Row| row.id().node != me && !self.neighbours.contains(&row.id().node);
-        let loaded: Vec<Row> = self.foca.iter_membership_state().filter(is_loaded).cloned().collect();
+        let is_loaded = |row: &&FocaMember| row.id().node != me && !self.neighbours.contains(&row.id().node);
+        let loaded: Vec<FocaMember> = self.foca.iter_membership_state().filter(is_loaded).cloned().collect();
         for row in loaded {
             // foca removes only members that are down. This change is neither gossiped nor copied to the view.
             if row.state() != State::Down {
-                self.apply([Row::down(*row.id())], false);
+                self.apply([FocaMember::down(*row.id())], false);
             }
             let outcome = self.foca.handle_timer(Timer::RemoveDown(*row.id()), &mut self.outbox);
             self.count(outcome);
         }
     }
 
-    pub(super) fn neighbour_peers(&self) -> impl Iterator<Item = &Peer> {
+    pub(super) fn neighbour_peers(&self) -> impl Iterator<Item = &MemberRecord> {
         self.neighbours.iter().filter_map(|node| self.peers.get(*node))
     }
 }
 
 /// Returns true if the report is newer than the listed member, in the order of SWIM.
-fn supersedes(row: &Row, peer: &Peer) -> bool {
+fn supersedes(row: &FocaMember, peer: &MemberRecord) -> bool {
     if *row.id() != *peer.id {
         return *row.id() > *peer.id;
     }

@@ -11,7 +11,7 @@ use crate::identity::Identity;
 
 /// The requests of one or more calls into foca.
 #[derive(Debug, Default)]
-pub(crate) struct Outbox {
+pub(crate) struct FocaOutbox {
     /// Packets to send.
     pub(crate) sends: Vec<(Identity, Vec<u8>)>,
     /// Timers to set.
@@ -20,7 +20,7 @@ pub(crate) struct Outbox {
     pub(crate) notes: Vec<OwnedNotification<Identity>>,
 }
 
-impl Runtime<Identity> for Outbox {
+impl Runtime<Identity> for FocaOutbox {
     fn notify(&mut self, notification: Notification<'_, Identity>) {
         // The engine finds these changes by comparing member tables, which cannot miss one.
         if matches!(notification, Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(..)) {

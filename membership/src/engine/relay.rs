@@ -8,8 +8,8 @@ use foca::{Header, Message};
 use protocol::NodeId;
 use rand::seq::IndexedRandom;
 
-use super::neighbours::Row;
-use super::table::Peer;
+use super::neighbours::FocaMember;
+use super::table::MemberRecord;
 use super::{Effects, Engine, Identity};
 use crate::member::{LOG_TAG, VOTER};
 use crate::{codec, packet};
@@ -17,7 +17,8 @@ use crate::{codec, packet};
 impl Engine {
     /// Returns the active voters. Before any is known, the members at the seed addresses take their place.
     pub(super) fn relays(&self) -> Vec<Identity> {
-        let is_voter = |peer: &&Peer| peer.is_active() && peer.tags.get(LOG_TAG).is_some_and(|part| part == VOTER);
+        let is_voter =
+            |peer: &&MemberRecord| peer.is_active() && peer.tags.get(LOG_TAG).is_some_and(|part| part == VOTER);
         let voters: Vec<Identity> = self.peers.holders().filter(is_voter).map(|peer| *peer.id).collect();
         if !voters.is_empty() {
             return voters;
@@ -71,7 +72,7 @@ impl Engine {
         &mut self,
         dst: Identity,
         message: Message<Identity>,
-        rows: &[Row],
+        rows: &[FocaMember],
         effects: &mut Effects,
     ) {
         let header = Header { src: *self.me(), src_incarnation: self.generation, dst, message };

@@ -14,8 +14,8 @@ use std::time::Duration;
 use protocol::Nanos;
 use protocol::sorting::CollectTree as _;
 
-use super::table::Peer;
-use super::{Effects, Engine, Phase};
+use super::table::MemberRecord;
+use super::{Effects, Engine, EnginePhase};
 use crate::broadcasts::{self, Item};
 use crate::identity::Identity;
 use crate::member::{Event, MemberState};
@@ -73,7 +73,7 @@ impl Engine {
         let mut there: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect_tree();
         there.extend(self.relays().iter().map(|relay| relay.addr));
         if left == 0 || there.is_empty() {
-            self.phase = Phase::Gone;
+            self.phase = EnginePhase::Gone;
             return;
         }
         let me = *self.me();
@@ -85,7 +85,7 @@ impl Engine {
         let outcome = self.foca.gossip(&mut self.outbox);
         self.count(outcome);
         self.flush(now, effects);
-        self.phase = Phase::Leaving { left: left - 1, at: now + self.timing.gossip.min(FAREWELL_GAP_MAX) };
+        self.phase = EnginePhase::Leaving { left: left - 1, at: now + self.timing.gossip.min(FAREWELL_GAP_MAX) };
     }
 
     /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
@@ -112,7 +112,7 @@ impl Engine {
     /// Returns true for another process with this node's identity, and for a later process of an alive member at
     /// another address.
     pub(super) fn is_unwelcome(&self, name: &Identity) -> bool {
-        let is_copy = |peer: &Peer| {
+        let is_copy = |peer: &MemberRecord| {
             peer.state == MemberState::Alive
                 && name.incarnation > peer.id.incarnation
                 && (name.addr, name.link) != (peer.id.addr, peer.id.link)

@@ -17,8 +17,8 @@ use std::time::Duration;
 use foca::{Message as FocaMessage, Timer};
 use protocol::Nanos;
 
-use super::table::Peer;
-use super::timers::Due;
+use super::table::MemberRecord;
+use super::timers::DueTimer;
 use super::{Effects, Engine, Identity};
 use crate::member::MemberState;
 use crate::packet::Message;
@@ -27,7 +27,7 @@ impl Engine {
     /// Begins to probe a member again that has missed a probe of this node.
     pub(super) fn accuse(&mut self, now: Nanos, name: Identity, generation: u16) {
         if self.is_suspect(&name, generation) && self.accused.insert(name.node) {
-            self.timers.set(now + self.timing.probe_rtt, Due::Recheck { name, left: RECHECKS - 1 });
+            self.timers.set(now + self.timing.probe_rtt, DueTimer::Recheck { name, left: RECHECKS - 1 });
             if self.is_confined() {
                 // The voters may know that the member has left.
                 self.sync_soon(now);
@@ -38,7 +38,7 @@ impl Engine {
     /// Probes a suspected member with packets that carry the suspicion.
     pub(super) fn recheck(&mut self, now: Nanos, name: Identity, left: u32, effects: &mut Effects) {
         let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
-        let Some(row) = accused.map(Peer::row) else { return };
+        let Some(row) = accused.map(MemberRecord::row) else { return };
         let rows = [row];
         // Any answer ends the accusation, so the number of the probe has no meaning.
         self.send_packet(name, FocaMessage::Ping(0), &rows, effects);
@@ -50,7 +50,7 @@ impl Engine {
             self.send_packet(relay, FocaMessage::PingReq { target: name, probe_number: 0 }, &rows, effects);
         }
         if left > 0 {
-            self.timers.set(now + self.suspicion_time() / RECHECKS, Due::Recheck { name, left: left - 1 });
+            self.timers.set(now + self.suspicion_time() / RECHECKS, DueTimer::Recheck { name, left: left - 1 });
         }
     }
 
@@ -73,7 +73,7 @@ impl Engine {
             self.stats.stale_suspicions += 1;
         } else if held < HELD_MAX && !self.hears_others(now, suspect) {
             self.stats.held_suspicions += u64::from(held == 0);
-            self.timers.set(now + self.suspicion_time() / 4, Due::Suspicion { timer, held: held + 1 });
+            self.timers.set(now + self.suspicion_time() / 4, DueTimer::Suspicion { timer, held: held + 1 });
         } else {
             self.accused.remove(&suspect.node);
             self.load(suspect.node);
@@ -89,7 +89,7 @@ impl Engine {
             return;
         }
         self.doubted.insert(name.node, false);
-        self.timers.set(now + self.doubt_time(), Due::Doubt { name, tries: 1 });
+        self.timers.set(now + self.doubt_time(), DueTimer::Doubt { name, tries: 1 });
         self.send_message(name.addr, &Message::SeenDown { name }, effects);
     }
 
@@ -102,10 +102,10 @@ impl Engine {
             self.doubted.remove(&name.node);
         } else if was_heard {
             self.doubted.insert(name.node, false);
-            self.timers.set(now + self.doubt_time() / 2, Due::Doubt { name, tries: tries + 1 });
+            self.timers.set(now + self.doubt_time() / 2, DueTimer::Doubt { name, tries: tries + 1 });
             self.send_message(name.addr, &Message::SeenDown { name }, effects);
         } else if tries < DOUBT_TRIES && !self.hears_others(now, &name) {
-            self.timers.set(now + self.doubt_time(), Due::Doubt { name, tries: tries + 1 });
+            self.timers.set(now + self.doubt_time(), DueTimer::Doubt { name, tries: tries + 1 });
         } else {
             self.declare_down(name);
             self.settle(now, effects);
@@ -126,8 +126,8 @@ impl Engine {
     /// Returns true if this node is not slow, and has recently heard enough members other than the suspected one.
     fn hears_others(&self, now: Nanos, suspect: &Identity) -> bool {
         let recent = self.contacts.iter().filter(|(_, at)| now.since(*at) <= self.doubt_time());
-        let heard =
-            recent.filter(|(node, _)| *node != suspect.node && self.peers.get(*node).is_some_and(Peer::is_active));
+        let heard = recent
+            .filter(|(node, _)| *node != suspect.node && self.peers.get(*node).is_some_and(MemberRecord::is_active));
         let others = self.peers.active().len().saturating_sub(1);
         !self.is_slow(now) && heard.count() >= others.div_ceil(2).min(CONTACTS)
     }

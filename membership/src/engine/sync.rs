@@ -24,7 +24,7 @@ use protocol::wire;
 use protocol::{Nanos, NodeId};
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
-use super::table::{Absence, PARTS, Peer};
+use super::table::{Absence, MemberRecord, PARTS};
 use super::{Effects, Engine, Identity};
 use crate::broadcasts::{self, Item, TAGS_BACKLOG};
 use crate::member::MemberState;
@@ -235,7 +235,7 @@ impl Engine {
             let broadcasts = self.broadcasts.lock();
             let is_newer = |entry: &&Entry| {
                 entry.tags_version > broadcasts.tags_version(entry.id.node, entry.id.incarnation)
-                    && self.peers.get(entry.id.node).is_some_and(Peer::is_active)
+                    && self.peers.get(entry.id.node).is_some_and(MemberRecord::is_active)
             };
             sync.entries.iter().filter(is_newer).map(|entry| entry.id.node).take(WANTED_MAX).collect()
         };
@@ -253,7 +253,7 @@ impl Engine {
     /// Sends the table to `node`, which has sent `theirs`. The members with the log come first, with their tags.
     fn answer(&mut self, node: NodeId, to: SocketAddr, theirs: &[Entry], effects: &mut Effects) {
         // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on for ever.
-        let mut holders: Vec<&Peer> =
+        let mut holders: Vec<&MemberRecord> =
             self.peers.holders().filter(|peer| peer.was_active && peer.id.node != node).collect();
         holders.order_by_key(|peer| !peer.is_active());
         holders.truncate(WANTED_MAX);
@@ -337,7 +337,7 @@ impl Engine {
     }
 
     /// Returns true if the member is probably down. Other nodes should not learn it from this one then.
-    fn is_doubted(&self, peer: &Peer) -> bool {
+    fn is_doubted(&self, peer: &MemberRecord) -> bool {
         self.doubted.contains_key(&peer.id.node)
     }
 
@@ -345,7 +345,7 @@ impl Engine {
         self.peers.all().filter(|peer| !self.is_doubted(peer)).map(|peer| self.entry(peer)).collect()
     }
 
-    fn entry(&self, peer: &Peer) -> Entry {
+    fn entry(&self, peer: &MemberRecord) -> Entry {
         let state = match peer.state {
             MemberState::Alive => EntryState::Alive,
             MemberState::Suspect => EntryState::Suspect,

@@ -20,9 +20,9 @@ use crate::member::{LOG_TAG, Member, MemberState, Tags};
 
 /// The other members, active or absent.
 #[derive(Debug)]
-pub(super) struct Table {
+pub(super) struct MemberTable {
     /// The members by the hash of their node, so that a part is a range.
-    peers: BTreeMap<u64, Peer>,
+    peers: BTreeMap<u64, MemberRecord>,
     active: Vec<NodeId>,
     holders: BTreeSet<NodeId>,
     /// The absent members of each [`Absence`], ordered by its start.
@@ -32,7 +32,7 @@ pub(super) struct Table {
 
 /// A member, with the data that the engine keeps about it.
 #[derive(Clone, Debug)]
-pub(super) struct Peer {
+pub(super) struct MemberRecord {
     /// Its present identity.
     pub(super) id: Arc<Identity>,
     /// Its refutation counter.
@@ -47,7 +47,7 @@ pub(super) struct Peer {
     /// True if this node has ever listed the member as active.
     pub(super) was_active: bool,
     sum: u32,
-    /// Its index in `Table::active`, if it is active.
+    /// Its index in `MemberTable::active`, if it is active.
     slot: u16,
 }
 
@@ -60,7 +60,7 @@ pub(super) enum Absence {
     Holder,
 }
 
-impl Table {
+impl MemberTable {
     pub(super) fn new() -> Self {
         Self {
             peers: BTreeMap::new(),
@@ -72,7 +72,7 @@ impl Table {
     }
 
     /// Adds or replaces a member.
-    pub(super) fn insert(&mut self, mut peer: Peer, tags_version: u64) {
+    pub(super) fn insert(&mut self, mut peer: MemberRecord, tags_version: u64) {
         let node = peer.id.node;
         self.remove(node);
         if peer.holds_log() {
@@ -89,7 +89,7 @@ impl Table {
         self.peers.insert(mix(node.0), peer);
     }
 
-    pub(super) fn remove(&mut self, node: NodeId) -> Option<Peer> {
+    pub(super) fn remove(&mut self, node: NodeId) -> Option<MemberRecord> {
         let peer = self.peers.remove(&mix(node.0))?;
         self.holders.remove(&node);
         if let Some(absence) = peer.absence() {
@@ -110,7 +110,7 @@ impl Table {
         }
     }
 
-    pub(super) fn get(&self, node: NodeId) -> Option<&Peer> {
+    pub(super) fn get(&self, node: NodeId) -> Option<&MemberRecord> {
         self.peers.get(&mix(node.0))
     }
 
@@ -118,7 +118,7 @@ impl Table {
         self.peers.len()
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Peer> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &MemberRecord> {
         self.peers.values()
     }
 
@@ -127,7 +127,7 @@ impl Table {
     }
 
     /// Returns the members with the log, active or absent.
-    pub(super) fn holders(&self) -> impl Iterator<Item = &Peer> {
+    pub(super) fn holders(&self) -> impl Iterator<Item = &MemberRecord> {
         self.holders.iter().filter_map(|node| self.get(*node))
     }
 
@@ -136,7 +136,7 @@ impl Table {
     }
 
     /// Returns the active members of one of the [`PARTS`].
-    pub(super) fn part(&self, part: usize) -> impl Iterator<Item = &Peer> {
+    pub(super) fn part(&self, part: usize) -> impl Iterator<Item = &MemberRecord> {
         let first = (part as u64) << PART_SHIFT;
         let last = first | ((1 << PART_SHIFT) - 1);
         self.peers.range(first..=last).map(|(_, peer)| peer).filter(|peer| peer.is_active())
@@ -147,7 +147,7 @@ impl Table {
     }
 }
 
-impl Peer {
+impl MemberRecord {
     pub(super) fn new(id: Arc<Identity>, generation: u16, state: MemberState, tags: Arc<Tags>, since: Nanos) -> Self {
         Self { id, generation, state, since, rtt_us: None, tags, was_active: state.is_active(), sum: 0, slot: 0 }
     }

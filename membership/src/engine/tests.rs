@@ -127,7 +127,7 @@ fn no_sequence_of_datagrams_breaks_the_engine() {
             assert!(
                 effects.sends.iter().all(|(to, bytes)| to.ip().is_loopback() && bytes.len() <= packet::MAX_DATAGRAM)
             );
-            assert!(engine.next_deadline() > now || engine.phase == Phase::Running);
+            assert!(engine.next_deadline() > now || engine.phase == EnginePhase::Running);
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::identity::Identity;
 
 /// A timer that expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Due {
+pub(crate) enum DueTimer {
     /// A timer of foca, except the one for the end of a suspicion.
     Foca(Timer<Identity>),
     /// The time in which a suspected member can refute has expired.
@@ -47,19 +47,19 @@ pub(crate) enum Due {
 /// The queue of timers.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
-    queue: BTreeMap<(Nanos, u64), Due>,
+    queue: BTreeMap<(Nanos, u64), DueTimer>,
     next: u64,
 }
 
 impl Timers {
     /// Sets a timer.
-    pub(crate) fn set(&mut self, at: Nanos, due: Due) {
+    pub(crate) fn set(&mut self, at: Nanos, due: DueTimer) {
         self.queue.insert((at, self.next), due);
         self.next += 1;
     }
 
     /// Removes and returns the earliest timer if it has expired.
-    pub(crate) fn pop(&mut self, now: Nanos) -> Option<Due> {
+    pub(crate) fn pop(&mut self, now: Nanos) -> Option<DueTimer> {
         let first = self.queue.first_entry()?;
         if first.key().0 > now {
             return None;
@@ -88,8 +88,8 @@ impl Timers {
 mod tests {
     use super::*;
 
-    fn probe(token: u8) -> Due {
-        Due::Foca(Timer::ProbeRandomMember(token))
+    fn probe(token: u8) -> DueTimer {
+        DueTimer::Foca(Timer::ProbeRandomMember(token))
     }
 
     #[test]

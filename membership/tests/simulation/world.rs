@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::engine::{Effects, Engine, Input, Pool, Setup};
+use membership::engine::{Effects, Engine, Input, InternPool, Setup};
 use membership::{Event, LOG_TAG, MemberState, Tags, Timing, VOTER, View};
 use protocol::{Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
@@ -29,7 +29,7 @@ pub struct World {
     pub has_firewall: bool,
     /// The nodes that have an engine.
     started: BTreeSet<usize>,
-    pool: Pool,
+    pool: InternPool,
     timing: Timing,
     flights: BTreeMap<(Nanos, u64), Flight>,
     next: u64,
@@ -72,7 +72,7 @@ impl World {
             voters: 0,
             has_firewall: false,
             started: BTreeSet::new(),
-            pool: Pool::default(),
+            pool: InternPool::default(),
             timing,
             flights: BTreeMap::new(),
             next: 0,

@@ -11,8 +11,8 @@ use std::num::NonZeroUsize;
 use std::thread;
 use std::time::Duration;
 
-use membership::engine::Pool;
-use protocol::effects::{Local, Role};
+use membership::engine::InternPool;
+use protocol::effects::{LocalInput, Role};
 use protocol::state::{Operation, Query, TaskSpec, WorkerView};
 use protocol::{Epoch, Nanos, NodeId, TaskId, client};
 
@@ -24,7 +24,7 @@ pub struct Fleet {
     pub now: Nanos,
     /// The nodes by index, with `None` for those that have stopped.
     nodes: Vec<Option<Box<Node>>>,
-    pool: Pool,
+    pool: InternPool,
     seed: u64,
     threads: usize,
 }
@@ -32,7 +32,7 @@ pub struct Fleet {
 impl Fleet {
     pub fn new(seed: u64) -> Self {
         let threads = thread::available_parallelism().map_or(1, NonZeroUsize::get);
-        Self { now: START, nodes: Vec::new(), pool: Pool::default(), seed, threads }
+        Self { now: START, nodes: Vec::new(), pool: InternPool::default(), seed, threads }
     }
 
     pub fn start(&mut self, count: usize) {
@@ -58,8 +58,8 @@ impl Fleet {
     /// Lets this many workers submit one task each.
     pub fn submit(&mut self, count: usize) {
         for (number, node) in self.workers().into_iter().take(count).enumerate() {
-            let work = client::Work::Write(Operation::Submit(vec![TaskSpec::new(kind(number), "")]));
-            self.node_mut(node).tell(Local::Client(client::Input::Call { call: 1, work, timeout: WAIT_MAX }));
+            let work = client::CallWork::Write(Operation::Submit(vec![TaskSpec::new(kind(number), "")]));
+            self.node_mut(node).tell(LocalInput::Client(client::Input::Call { call: 1, work, timeout: WAIT_MAX }));
         }
     }
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use protocol::durable::Durable;
-use protocol::effects::{Effects, Event, Local, Outgoing};
+use protocol::effects::{Effects, Event, LocalInput, Outgoing};
 use protocol::gate::DiskGate;
 use protocol::master::Mastership;
 use protocol::replica::{Compaction, Replica};
@@ -24,7 +24,7 @@ pub struct Machines {
     disk: Durable,
     /// The answers that the disk gives in the next round.
     from_disk: Vec<replica::Input>,
-    pub inputs: VecDeque<Local>,
+    pub inputs: VecDeque<LocalInput>,
     pub sends: Vec<Outgoing>,
     pub events: Vec<Event>,
 }
@@ -91,22 +91,22 @@ impl Machines {
     /// Adds the answers of the disk and the ticks that are due to the inputs.
     pub fn begin_round(&mut self, now: Nanos) {
         self.replica.set_date(UnixTime(FIRST_DATE_MS + now.0 / 1_000_000));
-        self.inputs.extend(self.from_disk.drain(..).map(Local::Replica));
+        self.inputs.extend(self.from_disk.drain(..).map(LocalInput::Replica));
         self.inputs.extend(self.ticks().into_iter().filter(|(at, _)| *at <= now).map(|(_, tick)| tick));
     }
 
     /// Handles all inputs, also those that the machines give each other.
     pub fn run(&mut self, now: Nanos) {
         while let Some(input) = self.inputs.pop_front() {
-            if let Local::Replica(replica::Input::Persisted { seq }) = input {
+            if let LocalInput::Replica(replica::Input::Persisted { seq }) = input {
                 self.sends.extend(self.gate.open(seq));
             }
             let mut effects = Effects::new();
             match input {
-                Local::Replica(input) => self.replica.step(now, input, &mut effects),
-                Local::Master(input) => self.mastership.step(now, input, &mut effects),
-                Local::Worker(input) => self.workers.step(now, input, &mut effects),
-                Local::Client(input) => self.client.step(now, input, &mut effects),
+                LocalInput::Replica(input) => self.replica.step(now, input, &mut effects),
+                LocalInput::Master(input) => self.mastership.step(now, input, &mut effects),
+                LocalInput::Worker(input) => self.workers.step(now, input, &mut effects),
+                LocalInput::Client(input) => self.client.step(now, input, &mut effects),
             }
             self.carry_out(effects);
         }
@@ -124,12 +124,12 @@ impl Machines {
         self.events.extend(effects.publish);
     }
 
-    fn ticks(&self) -> [(Nanos, Local); 4] {
+    fn ticks(&self) -> [(Nanos, LocalInput); 4] {
         [
-            (self.replica.next_deadline(), Local::Replica(replica::Input::Tick)),
-            (self.mastership.next_deadline(), Local::Master(master::Input::Tick)),
-            (self.workers.next_deadline(), Local::Worker(worker::Input::Tick)),
-            (self.client.next_deadline(), Local::Client(client::Input::Tick)),
+            (self.replica.next_deadline(), LocalInput::Replica(replica::Input::Tick)),
+            (self.mastership.next_deadline(), LocalInput::Master(master::Input::Tick)),
+            (self.workers.next_deadline(), LocalInput::Worker(worker::Input::Tick)),
+            (self.client.next_deadline(), LocalInput::Client(client::Input::Tick)),
         ]
     }
 }

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use membership::engine::{self, CheckedTags, Engine, Pool, Setup};
+use membership::engine::{self, CheckedTags, Engine, InternPool, Setup};
 use membership::{LOG_TAG, Member, Tags, Timing, VOTER};
-use protocol::effects::{Event, Local, Part, Role};
+use protocol::effects::{Event, LocalInput, Part, Role};
 use protocol::link_plan::LinkPlan;
 use protocol::state::Outcome;
 use protocol::{Fence, Nanos, NodeId, TaskId, replica, route, worker};
@@ -37,7 +37,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(id: NodeId, seed: u64, pool: &Pool, now: Nanos) -> Self {
+    pub fn new(id: NodeId, seed: u64, pool: &InternPool, now: Nanos) -> Self {
         let setup = Setup {
             node: id,
             incarnation: INCARNATION,
@@ -91,7 +91,7 @@ impl Node {
         self.wake_at = self.redial_at.min(self.gossip.next_deadline()).min(self.machines.next_deadline());
     }
 
-    pub fn tell(&mut self, input: Local) {
+    pub fn tell(&mut self, input: LocalInput) {
         self.machines.inputs.push_back(input);
         self.wake_at = Nanos(0);
     }
@@ -99,10 +99,10 @@ impl Node {
     /// Begins a graceful shutdown, in which the attempts succeed.
     pub fn leave(&mut self) {
         self.is_leaving = true;
-        self.tell(Local::Worker(worker::Input::Drain));
+        self.tell(LocalInput::Worker(worker::Input::Drain));
         for fence in take(&mut self.running).into_keys() {
             let outcome = Outcome::Done { output: "done".into(), effects: Vec::new() };
-            self.tell(Local::Worker(worker::Input::Finished { fence, outcome }));
+            self.tell(LocalInput::Worker(worker::Input::Finished { fence, outcome }));
         }
     }
 
@@ -183,8 +183,8 @@ impl Node {
                     self.note_member(&member);
                     self.link_down(member.node);
                 }
-                Suspected(node) => self.tell(Local::Replica(replica::Input::Suspected { node })),
-                Forgotten(node) => self.tell(Local::Replica(replica::Input::Forgotten { node })),
+                Suspected(node) => self.tell(LocalInput::Replica(replica::Input::Suspected { node })),
+                Forgotten(node) => self.tell(LocalInput::Replica(replica::Input::Forgotten { node })),
                 _ => {}
             }
         }
@@ -204,7 +204,7 @@ impl Node {
         if may_vote(self.id) || index_of(node) <= 1_024 {
             let (name, is_ephemeral) = (node.0, !may_vote(node));
             let input = replica::Input::Member { node, address, name, is_alive, is_ephemeral, is_observer: false };
-            self.tell(Local::Replica(input));
+            self.tell(LocalInput::Replica(input));
         }
     }
 
@@ -244,7 +244,7 @@ impl Node {
     /// Tells the replica if this node is at an address of the join list.
     fn identify(&mut self, node: NodeId) {
         if index_of(node) < VOTERS {
-            self.tell(Local::Replica(replica::Input::Resolved { place: index_of(node), node }));
+            self.tell(LocalInput::Replica(replica::Input::Resolved { place: index_of(node), node }));
         }
     }
 }

@@ -32,7 +32,7 @@ pub struct Cron {
 }
 
 /// One field of an expression.
-struct Field {
+struct CronField {
     name: &'static str,
     least: u8,
     most: u8,
@@ -40,18 +40,18 @@ struct Field {
     names: &'static [&'static str],
 }
 
-const FIELDS: [Field; 5] = [
-    Field { name: "minute", least: 0, most: 59, names: &[] },
-    Field { name: "hour", least: 0, most: 23, names: &[] },
-    Field { name: "day of the month", least: 1, most: 31, names: &[] },
-    Field {
+const FIELDS: [CronField; 5] = [
+    CronField { name: "minute", least: 0, most: 59, names: &[] },
+    CronField { name: "hour", least: 0, most: 23, names: &[] },
+    CronField { name: "day of the month", least: 1, most: 31, names: &[] },
+    CronField {
         name: "month",
         least: 1,
         most: 12,
         names: &["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"],
     },
     // Seven is Sunday, too.
-    Field { name: "day of the week", least: 0, most: 7, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] },
+    CronField { name: "day of the week", least: 0, most: 7, names: &["sun", "mon", "tue", "wed", "thu", "fri", "sat"] },
 ];
 
 /// Expressions with a name.
@@ -103,7 +103,7 @@ impl FromStr for Cron {
     }
 }
 
-impl Field {
+impl CronField {
     /// Returns the values of a field, for example `1,15`, `mon-fri` or `*/5`.
     fn values(&self, text: &str) -> Result<u64, String> {
         let wrong = || {

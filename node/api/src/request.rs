@@ -12,11 +12,11 @@ use crate::diagnostic::{Code, Diagnostic};
 
 /// A response that is not JSON of one known type.
 #[derive(Clone, Copy, Debug)]
-pub enum Raw {}
+pub enum RawResponse {}
 
 /// A request whose response is an `A`. [`Endpoint::request`](crate::endpoint::Endpoint::request) creates one.
 #[derive(Clone, Debug)]
-pub struct Request<A = Raw> {
+pub struct Request<A = RawResponse> {
     pub(crate) method: Method,
     pub(crate) path: String,
     headers: Vec<(&'static str, String)>,

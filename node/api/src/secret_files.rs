@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use security::{FileError, Files, Keyring, TlsFiles, unix_time};
+use security::{FileError, Keyring, KeyringFiles, TlsFiles, unix_time};
 
 use crate::diagnostic::{Code, Diagnostic};
 use crate::paths;
@@ -12,7 +12,7 @@ use crate::paths;
 pub fn open(cluster: &str, secret: Option<PathBuf>, tls: Option<TlsFiles>) -> Result<Option<Arc<Keyring>>, Diagnostic> {
     match (secret, tls) {
         (Some(secret), tls) => {
-            let keyring = Keyring::open(cluster, Files { secret, tls }).map_err(|error| explain(&error))?;
+            let keyring = Keyring::open(cluster, KeyringFiles { secret, tls }).map_err(|error| explain(&error))?;
             // The node starts all the same: it may have no peers, or its clock may not be set yet.
             if let Some(why) = keyring.refusal(unix_time()) {
                 tracing::warn!("other nodes refuse the certificate of --tls-cert: {why}");

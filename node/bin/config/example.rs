@@ -45,13 +45,13 @@ const HEAD: &str = "\
 mod tests {
     use std::path::Path;
 
-    use super::super::file::File;
+    use super::super::file::ConfigFile;
     use super::*;
 
     #[test]
     fn the_example_has_every_key_with_its_default() {
         let (node, text) = (node(), text());
-        let parse = |text: &str| File::parse(Path::new("tenure.toml"), text, &node).unwrap();
+        let parse = |text: &str| ConfigFile::parse(Path::new("tenure.toml"), text, &node).unwrap();
         for flag in keys(&node) {
             assert!(parse(&text).entry(flag).is_none(), "all lines are comments");
             let begin = format!("# {} = ", key(flag));

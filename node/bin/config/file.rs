@@ -27,14 +27,14 @@ use super::{is_secret, is_switch, keys};
 
 /// A configuration file that was read and checked.
 #[derive(Debug)]
-pub(super) struct File {
+pub(super) struct ConfigFile {
     pub(super) path: PathBuf,
-    entries: Vec<Entry>,
+    entries: Vec<ConfigEntry>,
 }
 
 /// A key of the file with its value.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct ConfigEntry {
     key: String,
     /// The line of the key, counted from 1.
     pub(super) line: usize,
@@ -44,7 +44,7 @@ pub(super) struct Entry {
     pub(super) arguments: Vec<OsString>,
 }
 
-impl File {
+impl ConfigFile {
     /// Reads a file. `node` has the flags of a node.
     pub(super) fn read(path: &Path, node: &Command) -> Result<Self, Diagnostic> {
         let unreadable = |why: String| {
@@ -70,7 +70,7 @@ impl File {
     pub(super) fn parse(path: &Path, text: &str, node: &Command) -> Result<Self, Diagnostic> {
         // Single values are checked with the flags alone, without the environment.
         let node = node.clone().disable_help_flag(true).mut_args(|flag| flag.env(Resettable::Reset));
-        let reader = Reader { path, text, node };
+        let reader = ConfigParser { path, text, node };
         let table = DeTable::parse(text).map_err(|error| {
             let at = error.span().map_or(text.len(), |span| span.start);
             reader.error(at, error.message()).hint("write `key = value` on each line, and strings in quotes")
@@ -82,25 +82,26 @@ impl File {
     }
 
     /// Returns the entry for a flag, if the file has one.
-    pub(super) fn entry(&self, flag: &Arg) -> Option<&Entry> {
+    pub(super) fn entry(&self, flag: &Arg) -> Option<&ConfigEntry> {
         self.entries.iter().find(|entry| flag.get_long() == Some(entry.key.as_str()))
     }
 }
 
 /// A file while it is parsed.
-struct Reader<'a> {
+struct ConfigParser<'a> {
     path: &'a Path,
     text: &'a str,
     node: Command,
 }
 
-impl Reader<'_> {
+impl ConfigParser<'_> {
     /// Checks a key, which begins at the byte `at`, and its value.
-    fn entry(&self, key: &str, at: usize, value: &Spanned<DeValue<'_>>) -> Result<Entry, Diagnostic> {
+    fn entry(&self, key: &str, at: usize, value: &Spanned<DeValue<'_>>) -> Result<ConfigEntry, Diagnostic> {
         let Some(flag) = keys(&self.node).find(|flag| flag.get_long() == Some(key)) else {
             return Err(self.unknown(key, at));
         };
-        let entry = |values, arguments| Entry { key: key.to_owned(), line: self.position(at).0, values, arguments };
+        let entry =
+            |values, arguments| ConfigEntry { key: key.to_owned(), line: self.position(at).0, values, arguments };
         if is_switch(flag) {
             let DeValue::Boolean(is_on) = *value.get_ref() else {
                 return Err(self.mistyped(key, "true or false", value));
@@ -224,8 +225,8 @@ mod tests {
     use super::super::node;
     use super::*;
 
-    fn parse(text: &str) -> Result<File, Diagnostic> {
-        File::parse(Path::new("/etc/tenure/tenure.toml"), text, &node())
+    fn parse(text: &str) -> Result<ConfigFile, Diagnostic> {
+        ConfigFile::parse(Path::new("/etc/tenure/tenure.toml"), text, &node())
     }
 
     fn arguments(text: &str) -> Vec<OsString> {
@@ -290,7 +291,7 @@ mod tests {
         let path = folder.path().join("tenure.toml");
         let read = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
-            File::read(&path, &node())
+            ConfigFile::read(&path, &node())
         };
         let file = read(b"\xef\xbb\xbfslots = 3\r\n\r\ncluster = 'photos'\r\n").unwrap();
         let lines: Vec<_> = file.entries.iter().map(|entry| (entry.key.as_str(), entry.line)).collect();
@@ -298,7 +299,7 @@ mod tests {
         assert!(read(b"slots = 1\n# \xff").unwrap_err().message.ends_with("tenure.toml: line 2 is not UTF-8 text"));
         assert!(read(&vec![b'#'; 1024 * 1024 + 1]).unwrap_err().message.contains("longer than"));
         let missing = folder.path().join("missing.toml");
-        let error = File::read(&missing, &node()).unwrap_err();
+        let error = ConfigFile::read(&missing, &node()).unwrap_err();
         assert!(error.message.contains(&format!("{}: No such file", missing.display())), "{error:?}");
     }
 }

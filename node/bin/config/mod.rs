@@ -23,12 +23,12 @@ use clap::{Arg, ArgAction, ArgMatches, Args as _, Command};
 use cli::shell::exit::Exit;
 use cli::shell::output::Output;
 use cli::shell::words;
-use file::File;
+use file::ConfigFile;
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::node::StartArgs;
-use crate::sources::{Source, Sources};
+use crate::sources::{SettingSource, Sources};
 
 /// The verbs under `config`.
 #[derive(Debug, clap::Subcommand)]
@@ -43,9 +43,9 @@ pub(crate) enum Verb {
 
 /// The settings of a node that the command line starts or describes.
 #[derive(Debug, Default)]
-pub(crate) struct Settings {
-    rows: Vec<Setting>,
-    file: Option<File>,
+pub(crate) struct EffectiveSettings {
+    rows: Vec<PrintedSetting>,
+    file: Option<ConfigFile>,
     /// The values of the file that no flag and no environment variable replaces, as arguments.
     arguments: Vec<OsString>,
     pub(crate) sources: Sources,
@@ -53,15 +53,15 @@ pub(crate) struct Settings {
 
 /// One setting, as it is printed.
 #[derive(Debug, Serialize)]
-struct Setting {
+struct PrintedSetting {
     key: String,
     /// A text, a list of texts, or a boolean. Null if there is no value.
     value: Value,
     #[serde(flatten)]
-    source: Source,
+    source: SettingSource,
 }
 
-pub(crate) fn run(verb: Verb, settings: Settings, output: &Output) -> Result<Exit, Diagnostic> {
+pub(crate) fn run(verb: Verb, settings: EffectiveSettings, output: &Output) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Show(flags) => show(*flags, settings, output)?,
         Verb::Example => example::text().lines().for_each(|line| output.line(line)),
@@ -70,13 +70,13 @@ pub(crate) fn run(verb: Verb, settings: Settings, output: &Output) -> Result<Exi
 }
 
 /// Prints the settings, also those that the node would refuse: their sources show where the mistake is.
-fn show(flags: StartArgs, mut settings: Settings, output: &Output) -> Result<(), Diagnostic> {
+fn show(flags: StartArgs, mut settings: EffectiveSettings, output: &Output) -> Result<(), Diagnostic> {
     if flags.config.is_none() {
         output.note("no configuration file is in use; to use one, set --config or TENURE_CONFIG");
     }
     settings.overrule(flags.is_ephemeral(&settings.sources));
     let mut list = output.list("settings", &["KEY", "VALUE", "SOURCE"]);
-    list.page(&settings.rows, |setting| &setting.key, Setting::cells);
+    list.page(&settings.rows, |setting| &setting.key, PrintedSetting::cells);
     list.end(json!({}));
     for Diagnostic { message, hint, .. } in flags.rehearse(&settings.sources)? {
         output.note(format!("warning: {message}; {}", hint.unwrap_or_default()));
@@ -84,7 +84,7 @@ fn show(flags: StartArgs, mut settings: Settings, output: &Output) -> Result<(),
     Ok(())
 }
 
-impl Settings {
+impl EffectiveSettings {
     /// Finds the settings of the node that these arguments start or describe, and reads its configuration file. There
     /// are no settings if the arguments do something else. `command` is the whole command line.
     pub(crate) fn load(command: &Command, words: &[OsString]) -> Result<Self, Diagnostic> {
@@ -97,7 +97,7 @@ impl Settings {
         let Some(given) = matches.as_ref().ok().and_then(flags_of_node) else { return Ok(Self::default()) };
         let node = node();
         let path: Option<&PathBuf> = given.get_one("config");
-        let file = path.map(|path| File::read(path, &node)).transpose()?;
+        let file = path.map(|path| ConfigFile::read(path, &node)).transpose()?;
         let mut settings = Self::new(&node, given, file);
         // The doctor is a client, too.
         if matches.as_ref().is_ok_and(|matches| matches.subcommand_name() != Some(DOCTOR)) {
@@ -108,28 +108,29 @@ impl Settings {
         Ok(settings)
     }
 
-    fn new(node: &Command, given: &ArgMatches, file: Option<File>) -> Self {
+    fn new(node: &Command, given: &ArgMatches, file: Option<ConfigFile>) -> Self {
         let (mut rows, mut arguments, mut sources) = (Vec::new(), Vec::new(), Sources::default());
         for flag in keys(node) {
             let is_flag = given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
             let variable = flag.get_env().filter(|_| words::is_in_environment(flag));
             let entry = file.as_ref().and_then(|file| Some((file, file.entry(flag)?)));
             let (values, source) = match (variable, entry) {
-                _ if is_flag => (values(flag, given), Source::Flag),
-                (Some(variable), _) => {
-                    (values(flag, given), Source::Environment { variable: variable.to_string_lossy().into_owned() })
-                }
+                _ if is_flag => (values(flag, given), SettingSource::Flag),
+                (Some(variable), _) => (
+                    values(flag, given),
+                    SettingSource::Environment { variable: variable.to_string_lossy().into_owned() },
+                ),
                 (None, Some((file, entry))) => {
                     arguments.extend(entry.arguments.iter().cloned());
                     let file = file.path.display().to_string();
-                    (entry.values.clone(), Source::File { file, line: entry.line })
+                    (entry.values.clone(), SettingSource::File { file, line: entry.line })
                 }
-                (None, None) => (values(flag, given), Source::Default),
+                (None, None) => (values(flag, given), SettingSource::Default),
             };
-            if let Some(first) = values.first().filter(|_| !matches!(source, Source::Default)) {
+            if let Some(first) = values.first().filter(|_| !matches!(source, SettingSource::Default)) {
                 sources.given.insert(key(flag).to_owned(), (source.clone(), first.to_string_lossy().into_owned()));
             }
-            rows.push(Setting { key: key(flag).to_owned(), value: shown(flag, &values), source });
+            rows.push(PrintedSetting { key: key(flag).to_owned(), value: shown(flag, &values), source });
         }
         Self { rows, file, arguments, sources }
     }
@@ -154,7 +155,7 @@ impl Settings {
     /// Names the flags that come from the configuration file in an error about flags that exclude or need each other.
     pub(crate) fn explain(&self, mut error: clap::Error) -> clap::Error {
         let is_about_several = matches!(error.kind(), ErrorKind::ArgumentConflict | ErrorKind::MissingRequiredArgument);
-        let is_of_file = |row: &&Setting| matches!(row.source, Source::File { .. }) && row.value != false;
+        let is_of_file = |row: &&PrintedSetting| matches!(row.source, SettingSource::File { .. }) && row.value != false;
         let flags: Vec<String> = self.rows.iter().filter(is_of_file).map(|row| format!("--{}", row.key)).collect();
         if let Some(file) = self.file.as_ref().filter(|_| is_about_several && !flags.is_empty()) {
             let tip = format!("{} sets {}", file.path.display(), flags.join(", "));
@@ -164,7 +165,7 @@ impl Settings {
     }
 }
 
-impl Setting {
+impl PrintedSetting {
     fn cells(&self) -> Vec<String> {
         let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let value = match &self.value {
@@ -244,14 +245,14 @@ const DOCTOR: &str = "doctor";
 mod tests {
     use super::*;
 
-    fn settings(words: &[&str], text: &str) -> Settings {
+    fn settings(words: &[&str], text: &str) -> EffectiveSettings {
         let node = node();
         let given = node.clone().try_get_matches_from([&["node"], words].concat()).unwrap();
-        let file = File::parse(Path::new("tenure.toml"), text, &node).unwrap();
-        Settings::new(&node, &given, Some(file))
+        let file = ConfigFile::parse(Path::new("tenure.toml"), text, &node).unwrap();
+        EffectiveSettings::new(&node, &given, Some(file))
     }
 
-    fn row(settings: &Settings, key: &str) -> String {
+    fn row(settings: &EffectiveSettings, key: &str) -> String {
         settings.rows.iter().find(|row| row.key == key).unwrap().cells().join(" ")
     }
 
@@ -291,7 +292,7 @@ mod tests {
         let load = |words: &[&str]| {
             let mut words: Vec<OsString> =
                 words.iter().map(|word| word.replace("FILE", path.to_str().unwrap()).into()).collect();
-            Settings::load(&command, &words).unwrap().complete(&mut words);
+            EffectiveSettings::load(&command, &words).unwrap().complete(&mut words);
             words.pop().unwrap()
         };
         assert_eq!(load(&["tenure", "node", "--config", "FILE"]), "--slots=3");
@@ -308,8 +309,8 @@ mod tests {
         let flag = Arg::new("word").long("word").hide_env_values(true).value_parser(["sesame"]);
         let node = Command::new("node").arg(flag);
         let given = node.clone().try_get_matches_from(["node", "--word=sesame"]).unwrap();
-        assert_eq!(row(&Settings::new(&node, &given, None), "word"), "word (hidden) flag");
-        let error = File::parse(Path::new("tenure.toml"), "word = 'simsim'", &node).unwrap_err();
+        assert_eq!(row(&EffectiveSettings::new(&node, &given, None), "word"), "word (hidden) flag");
+        let error = ConfigFile::parse(Path::new("tenure.toml"), "word = 'simsim'", &node).unwrap_err();
         assert_eq!(error.message, "tenure.toml:1:8: the value of `word` is not valid");
     }
 

@@ -22,7 +22,7 @@ use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::interrupted;
 use jiff::Timestamp;
 use protocol::archive::{BackupCheck, FileName, MissingResults};
-use protocol::replica::Successor;
+use protocol::replica::RecoveredIdentity;
 use protocol::state::{Contents, actors_in_chunk};
 use protocol::{ClusterId, NodeId};
 use serde::Serialize;
@@ -61,12 +61,12 @@ pub(crate) enum Verb {
     ///
     /// At-most-once tasks and undo tasks (compensations) may already have run in the old cluster, so they are held
     /// until an operator decides. See `tenure task held`.
-    Restore(Restore),
+    Restore(RestoreArgs),
 }
 
 /// Flags of `backup restore`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Restore {
+pub(crate) struct RestoreArgs {
     /// Backup file, or `-` for stdin
     file: PathBuf,
     /// Data directory for the first node of the new cluster; it must be empty or not exist yet
@@ -87,8 +87,9 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Verify { file } => {
             let backup = read(&file, |_, _| {})?;
             let state = backup.saved.state();
-            let report = Report::new(&file, &backup.description, &state.contents(), state.actor_count(), backup.bytes);
-            Report { missing_results: backup.missing.lost + backup.missing.unexplained, ..report }
+            let report =
+                BackupReport::new(&file, &backup.description, &state.contents(), state.actor_count(), backup.bytes);
+            BackupReport { missing_results: backup.missing.lost + backup.missing.unexplained, ..report }
                 .print(None, &frame.output);
             warn_of_unexplained(backup.missing, &frame.output);
             require_complete(backup.missing.lost, &file)
@@ -99,7 +100,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
-    let mut target = Target::new(file, output)?;
+    let mut target = BackupDestination::new(file, output)?;
     let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;
     let (mut decoder, mut description, mut actors) = (Decoder::for_copy(), None, 0);
     let mut archive = BackupCheck::default();
@@ -120,12 +121,14 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let lost = archive.lost();
     let file = &target.finish(file, lost == 0)?;
     let description = description.expect("a whole backup has a description");
-    let report =
-        Report { missing_results: lost, ..Report::new(file, &description, &description.contents, actors, len) };
+    let report = BackupReport {
+        missing_results: lost,
+        ..BackupReport::new(file, &description, &description.contents, actors, len)
+    };
     match target {
-        Target::File { .. } => report.print(None, output),
+        BackupDestination::File { .. } => report.print(None, output),
         // The backup itself is on stdout.
-        Target::Stdout => output.note(report.in_words()),
+        BackupDestination::Stdout => output.note(report.in_words()),
     }
     require_complete(lost, file)
 }
@@ -169,12 +172,12 @@ fn broken_by(node: &str, cause: impl std::fmt::Display) -> Diagnostic {
         .hint("nothing was saved; try again")
 }
 
-fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
+fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
     let mut restoration = Restoration::new(&args.data);
     let Backup { description, saved, bytes, missing } =
         read(&args.file, |name, content| restoration.add(name, content))?;
     let name = args.cluster.as_ref().unwrap_or(&description.cluster);
-    let new = Successor {
+    let new = RecoveredIdentity {
         cluster: ClusterId(rand::random_range(1..=u128::MAX)),
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
@@ -188,8 +191,9 @@ fn restore(args: &Restore, output: &Output) -> Result<Exit, Diagnostic> {
         folder: &folder,
         in_doubt: in_doubt.clone(),
     };
-    let report = Report::new(&args.file, &description, &saved.state().contents(), saved.state().actor_count(), bytes);
-    Report { missing_results: missing.lost + missing.unexplained, ..report }.print(Some(restored), output);
+    let report =
+        BackupReport::new(&args.file, &description, &saved.state().contents(), saved.state().actor_count(), bytes);
+    BackupReport { missing_results: missing.lost + missing.unexplained, ..report }.print(Some(restored), output);
     warn_of_unexplained(missing, output);
     if missing.lost > 0 {
         let results = counted(missing.lost, "archived result");
@@ -242,14 +246,14 @@ fn read(file: &Path, keep: impl FnMut(FileName, &[u8])) -> Result<Backup, Diagno
 }
 
 /// The destination of a backup.
-enum Target {
+enum BackupDestination {
     /// A new file, which gets its name at the end.
     File { draft: Option<NamedTempFile>, path: PathBuf },
     /// Standard output.
     Stdout,
 }
 
-impl Target {
+impl BackupDestination {
     fn new(file: &Path, output: &Output) -> Result<Self, Diagnostic> {
         if file == "-" {
             return if output.has_terminal() {
@@ -308,7 +312,7 @@ fn unusable(doing: &str, file: &Path, error: &io::Error) -> Diagnostic {
 
 /// The origin and the content of a backup, for programs.
 #[derive(Serialize)]
-struct Report {
+struct BackupReport {
     file: String,
     bytes: u64,
     cluster: String,
@@ -343,7 +347,7 @@ struct Restored<'a> {
     in_doubt: InDoubtWork,
 }
 
-impl Report {
+impl BackupReport {
     fn new(file: &Path, description: &Description, contents: &Contents, actors: u64, bytes: u64) -> Self {
         let time = i64::try_from(description.unix_ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let Contents { summary, counters, digest } = contents;
@@ -384,7 +388,7 @@ impl Report {
     /// Prints the report, and the new cluster if there is one.
     fn print(&self, restored: Option<Restored<'_>>, output: &Output) {
         match output.format() {
-            Format::Json | Format::Jsonl => output.json(Document { report: self, restored }),
+            Format::Json | Format::Jsonl => output.json(BackupDocument { report: self, restored }),
             Format::Name => output.line(restored.map_or_else(|| self.digest.clone(), |new| new.cluster_id)),
             Format::Table | Format::Wide => {
                 let line = |name: &str, value: String| {
@@ -410,9 +414,9 @@ impl Report {
 
 /// The JSON document of every verb.
 #[derive(Serialize)]
-struct Document<'a> {
+struct BackupDocument<'a> {
     #[serde(flatten)]
-    report: &'a Report,
+    report: &'a BackupReport,
     /// The new cluster, after `restore`.
     #[serde(skip_serializing_if = "Option::is_none")]
     restored: Option<Restored<'a>>,

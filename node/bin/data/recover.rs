@@ -17,12 +17,12 @@ use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::question;
 use jiff::Timestamp;
-use protocol::replica::{Remembered, Successor, Unrecoverable};
+use protocol::replica::{RecoveredIdentity, Remembered, Unrecoverable};
 use protocol::state::{Answer, Query};
 use protocol::{ClusterId, NodeId};
 use serde::{Serialize, Serializer};
 use tenure::cluster::folder::NameFile;
-use tenure::cluster::member_file::{Known, MemberFile};
+use tenure::cluster::member_file::{MemberFile, SavedMember};
 
 use crate::data::in_doubt_work::InDoubtWork;
 use crate::data::start_command::starting;
@@ -51,7 +51,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let recovery = Recovery::read(&args.data, actors::unix_ms()).map_err(|error| refusal(&error, &args))?;
     let name = name(&args)?;
     let missing_results = recovery.count_missing_results().map_err(|error| failure(&error))?;
-    let found = Found::new(&recovery, &args, name, missing_results);
+    let found = DataSummary::new(&recovery, &args, name, missing_results);
     if !output.is_json() {
         found.show(output);
     }
@@ -70,7 +70,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if !args.yes && !agrees(output)? {
         return Err(Diagnostic::new(Code::Interrupted, "nothing was changed"));
     }
-    let new = Successor {
+    let new = RecoveredIdentity {
         cluster: ClusterId(rand::random_range(1..=u128::MAX)),
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
@@ -101,7 +101,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// The content of a data folder, as it is shown to the operator.
-struct Found<'a> {
+struct DataSummary<'a> {
     remembered: &'a Remembered,
     folder: String,
     name: String,
@@ -125,7 +125,7 @@ struct Voter {
 
 /// The content of a data folder, for programs.
 #[derive(Serialize)]
-struct Report<'a> {
+struct RecoveryReport<'a> {
     folder: &'a str,
     cluster: &'a str,
     cluster_id: String,
@@ -169,7 +169,7 @@ struct Recovered<'a> {
     old_files: &'a Path,
 }
 
-impl<'a> Found<'a> {
+impl<'a> DataSummary<'a> {
     fn new(recovery: &'a Recovery, args: &Args, name: String, missing_results: u64) -> Self {
         let remembered = &recovery.remembered;
         let known = MemberFile::new(&args.data).read();
@@ -179,7 +179,7 @@ impl<'a> Found<'a> {
         };
         let voter = |&node: &NodeId| {
             let label = sessions.iter().find(|view| view.node == node).map(|view| view.offer.label.clone());
-            let at = |known: &Known| known.link.to_string();
+            let at = |known: &SavedMember| known.link.to_string();
             Voter {
                 node,
                 label: label.filter(|label| !label.is_empty()).unwrap_or_else(|| short(node)),
@@ -278,10 +278,10 @@ impl<'a> Found<'a> {
             .note("  Other nodes must join the new cluster with empty data directories. Old directories are rejected.");
     }
 
-    fn report<'b>(&'b self, recovered: Option<Recovered<'b>>) -> Report<'b> {
+    fn report<'b>(&'b self, recovered: Option<Recovered<'b>>) -> RecoveryReport<'b> {
         let Remembered { cluster, node, last, committed, epoch, .. } = self.remembered;
         let held = self.remembered.summary();
-        Report {
+        RecoveryReport {
             folder: &self.folder,
             cluster: &self.name,
             cluster_id: cluster.to_string(),

@@ -1,11 +1,11 @@
 //! The files with the secret and the certificate of a node.
 
-use security::{FileError, Files, Keyring, unix_time};
+use security::{FileError, Keyring, KeyringFiles, unix_time};
 
-use super::finding::{Finding, Level};
+use super::finding::{Finding, FindingLevel};
 
 /// Reads the files as a node does when it starts.
-pub(super) fn check(files: Files) -> Vec<Finding> {
+pub(super) fn check(files: KeyringFiles) -> Vec<Finding> {
     let secret = files.secret.display().to_string();
     let certificate = files.tls.as_ref().map(|tls| tls.certificate.display().to_string());
     // The name of the cluster decides only which keys follow from the secret.
@@ -13,13 +13,13 @@ pub(super) fn check(files: Files) -> Vec<Finding> {
         Ok(keyring) => keyring,
         Err(error) => return vec![unusable(&error)],
     };
-    let mut findings = vec![Finding::new(Level::Ok, "secret", format!("secret in {secret}"), "usable")];
+    let mut findings = vec![Finding::new(FindingLevel::Ok, "secret", format!("secret in {secret}"), "usable")];
     findings.extend(certificate.map(|file| judge_certificate(&file, |at| keyring.refusal(at))));
     findings
 }
 
 fn unusable(error: &FileError) -> Finding {
-    let finding = Finding::new(Level::Fault, "secret", "secret and certificates", error.to_string());
+    let finding = Finding::new(FindingLevel::Fault, "secret", "secret and certificates", error.to_string());
     finding.should_be("usable").remedy(error.remedy().unwrap_or_else(|| "replace the file".to_owned()))
 }
 
@@ -27,9 +27,9 @@ fn unusable(error: &FileError) -> Finding {
 fn judge_certificate(file: &str, refusal: impl Fn(u64) -> Option<String>) -> Finding {
     let now = unix_time();
     let (level, value) = match (refusal(now), refusal(now + VALID_S)) {
-        (Some(why), _) => (Level::Fault, why),
-        (None, Some(_)) => (Level::Warning, "expires soon".to_owned()),
-        (None, None) => (Level::Ok, "valid".to_owned()),
+        (Some(why), _) => (FindingLevel::Fault, why),
+        (None, Some(_)) => (FindingLevel::Warning, "expires soon".to_owned()),
+        (None, None) => (FindingLevel::Ok, "valid".to_owned()),
     };
     Finding::new(level, "certificate", format!("certificate in {file}"), value)
         .should_be("valid for two more weeks")
@@ -54,9 +54,9 @@ mod tests {
         write(file.path(), &**Secret::generate().to_text()).unwrap();
         let level = |mode| {
             set_permissions(file.path(), Permissions::from_mode(mode)).unwrap();
-            check(Files { secret: file.path().to_owned(), tls: None })[0].level
+            check(KeyringFiles { secret: file.path().to_owned(), tls: None })[0].level
         };
-        assert_eq!([level(0o600), level(0o644)], [Level::Ok, Level::Fault]);
+        assert_eq!([level(0o600), level(0o644)], [FindingLevel::Ok, FindingLevel::Fault]);
     }
 
     #[test]
@@ -65,7 +65,7 @@ mod tests {
             let end = unix_time() + left;
             judge_certificate("file", |at| (at > end).then(|| "expired".to_owned())).level
         };
-        assert_eq!([level(VALID_S / 2), level(VALID_S * 2)], [Level::Warning, Level::Ok]);
-        assert_eq!(judge_certificate("file", |_| Some("expired".to_owned())).level, Level::Fault);
+        assert_eq!([level(VALID_S / 2), level(VALID_S * 2)], [FindingLevel::Warning, FindingLevel::Ok]);
+        assert_eq!(judge_certificate("file", |_| Some("expired".to_owned())).level, FindingLevel::Fault);
     }
 }

@@ -5,7 +5,7 @@
 
 use cli::cluster::node_facts::seconds;
 
-use super::finding::{Finding, Level};
+use super::finding::{Finding, FindingLevel};
 
 /// The time by which a clock is ahead of the clock of this machine, in milliseconds. It is negative for a clock that is
 /// behind.
@@ -38,9 +38,9 @@ pub(super) fn judge(clocks: &[(String, Ahead)]) -> Option<Finding> {
     let apart = ahead.least - behind.most;
     let (level, what, value) = if apart > APART_MAX_MS {
         let value = format!("at least {:.0} s apart", apart as f64 / 1000.0);
-        (Level::Warning, format!("clocks of {first} and {last}"), value)
+        (FindingLevel::Warning, format!("clocks of {first} and {last}"), value)
     } else {
-        (Level::Ok, "clocks".to_owned(), "about equal".to_owned())
+        (FindingLevel::Ok, "clocks".to_owned(), "about equal".to_owned())
     };
     let finding = Finding::new(level, "clocks", what, value).should_be("less than 1 s apart");
     Some(finding.remedy("synchronise them, for example with `timedatectl set-ntp true` on each machine"))
@@ -67,9 +67,13 @@ mod tests {
             judge(&clocks).map(|finding| finding.level)
         };
         assert_eq!(judged(&[(100_200, 100_400)]), None, "there is nothing to compare it with");
-        assert_eq!(judged(&[(100_200, 100_400), (101_900, 102_000)]), Some(Level::Ok));
-        assert_eq!(judged(&[(100_200, 100_400), (105_000, 105_100)]), Some(Level::Warning));
-        assert_eq!(judged(&[(100_200, 100_400), (105_000, 110_000)]), Some(Level::Warning));
-        assert_eq!(judged(&[(100_200, 109_400), (105_000, 110_000)]), Some(Level::Ok), "the answers took too long");
+        assert_eq!(judged(&[(100_200, 100_400), (101_900, 102_000)]), Some(FindingLevel::Ok));
+        assert_eq!(judged(&[(100_200, 100_400), (105_000, 105_100)]), Some(FindingLevel::Warning));
+        assert_eq!(judged(&[(100_200, 100_400), (105_000, 110_000)]), Some(FindingLevel::Warning));
+        assert_eq!(
+            judged(&[(100_200, 109_400), (105_000, 110_000)]),
+            Some(FindingLevel::Ok),
+            "the answers took too long"
+        );
     }
 }

@@ -11,13 +11,13 @@ use protocol::state::majority_zone;
 use protocol::version::Version;
 
 use super::clock::{self, Ahead};
-use super::finding::{Finding, Level, list, size};
+use super::finding::{Finding, FindingLevel, list, size};
 use super::limits;
-use super::nodes::{Answer, Nodes};
+use super::nodes::{NodeResponses, NodeSurvey};
 
 /// The answers of a cluster.
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct ClusterResponses {
     members: Vec<Member>,
     /// `None` without a master.
     roster: Option<RosterStatus>,
@@ -25,10 +25,10 @@ pub(super) struct Seen {
     pub(super) quota: Option<Quota>,
     /// Empty if the node does not tell them.
     problems: Vec<ClusterProblem>,
-    nodes: Nodes,
+    nodes: NodeSurvey,
 }
 
-impl Seen {
+impl ClusterResponses {
     /// Asks the cluster, and then its nodes.
     ///
     /// # Errors
@@ -40,7 +40,7 @@ impl Seen {
             client.fetch(roster::GET.at(())),
             client.fetch(status::QUOTA.at(())),
             client.fetch(problems::LIST.at(())),
-            Nodes::ask(client, &answer.members),
+            NodeSurvey::ask(client, &answer.members),
         );
         let problems = problems.unwrap_or_default().problems;
         Ok(Self { members: answer.members, roster: roster.ok(), quota: quota.ok(), problems, nodes })
@@ -54,7 +54,7 @@ impl Seen {
 
     /// Judges the answers. With `is_here`, the clock and the limits of this machine are compared with the cluster.
     pub(super) fn judge(self, is_here: bool, profile: &Profile) -> Vec<Finding> {
-        let Self { members, roster, quota, problems, nodes: Nodes { answers, missing } } = self;
+        let Self { members, roster, quota, problems, nodes: NodeSurvey { answers, missing } } = self;
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
         findings.extend(roster.iter().flat_map(|roster| judge_voters(roster, &problems)));
@@ -83,9 +83,9 @@ struct Problem<'a> {
 }
 
 /// Judges the conditions for readiness. Nodes with the same problem share a finding.
-fn judge_unready(answers: &[Answer]) -> Vec<Finding> {
+fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
     let mut problems: BTreeMap<(&str, &str), Problem<'_>> = BTreeMap::new();
-    for Answer { status, .. } in answers {
+    for NodeResponses { status, .. } in answers {
         // A node without a master gives the remedy only once, for all conditions.
         let general = status.waits_for.as_ref().and_then(|wait| wait.hint.as_deref());
         for unready in &status.unready {
@@ -95,11 +95,11 @@ fn judge_unready(answers: &[Answer]) -> Vec<Finding> {
         }
     }
     if problems.is_empty() {
-        return vec![Finding::new(Level::Ok, "ready", "nodes that are ready", answers.len().to_string())];
+        return vec![Finding::new(FindingLevel::Ok, "ready", "nodes that are ready", answers.len().to_string())];
     }
     let judged = problems.into_iter().map(|((check, why), Problem { nodes, hint })| {
         // A node without its seat works, but may have to replace a voter.
-        let level = if check == "seat" { Level::Warning } else { Level::Fault };
+        let level = if check == "seat" { FindingLevel::Warning } else { FindingLevel::Fault };
         let finding = Finding::new(level, "ready", list(&nodes), why).should_be("ready");
         finding.remedy(hint.unwrap_or("see the log of the node"))
     });
@@ -116,18 +116,19 @@ fn judge_voters(roster: &RosterStatus, problems: &[ClusterProblem]) -> Vec<Findi
     };
     let (level, remedy) = match voters {
         0 => return Vec::new(),
-        1 => (Level::Warning, format!("all data is lost if this voter's disk fails; {more}")),
-        2 => (Level::Warning, format!("the cluster stops if either voter fails; {more}")),
+        1 => (FindingLevel::Warning, format!("all data is lost if this voter's disk fails; {more}")),
+        2 => (FindingLevel::Warning, format!("the cluster stops if either voter fails; {more}")),
         4 | 6 => (
-            Level::Note,
+            FindingLevel::Note,
             "promote or demote one node: an even number of voters tolerates no more failures than one voter fewer"
                 .to_owned(),
         ),
-        _ => (Level::Ok, String::new()),
+        _ => (FindingLevel::Ok, String::new()),
     };
     let count = Finding::new(level, "voters", "voters", voters.to_string()).should_be("3, 5 or 7").remedy(remedy);
     let silent = roster.voters.iter().filter(|seat| seat.is_here == Some(false)).map(|Seat { label, .. }| {
-        let finding = Finding::new(Level::Fault, "voters", format!("voter {label}"), "does not answer the master");
+        let finding =
+            Finding::new(FindingLevel::Fault, "voters", format!("voter {label}"), "does not answer the master");
         let is_cause = |problem: &&ClusterProblem| {
             problem.subject == *label
                 && matches!(problem.code, ProblemCode::SlowDisk | ProblemCode::SlowNode | ProblemCode::CutOff)
@@ -147,12 +148,17 @@ fn judge_seats(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
     let zones: Vec<&str> = voters.iter().filter_map(|seat| seat.zone.as_deref()).collect();
     let has_other = |zone: &str| members.iter().filter_map(|member| member.zone.as_deref()).any(|other| other != zone);
     let crowded = majority_zone(&zones, voters.len()).filter(|(zone, _)| has_other(zone)).map(|(zone, count)| {
-        Finding::new(Level::Warning, "voters", format!("voters in zone {zone}"), format!("{count} of {}", voters.len()))
-            .should_be("a minority")
-            .remedy("run nodes that may vote in three zones; voters are then rebalanced, except promoted nodes")
+        Finding::new(
+            FindingLevel::Warning,
+            "voters",
+            format!("voters in zone {zone}"),
+            format!("{count} of {}", voters.len()),
+        )
+        .should_be("a minority")
+        .remedy("run nodes that may vote in three zones; voters are then rebalanced, except promoted nodes")
     });
     let unwanted = voters.iter().filter(|seat| seat.never_votes).map(|Seat { label, .. }| {
-        Finding::new(Level::Warning, "voters", format!("voter {label}"), "runs with --never-vote")
+        Finding::new(FindingLevel::Warning, "voters", format!("voter {label}"), "runs with --never-vote")
             .should_be("replaced")
             .remedy(format!("start a node that may vote, or `tenure node demote {label}`"))
     });
@@ -184,11 +190,11 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
         ),
     ];
     let found = problems.into_iter().filter(|(names, ..)| !names.is_empty()).map(|(names, value, remedy)| {
-        Finding::new(Level::Warning, "members", list(&names), value).should_be("linked").remedy(remedy)
+        Finding::new(FindingLevel::Warning, "members", list(&names), value).should_be("linked").remedy(remedy)
     });
     let found: Vec<Finding> = found.collect();
     if found.is_empty() {
-        return vec![Finding::new(Level::Ok, "members", "nodes", members.len().to_string())];
+        return vec![Finding::new(FindingLevel::Ok, "members", "nodes", members.len().to_string())];
     }
     found
 }
@@ -211,15 +217,15 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
     let version_text = version.map_or(String::new(), |version| format!("; cluster version {version}"));
     let is_own = releases.keys().eq([&env!("CARGO_PKG_VERSION")]);
     let (level, remedy) = if releases.len() > 1 {
-        (Level::Note, "upgrade the other nodes, one at a time")
+        (FindingLevel::Note, "upgrade the other nodes, one at a time")
     } else if is_own && version.is_some_and(|version| version < Version::NEWEST.0) {
         (
-            Level::Note,
+            FindingLevel::Note,
             "the cluster version rises only when every voter and learner is running: start them, or run \
              `tenure node remove NAME`",
         )
     } else {
-        (Level::Ok, "")
+        (FindingLevel::Ok, "")
     };
     Finding::new(level, "releases", "releases of the nodes", format!("{named}{version_text}"))
         .should_be("the same release on all nodes, and a finished upgrade")
@@ -229,11 +235,11 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
 fn judge_quota(quota: &Quota) -> Vec<Finding> {
     let judge = |what: &str, taken: u64, limit: u64, remedy: &str| {
         let level = if taken >= limit {
-            Level::Fault
+            FindingLevel::Fault
         } else if taken >= limit / 10 * 8 {
-            Level::Warning
+            FindingLevel::Warning
         } else {
-            Level::Ok
+            FindingLevel::Ok
         };
         Finding::new(level, "quota", what, size(taken))
             .should_be(format!("below 80 % of {}", size(limit)))
@@ -265,17 +271,17 @@ fn judge_problem(problem: ClusterProblem) -> Option<Finding> {
         ProblemCode::SlowNode => ("cpu", "recent timers"),
         _ => return None,
     };
-    let level = if severity == Severity::Critical { Level::Fault } else { Level::Warning };
+    let level = if severity == Severity::Critical { FindingLevel::Fault } else { FindingLevel::Warning };
     Some(Finding::new(level, check, subject, message).remedy(hint))
 }
 
 /// Judges the time since the last election, if the nodes tell it. The first election of a cluster does not count.
-fn judge_election(answers: &[Answer]) -> Option<Finding> {
+fn judge_election(answers: &[NodeResponses]) -> Option<Finding> {
     let epoch = answers.iter().map(|answer| answer.status.epoch).max().filter(|epoch| *epoch > FIRST_EPOCH)?;
     // A node that has just started has just entered the epoch, although the election was earlier.
     let current = answers.iter().filter(|answer| answer.status.epoch == epoch);
     let age_s = current.filter_map(|answer| answer.epoch_age_s).max()?.max(0);
-    let level = if age_s < QUIET_S { Level::Note } else { Level::Ok };
+    let level = if age_s < QUIET_S { FindingLevel::Note } else { FindingLevel::Ok };
     let finding = Finding::new(level, "elections", "last election", format!("{age_s} s ago, epoch {epoch}"));
     let remedy = "if no node was restarted, look for slow disks and links in the logs of the nodes";
     Some(finding.should_be(format!("more than {QUIET_S} s ago")).remedy(remedy))
@@ -293,21 +299,25 @@ mod tests {
 
     use super::*;
 
-    fn levels(findings: &[Finding]) -> Vec<Level> {
+    fn levels(findings: &[Finding]) -> Vec<FindingLevel> {
         findings.iter().map(|finding| finding.level).collect()
     }
 
     #[test]
     fn an_odd_number_of_voters_from_three_on_is_good() {
         let roster = |count: usize| RosterStatus { voters: vec![Seat::default(); count], ..RosterStatus::default() };
-        for (count, level) in
-            [(1, Level::Warning), (2, Level::Warning), (3, Level::Ok), (4, Level::Note), (5, Level::Ok)]
-        {
+        for (count, level) in [
+            (1, FindingLevel::Warning),
+            (2, FindingLevel::Warning),
+            (3, FindingLevel::Ok),
+            (4, FindingLevel::Note),
+            (5, FindingLevel::Ok),
+        ] {
             assert_eq!(levels(&judge_voters(&roster(count), &[])), [level], "{count} voters");
         }
         let mut three = roster(3);
         three.voters[1].is_here = Some(false);
-        assert_eq!(levels(&judge_voters(&three, &[])), [Level::Ok, Level::Fault]);
+        assert_eq!(levels(&judge_voters(&three, &[])), [FindingLevel::Ok, FindingLevel::Fault]);
         let disk = ClusterProblem { code: ProblemCode::SlowDisk, hint: "its disk".into(), ..ClusterProblem::default() };
         let found = format!("{:?}", judge_voters(&three, &[disk]));
         assert!(found.contains("its disk") && !found.contains("node remove"), "{found}");
@@ -321,7 +331,7 @@ mod tests {
         assert!(judge_seats(&["a", "b", "c"].map(seat), &members).is_empty());
         assert!(judge_seats(&["a"; 3].map(seat), &members[..1]).is_empty(), "all nodes are in one zone");
         let voters = [seat("a"), seat("a"), Seat { never_votes: true, ..Seat::default() }];
-        assert_eq!(levels(&judge_seats(&voters, &members)), [Level::Warning, Level::Warning]);
+        assert_eq!(levels(&judge_seats(&voters, &members)), [FindingLevel::Warning, FindingLevel::Warning]);
     }
 
     #[test]
@@ -333,11 +343,11 @@ mod tests {
             ..Member::default()
         };
         let good = member("n1", Some("s1"), Presence::Alive);
-        assert_eq!(levels(&judge_members(std::slice::from_ref(&good))), [Level::Ok]);
+        assert_eq!(levels(&judge_members(std::slice::from_ref(&good))), [FindingLevel::Ok]);
         let unlinked = member("n2", None, Presence::Alive);
-        assert_eq!(levels(&judge_members(std::slice::from_ref(&unlinked))), [Level::Ok], "no session is known");
+        assert_eq!(levels(&judge_members(std::slice::from_ref(&unlinked))), [FindingLevel::Ok], "no session is known");
         let dead = member("n3", Some("s3"), Presence::Unreachable);
-        assert_eq!(levels(&judge_members(&[good, unlinked, dead])), [Level::Warning; 2]);
+        assert_eq!(levels(&judge_members(&[good, unlinked, dead])), [FindingLevel::Warning; 2]);
     }
 
     #[test]
@@ -345,9 +355,9 @@ mod tests {
         let member = |build: &str| Member { build: Some(build.into()), ..Member::default() };
         let own = member(env!("CARGO_PKG_VERSION"));
         let newest = Some(Version::NEWEST.0);
-        assert_eq!(judge_releases(&[own.clone(), own.clone()], newest).level, Level::Ok);
-        assert_eq!(judge_releases(&[own.clone(), member("0.0.1")], newest).level, Level::Note);
-        assert_eq!(judge_releases(&[own], Some(1)).level, Level::Note, "the version has not risen");
+        assert_eq!(judge_releases(&[own.clone(), own.clone()], newest).level, FindingLevel::Ok);
+        assert_eq!(judge_releases(&[own.clone(), member("0.0.1")], newest).level, FindingLevel::Note);
+        assert_eq!(judge_releases(&[own], Some(1)).level, FindingLevel::Note, "the version has not risen");
     }
 
     #[test]
@@ -361,9 +371,9 @@ mod tests {
                 ..Quota::default()
             }))
         };
-        assert_eq!(quota(700, 0), [Level::Ok, Level::Ok]);
-        assert_eq!(quota(800, 700), [Level::Warning, Level::Warning]);
-        assert_eq!(quota(1000, 800), [Level::Fault, Level::Fault]);
+        assert_eq!(quota(700, 0), [FindingLevel::Ok, FindingLevel::Ok]);
+        assert_eq!(quota(800, 700), [FindingLevel::Warning, FindingLevel::Warning]);
+        assert_eq!(quota(1000, 800), [FindingLevel::Fault, FindingLevel::Fault]);
     }
 
     #[test]
@@ -372,17 +382,17 @@ mod tests {
             unready: vec![Unready { check: check.into(), why: "why".into(), ..Unready::default() }],
             ..Status::default()
         };
-        let answers = ["master", "master", "seat"].map(|check| Answer::new(unready(check), None));
-        assert_eq!(levels(&judge_unready(&answers)), [Level::Fault, Level::Warning]);
-        assert_eq!(levels(&judge_unready(&[])), [Level::Ok]);
+        let answers = ["master", "master", "seat"].map(|check| NodeResponses::new(unready(check), None));
+        assert_eq!(levels(&judge_unready(&answers)), [FindingLevel::Fault, FindingLevel::Warning]);
+        assert_eq!(levels(&judge_unready(&[])), [FindingLevel::Ok]);
     }
 
     #[test]
     fn an_election_is_noted_for_a_while() {
-        let at = |epoch, age| Answer::new(Status { epoch, ..Status::default() }, age);
-        let level = |answers: &[Answer]| judge_election(answers).map(|finding| finding.level);
-        assert_eq!(level(&[at(7, Some(20)), at(6, Some(900))]), Some(Level::Note));
-        assert_eq!(level(&[at(7, Some(20)), at(7, Some(900))]), Some(Level::Ok), "the first node was restarted");
+        let at = |epoch, age| NodeResponses::new(Status { epoch, ..Status::default() }, age);
+        let level = |answers: &[NodeResponses]| judge_election(answers).map(|finding| finding.level);
+        assert_eq!(level(&[at(7, Some(20)), at(6, Some(900))]), Some(FindingLevel::Note));
+        assert_eq!(level(&[at(7, Some(20)), at(7, Some(900))]), Some(FindingLevel::Ok), "the first node was restarted");
         assert_eq!(level(&[at(7, None)]), None);
         assert_eq!(level(&[at(2, Some(20))]), None, "the first election");
     }

@@ -9,23 +9,23 @@ use cli::shell::output::ms;
 use nix::sys::statvfs::statvfs;
 use protocol::profile::Profile;
 
-use super::finding::{Finding, Level, size};
+use super::finding::{Finding, FindingLevel, size};
 
 /// The measured values of a disk.
 #[derive(Debug)]
-pub(super) struct Disk {
+pub(super) struct DiskMeasurements {
     /// The data folder, or the folder above it in which a node would create it.
     folder: PathBuf,
     /// The durations of the writes. `None` if the data folder does not exist, because nothing is written outside of it.
     writes: Option<io::Result<Vec<Duration>>>,
-    space: io::Result<Space>,
+    space: io::Result<FileSystemSpace>,
     /// The name of the file system, if it is known.
     file_system: Option<String>,
 }
 
 /// The space of a file system.
 #[derive(Clone, Copy, Debug, Default)]
-struct Space {
+struct FileSystemSpace {
     /// The bytes that this user may still write.
     free: u64,
     /// The bytes that the data folder has taken already.
@@ -35,7 +35,7 @@ struct Space {
     files_free: u64,
 }
 
-impl Disk {
+impl DiskMeasurements {
     /// Measures the disk. Writes to a temporary file in the data folder, and removes it.
     pub(super) fn measure(data: &Path) -> Self {
         let folder = existing(data);
@@ -54,14 +54,14 @@ impl Disk {
         let mut findings = vec![match &self.writes {
             Some(Ok(durations)) => judge_writes(&format!("small writes to {folder}"), durations, profile),
             Some(Err(error)) => refused(&folder, error),
-            None => Finding::new(Level::Note, "writes", "small writes to the data directory", "not measured")
+            None => Finding::new(FindingLevel::Note, "writes", "small writes to the data directory", "not measured")
                 .should_be("known")
                 .remedy("create the data directory for the user of the node, and run this command again"),
         }];
         match &self.space {
             Ok(space) => findings.extend(judge_space(&folder, *space, quota)),
             Err(error) => findings.push(
-                Finding::new(Level::Warning, "space", format!("free space in {folder}"), error.to_string())
+                Finding::new(FindingLevel::Warning, "space", format!("free space in {folder}"), error.to_string())
                     .should_be("known")
                     .remedy("check that the disk is mounted"),
             ),
@@ -80,7 +80,7 @@ fn refused(folder: &str, error: &io::Error) -> Finding {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
         _ => "check that the disk is mounted, and that it works",
     };
-    let finding = Finding::new(Level::Fault, "writes", format!("small writes to {folder}"), error.to_string());
+    let finding = Finding::new(FindingLevel::Fault, "writes", format!("small writes to {folder}"), error.to_string());
     finding.should_be("possible").remedy(remedy)
 }
 
@@ -112,11 +112,11 @@ fn write(folder: &Path) -> io::Result<Vec<Duration>> {
     Ok(durations)
 }
 
-fn space(folder: &Path, data: &Path) -> io::Result<Space> {
+fn space(folder: &Path, data: &Path) -> io::Result<FileSystemSpace> {
     let found = statvfs(folder)?;
     let entries = std::fs::read_dir(data).into_iter().flatten().flatten().take(ENTRIES_MAX);
     let taken = entries.filter_map(|entry| entry.metadata().ok()).filter(|file| file.is_file()).map(|file| file.len());
-    Ok(Space {
+    Ok(FileSystemSpace {
         free: wide(found.blocks_available()).saturating_mul(wide(found.fragment_size())),
         taken: taken.sum(),
         files: wide(found.files()),
@@ -150,32 +150,32 @@ pub(super) fn slow_writes(
 ) -> Finding {
     let timeout = profile.election_timeout;
     let level = if slowest >= timeout {
-        Level::Fault
+        FindingLevel::Fault
     } else if median >= MEDIAN_MAX || slowest >= timeout / 2 {
-        Level::Warning
+        FindingLevel::Warning
     } else {
-        Level::Ok
+        FindingLevel::Ok
     };
     Finding::new(level, "writes", what, value)
         .should_be(format!("below {:.0} ms and {:.0} ms", ms(MEDIAN_MAX), ms(timeout / 2)))
         .remedy("use a local SSD that other programs do not write to heavily")
 }
 
-fn judge_space(folder: &str, space: Space, quota: u64) -> Vec<Finding> {
+fn judge_space(folder: &str, space: FileSystemSpace, quota: u64) -> Vec<Finding> {
     let needed = quota.saturating_mul(COPIES).saturating_sub(space.taken).max(FREE_MIN);
     let level = if space.free < FREE_MIN {
-        Level::Fault
+        FindingLevel::Fault
     } else if space.free < needed {
-        Level::Warning
+        FindingLevel::Warning
     } else {
-        Level::Ok
+        FindingLevel::Ok
     };
     let free = Finding::new(level, "space", format!("free space in {folder}"), size(space.free))
         .should_be(format!("at least {}, for a quota of {}", size(needed), size(quota)))
         .remedy("free some space, or lower the quota: `tenure quota SIZE`");
     let mut findings = vec![free];
     if space.files > 0 {
-        let level = if space.files_free < FILES_MIN { Level::Fault } else { Level::Ok };
+        let level = if space.files_free < FILES_MIN { FindingLevel::Fault } else { FindingLevel::Ok };
         let files = Finding::new(level, "inodes", format!("free inodes in {folder}"), space.files_free.to_string());
         findings.push(files.should_be(format!("at least {FILES_MIN}")).remedy("delete files that are not needed"));
     }
@@ -186,13 +186,13 @@ fn judge_file_system(folder: &str, name: &str) -> Finding {
     let is_remote = NETWORK.contains(&name) || name.starts_with("fuse.");
     let (level, remedy) = match name {
         "tmpfs" | "ramfs" => {
-            (Level::Warning, "use a directory on a disk: this file system is erased when the machine restarts")
+            (FindingLevel::Warning, "use a directory on a disk: this file system is erased when the machine restarts")
         }
-        "overlay" => (Level::Warning, "mount a volume there: this directory is removed with its container"),
+        "overlay" => (FindingLevel::Warning, "mount a volume there: this directory is removed with its container"),
         _ if is_remote => {
-            (Level::Warning, "use a local disk: each write waits for the network, and locks may not work")
+            (FindingLevel::Warning, "use a local disk: each write waits for the network, and locks may not work")
         }
-        _ => (Level::Ok, ""),
+        _ => (FindingLevel::Ok, ""),
     };
     Finding::new(level, "file-system", format!("file system of {folder}"), name)
         .should_be("a local disk")
@@ -233,7 +233,7 @@ mod tests {
     #[test]
     fn the_profile_wan_allows_slower_writes() {
         let level = |profile| judge_writes("writes", &[Profile::LAN.election_timeout], profile).level;
-        assert_eq!([&Profile::LAN, &Profile::WAN].map(level), [Level::Fault, Level::Warning]);
+        assert_eq!([&Profile::LAN, &Profile::WAN].map(level), [FindingLevel::Fault, FindingLevel::Warning]);
     }
 
     #[test]
@@ -242,27 +242,33 @@ mod tests {
             let durations: Vec<Duration> = durations.iter().map(|ms| Duration::from_millis(*ms)).collect();
             judge_writes("writes", &durations, &Profile::LAN).level
         };
-        assert_eq!(level(&[1, 9, 1, 1, 200]), Level::Ok);
-        assert_eq!(level(&[12, 12, 12]), Level::Warning, "the median counts");
-        assert_eq!(level(&[1, 1, 260]), Level::Warning);
-        assert_eq!(level(&[1, 1, 500]), Level::Fault);
+        assert_eq!(level(&[1, 9, 1, 1, 200]), FindingLevel::Ok);
+        assert_eq!(level(&[12, 12, 12]), FindingLevel::Warning, "the median counts");
+        assert_eq!(level(&[1, 1, 260]), FindingLevel::Warning);
+        assert_eq!(level(&[1, 1, 500]), FindingLevel::Fault);
     }
 
     #[test]
     fn the_disk_has_room_for_the_quota() {
         let levels = |space| judge_space("data", space, QUOTA).iter().map(|finding| finding.level).collect::<Vec<_>>();
-        let space = Space { free: 2 << 30, taken: 0, files: 1000, files_free: 900 };
-        assert_eq!(levels(space), [Level::Ok, Level::Ok]);
-        assert_eq!(levels(Space { free: 1 << 30, ..space })[0], Level::Warning);
-        assert_eq!(levels(Space { free: 1 << 30, taken: 1 << 30, ..space })[0], Level::Ok, "its own files count");
-        assert_eq!(levels(Space { free: 1 << 20, taken: 4 << 30, ..space })[0], Level::Fault);
-        assert_eq!(levels(Space { files_free: 3, ..space })[1], Level::Fault);
-        assert_eq!(levels(Space { files: 0, files_free: 0, ..space }), [Level::Ok], "without a limit");
+        let space = FileSystemSpace { free: 2 << 30, taken: 0, files: 1000, files_free: 900 };
+        assert_eq!(levels(space), [FindingLevel::Ok, FindingLevel::Ok]);
+        assert_eq!(levels(FileSystemSpace { free: 1 << 30, ..space })[0], FindingLevel::Warning);
+        assert_eq!(
+            levels(FileSystemSpace { free: 1 << 30, taken: 1 << 30, ..space })[0],
+            FindingLevel::Ok,
+            "its own files count"
+        );
+        assert_eq!(levels(FileSystemSpace { free: 1 << 20, taken: 4 << 30, ..space })[0], FindingLevel::Fault);
+        assert_eq!(levels(FileSystemSpace { files_free: 3, ..space })[1], FindingLevel::Fault);
+        assert_eq!(levels(FileSystemSpace { files: 0, files_free: 0, ..space }), [FindingLevel::Ok], "without a limit");
     }
 
     #[test]
     fn a_file_system_on_another_machine_gets_a_warning() {
-        for (name, level) in [("ext4", Level::Ok), ("nfs4", Level::Warning), ("fuse.sshfs", Level::Warning)] {
+        for (name, level) in
+            [("ext4", FindingLevel::Ok), ("nfs4", FindingLevel::Warning), ("fuse.sshfs", FindingLevel::Warning)]
+        {
             assert_eq!(judge_file_system("data", name).level, level, "{name}");
         }
     }
@@ -270,7 +276,7 @@ mod tests {
     #[test]
     fn a_measurement_leaves_nothing_behind() {
         let folder = tempfile::tempdir().unwrap();
-        let disk = Disk::measure(folder.path());
+        let disk = DiskMeasurements::measure(folder.path());
         assert!(disk.writes.is_some_and(|writes| writes.is_ok_and(|durations| !durations.is_empty())));
         assert!(disk.space.is_ok());
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
@@ -279,11 +285,11 @@ mod tests {
     #[test]
     fn nothing_is_written_above_a_missing_data_folder() {
         let folder = tempfile::tempdir().unwrap();
-        let disk = Disk::measure(&folder.path().join("not/there"));
+        let disk = DiskMeasurements::measure(&folder.path().join("not/there"));
         assert_eq!(disk.folder, folder.path());
         assert!(disk.writes.is_none() && disk.space.is_ok());
         let findings = disk.judge(QUOTA, &Profile::LAN);
         let writes = findings.iter().find(|finding| finding.check == "writes").unwrap();
-        assert_eq!((writes.level, writes.value.as_str()), (Level::Note, "not measured"));
+        assert_eq!((writes.level, writes.value.as_str()), (FindingLevel::Note, "not measured"));
     }
 }

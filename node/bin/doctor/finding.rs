@@ -7,7 +7,7 @@ use serde::Serialize;
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Finding {
-    pub(super) level: Level,
+    pub(super) level: FindingLevel,
     /// The name of the check, for programs.
     pub(super) check: &'static str,
     /// The thing that was checked.
@@ -23,7 +23,7 @@ pub(super) struct Finding {
 /// The importance of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Level {
+pub(super) enum FindingLevel {
     /// Nothing is wrong.
     Ok,
     /// Good to know, and often intended.
@@ -35,7 +35,12 @@ pub(super) enum Level {
 }
 
 impl Finding {
-    pub(super) fn new(level: Level, check: &'static str, what: impl Into<String>, value: impl Into<String>) -> Self {
+    pub(super) fn new(
+        level: FindingLevel,
+        check: &'static str,
+        what: impl Into<String>,
+        value: impl Into<String>,
+    ) -> Self {
         Self { level, check, what: what.into(), value: value.into(), should_be: None, remedy: None }
     }
 
@@ -49,7 +54,7 @@ impl Finding {
     /// Sets the remedy. A finding that reports nothing wrong needs none.
     #[must_use]
     pub(super) fn remedy(mut self, remedy: impl Into<String>) -> Self {
-        self.remedy = (self.level != Level::Ok).then(|| remedy.into());
+        self.remedy = (self.level != FindingLevel::Ok).then(|| remedy.into());
         self
     }
 
@@ -59,7 +64,7 @@ impl Finding {
     }
 }
 
-impl Level {
+impl FindingLevel {
     fn as_str(self) -> &'static str {
         match self {
             Self::Ok => "ok",
@@ -81,7 +86,7 @@ impl Level {
 
 /// All findings, worst first.
 #[derive(Debug, Serialize)]
-pub(super) struct Report {
+pub(super) struct DoctorReport {
     /// The subjects of the checks: this machine, a cluster, or both.
     checked: String,
     faults: usize,
@@ -91,12 +96,13 @@ pub(super) struct Report {
     findings: Vec<Finding>,
 }
 
-impl Report {
-    /// Creates the report. It contains findings of the level [`Level::Ok`] only if `is_verbose`.
+impl DoctorReport {
+    /// Creates the report. It contains findings of the level [`FindingLevel::Ok`] only if `is_verbose`.
     pub(super) fn new(checked: String, mut findings: Vec<Finding>, is_verbose: bool) -> Self {
-        let count = |level: Level| findings.iter().filter(|finding| finding.level == level).count();
-        let [ok, notes, warnings, faults] = [Level::Ok, Level::Note, Level::Warning, Level::Fault].map(count);
-        findings.retain(|finding| is_verbose || finding.level != Level::Ok);
+        let count = |level: FindingLevel| findings.iter().filter(|finding| finding.level == level).count();
+        let [ok, notes, warnings, faults] =
+            [FindingLevel::Ok, FindingLevel::Note, FindingLevel::Warning, FindingLevel::Fault].map(count);
+        findings.retain(|finding| is_verbose || finding.level != FindingLevel::Ok);
         findings.order_by_key(|finding| std::cmp::Reverse(finding.level));
         Self { checked, faults, warnings, notes, ok, findings }
     }
@@ -161,29 +167,33 @@ const NAMES_MAX: usize = 8;
 mod tests {
     use super::*;
 
-    fn finding(level: Level) -> Finding {
+    fn finding(level: FindingLevel) -> Finding {
         Finding::new(level, "files", "open files", "512").should_be("at least 1024").remedy("raise `ulimit -n`")
     }
 
     #[test]
     fn the_report_shows_the_worst_first_and_counts_the_rest() {
-        let findings = || [Level::Ok, Level::Note, Level::Fault, Level::Ok, Level::Warning].map(finding).to_vec();
-        let report = Report::new("this machine".into(), findings(), false);
-        let levels: Vec<Level> = report.findings.iter().map(|finding| finding.level).collect();
-        assert_eq!(levels, [Level::Fault, Level::Warning, Level::Note]);
+        let findings = || {
+            [FindingLevel::Ok, FindingLevel::Note, FindingLevel::Fault, FindingLevel::Ok, FindingLevel::Warning]
+                .map(finding)
+                .to_vec()
+        };
+        let report = DoctorReport::new("this machine".into(), findings(), false);
+        let levels: Vec<FindingLevel> = report.findings.iter().map(|finding| finding.level).collect();
+        assert_eq!(levels, [FindingLevel::Fault, FindingLevel::Warning, FindingLevel::Note]);
         assert_eq!(report.summary(), "this machine: 1 fault, 1 warning, 1 note, 2 ok");
         assert!(report.has_faults());
-        assert_eq!(Report::new(String::new(), findings(), true).findings.len(), 5);
-        let good = Report::new("this machine".into(), vec![finding(Level::Ok)], false);
+        assert_eq!(DoctorReport::new(String::new(), findings(), true).findings.len(), 5);
+        let good = DoctorReport::new("this machine".into(), vec![finding(FindingLevel::Ok)], false);
         assert_eq!(good.summary(), "this machine: 1 ok");
         assert!(!good.has_faults());
     }
 
     #[test]
     fn a_finding_has_its_value_its_limit_and_a_remedy_if_it_needs_one() {
-        assert_eq!(finding(Level::Fault).text(), "open files: 512 (should be at least 1024)");
-        assert_eq!(finding(Level::Fault).remedy.as_deref(), Some("raise `ulimit -n`"));
-        assert_eq!(finding(Level::Ok).remedy, None);
+        assert_eq!(finding(FindingLevel::Fault).text(), "open files: 512 (should be at least 1024)");
+        assert_eq!(finding(FindingLevel::Fault).remedy.as_deref(), Some("raise `ulimit -n`"));
+        assert_eq!(finding(FindingLevel::Ok).remedy, None);
     }
 
     #[test]

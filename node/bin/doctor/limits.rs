@@ -2,7 +2,7 @@
 
 use sdk::os::open_files;
 
-use super::finding::{Finding, Level, size};
+use super::finding::{Finding, FindingLevel, size};
 
 /// Checks the limits of this process. A node that is started in the same way has the same. `quota` is the quota of the
 /// cluster in bytes.
@@ -22,16 +22,16 @@ pub(super) fn check_neighbours(nodes: u64) -> Vec<Finding> {
 
 /// Returns the finding for the checks that only Linux allows.
 fn not_linux() -> Finding {
-    Finding::new(Level::Note, "system", "memory and file system", "not checked: needs Linux")
+    Finding::new(FindingLevel::Note, "system", "memory and file system", "not checked: needs Linux")
         .should_be("known")
         .remedy("run nodes in production on Linux")
 }
 
 fn judge_files(limit: u64) -> Finding {
     let level = match limit {
-        0..FILES_MIN => Level::Warning,
-        FILES_MIN..FILES_FULL => Level::Note,
-        FILES_FULL.. => Level::Ok,
+        0..FILES_MIN => FindingLevel::Warning,
+        FILES_MIN..FILES_FULL => FindingLevel::Note,
+        FILES_FULL.. => FindingLevel::Ok,
     };
     Finding::new(level, "open-files", "open files of a node", limit.to_string())
         .should_be(format!("at least {FILES_FULL}, for 16384 HTTP connections"))
@@ -40,7 +40,7 @@ fn judge_files(limit: u64) -> Finding {
 
 fn judge_memory(memory: u64, quota: u64) -> Finding {
     let needed = (quota / 4).saturating_mul(MEMORY_QUARTERS).saturating_add(MEMORY_BESIDE);
-    let level = if memory < needed { Level::Warning } else { Level::Ok };
+    let level = if memory < needed { FindingLevel::Warning } else { FindingLevel::Ok };
     Finding::new(level, "memory", "memory for a node", size(memory))
         .should_be(format!("at least {}, for a quota of {}", size(needed), size(quota)))
         .remedy("raise the limit of the container, or `MemoryMax=` of the systemd unit; or lower `tenure quota`")
@@ -50,7 +50,7 @@ fn judge_neighbours(setting: &str, limit: u64, nodes: u64) -> Option<Finding> {
     // Clients, routers and replaced machines have entries, too.
     let needed = nodes + nodes / 4;
     (limit < needed).then(|| {
-        Finding::new(Level::Warning, "neighbours", "entries in the neighbour (ARP) table", limit.to_string())
+        Finding::new(FindingLevel::Warning, "neighbours", "entries in the neighbour (ARP) table", limit.to_string())
             .should_be(format!("at least {needed}, if the {nodes} nodes share a subnet"))
             .remedy(format!(
                 "run `sysctl -w {setting}={}` on each node, and add it to /etc/sysctl.d",
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn few_files_mean_few_connections() {
         let levels = [512, 4_096, 22_528].map(|limit| judge_files(limit).level);
-        assert_eq!(levels, [Level::Warning, Level::Note, Level::Ok]);
+        assert_eq!(levels, [FindingLevel::Warning, FindingLevel::Note, FindingLevel::Ok]);
     }
 
     #[test]
@@ -91,6 +91,6 @@ mod tests {
     #[test]
     fn the_quota_fits_into_the_memory() {
         let levels = [512, 1000, 1024].map(|mib: u64| judge_memory(mib << 20, 512 << 20).level);
-        assert_eq!(levels, [Level::Warning, Level::Warning, Level::Ok]);
+        assert_eq!(levels, [FindingLevel::Warning, FindingLevel::Warning, FindingLevel::Ok]);
     }
 }

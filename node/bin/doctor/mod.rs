@@ -11,9 +11,9 @@
 mod certificates;
 mod clock;
 mod cluster;
+mod data_directory;
 mod disk;
 mod finding;
-mod folder;
 mod limits;
 mod nodes;
 mod peers;
@@ -28,17 +28,17 @@ use api::diagnostic::{Code, Diagnostic};
 use cli::shell::contexts;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame;
-use cluster::Seen;
-use disk::Disk;
-use finding::{Finding, Level, Report};
-use folder::Folder;
+use cluster::ClusterResponses;
+use data_directory::DirectoryState;
+use disk::DiskMeasurements;
+use finding::{DoctorReport, Finding, FindingLevel};
 use ports::Ports;
 use protocol::profile::Profile;
-use security::{Files, TlsFiles};
+use security::{KeyringFiles, TlsFiles};
 use tokio::time::timeout;
 
 use crate::node::StartArgs;
-use crate::sources::{Source, Sources};
+use crate::sources::{SettingSource, Sources};
 
 /// Flags of `doctor`.
 #[derive(Debug, clap::Args)]
@@ -58,15 +58,15 @@ impl Args {
     /// Returns true if a flag or the environment describes the node on this machine.
     fn names_machine(&self, sources: &Sources) -> bool {
         // Clients have variables, too, for example with the name of the cluster.
-        let has_flag = sources.given.values().any(|(source, _)| matches!(source, Source::Flag));
+        let has_flag = sources.given.values().any(|(source, _)| matches!(source, SettingSource::Flag));
         has_flag || self.node.config.is_some() || ["listen", "http", "join", "data"].iter().any(|key| sources.has(key))
     }
 
     /// Returns the files with the secret and the certificate, if the node encrypts.
-    fn files(&self) -> Option<Files> {
+    fn files(&self) -> Option<KeyringFiles> {
         let tls = self.node.tls_cert.clone().zip(self.node.tls_key.clone()).zip(self.node.tls_ca.clone());
         let tls = tls.map(|((certificate, key), authority)| TlsFiles { certificate, key, authority });
-        Some(Files { secret: self.node.secret.clone()?, tls })
+        Some(KeyringFiles { secret: self.node.secret.clone()?, tls })
     }
 }
 
@@ -75,8 +75,9 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
     // A check asks up to three questions, one after the other.
     let client = frame.cluster()?.timeout(limit / 3);
     let is_here = !frame.names_nodes() || args.names_machine(sources);
-    let machine = async { if is_here { Some(Machine::measure(&args, sources, &client, limit).await) } else { None } };
-    let (seen, machine) = tokio::join!(timeout(limit, Seen::ask(&client)), machine);
+    let machine =
+        async { if is_here { Some(MachineMeasurements::measure(&args, sources, &client, limit).await) } else { None } };
+    let (seen, machine) = tokio::join!(timeout(limit, ClusterResponses::ask(&client)), machine);
     let seen = seen.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
     let mut findings = Vec::new();
     let mut checked = Vec::new();
@@ -94,7 +95,7 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
         Err(error) => findings.push(unreached(&error, &client, is_expected(frame))),
     }
     let checked = if checked.is_empty() { "no node".to_owned() } else { checked.join(" and ") };
-    let report = Report::new(checked, findings, args.verbose);
+    let report = DoctorReport::new(checked, findings, args.verbose);
     report.show(&frame.output);
     Ok(if report.has_faults() { Exit::FAILED } else { Exit::OK })
 }
@@ -108,18 +109,18 @@ fn is_expected(frame: &Frame) -> bool {
 /// Returns the finding about a cluster that does not answer. Before the first start, there is none.
 fn unreached(error: &Diagnostic, client: &Cluster, is_expected: bool) -> Finding {
     let level = match error.code {
-        _ if is_expected => Level::Fault,
-        Code::Unreachable => Level::Ok,
+        _ if is_expected => FindingLevel::Fault,
+        Code::Unreachable => FindingLevel::Ok,
         // A node runs here, and this user has no credentials for it.
-        _ if compat::is_protected(error) => Level::Note,
-        _ => Level::Fault,
+        _ if compat::is_protected(error) => FindingLevel::Note,
+        _ => FindingLevel::Fault,
     };
     let finding = Finding::new(level, "cluster", client.nodes().join(", "), &error.message).should_be("a node");
     finding.remedy(error.hint.as_deref().unwrap_or("see the log of the node"))
 }
 
 /// The measured values of this machine. A value is missing if its check took too long.
-struct Machine {
+struct MachineMeasurements {
     /// The refusal or the warnings of a node with these settings.
     settings: Option<Result<Vec<Diagnostic>, Diagnostic>>,
     /// True if the user has named the cluster.
@@ -127,23 +128,23 @@ struct Machine {
     is_ephemeral: bool,
     /// True if the data folder was named or exists.
     has_folder: bool,
-    folder: Option<Folder>,
-    disk: Option<Disk>,
+    folder: Option<DirectoryState>,
+    disk: Option<DiskMeasurements>,
     ports: Option<Ports>,
     peers: Option<Vec<Finding>>,
     /// The findings about the secret and the certificate. Empty if the node has none.
     certificates: Option<Vec<Finding>>,
 }
 
-impl Machine {
+impl MachineMeasurements {
     async fn measure(args: &Args, sources: &Sources, client: &Cluster, limit: Duration) -> Self {
         let node = &args.node;
         let (data, place) = (node.data.clone(), node.data.clone());
         let rehearsed = (node.clone(), sources.clone());
         let settings = tokio::task::spawn_blocking(move || rehearsed.0.rehearse(&rehearsed.1));
         // A file system that hangs blocks these threads, but not the others.
-        let folder = tokio::task::spawn_blocking(move || Folder::read(&place));
-        let disk = tokio::task::spawn_blocking(move || Disk::measure(&data));
+        let folder = tokio::task::spawn_blocking(move || DirectoryState::read(&place));
+        let disk = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&data));
         let files = args.files();
         let certificates = tokio::task::spawn_blocking(|| files.map_or_else(Vec::new, certificates::check));
         let own: Vec<&str> = std::iter::once(node.listen.as_str()).chain(node.advertise.as_deref()).collect();
@@ -165,7 +166,7 @@ impl Machine {
             settings: settings.ok().and_then(Result::ok),
             has_cluster: sources.has("cluster"),
             is_ephemeral: node.is_ephemeral(sources),
-            has_folder: sources.has("data") || folder.as_ref().is_none_or(Folder::exists),
+            has_folder: sources.has("data") || folder.as_ref().is_none_or(DirectoryState::exists),
             folder,
             disk: disk.ok().and_then(Result::ok),
             ports,
@@ -178,7 +179,7 @@ impl Machine {
     fn judge(self, quota: u64, profile: &Profile) -> Vec<Finding> {
         let has_node = self.ports.as_ref().is_some_and(|ports| ports.has_node);
         let late = |check, what: &str, remedy: &str| {
-            vec![Finding::new(Level::Fault, check, what, "no result in time").should_be("known").remedy(remedy)]
+            vec![Finding::new(FindingLevel::Fault, check, what, "no result in time").should_be("known").remedy(remedy)]
         };
         let hangs = "check that the disk is mounted, and that it works";
         let names = "check the name servers in /etc/resolv.conf";
@@ -211,20 +212,20 @@ mod tests {
         let client = Cluster::new(["127.0.0.1:1".to_owned()]);
         let error = Diagnostic::new(Code::Unreachable, "no node was reached");
         let level = |error: &Diagnostic, is_expected| unreached(error, &client, is_expected).level;
-        assert_eq!([level(&error, false), level(&error, true)], [Level::Ok, Level::Fault]);
+        assert_eq!([level(&error, false), level(&error, true)], [FindingLevel::Ok, FindingLevel::Fault]);
         let frozen = Diagnostic::new(Code::Deadline, "no answer in time");
-        assert_eq!(level(&frozen, false), Level::Fault, "a program listens there");
+        assert_eq!(level(&frozen, false), FindingLevel::Fault, "a program listens there");
         for protected in [
             Diagnostic::new(Code::Unauthorized, "a token is needed"),
             Diagnostic::new(Code::Usage, "this address speaks only HTTPS"),
         ] {
-            assert_eq!([level(&protected, false), level(&protected, true)], [Level::Note, Level::Fault]);
+            assert_eq!([level(&protected, false), level(&protected, true)], [FindingLevel::Note, FindingLevel::Fault]);
         }
     }
 
     #[test]
     fn a_check_that_hangs_is_a_fault_and_the_others_are_reported() {
-        let machine = Machine {
+        let machine = MachineMeasurements {
             settings: Some(Ok(Vec::new())),
             has_cluster: false,
             is_ephemeral: false,
@@ -236,7 +237,7 @@ mod tests {
             certificates: None,
         };
         let findings = machine.judge(0, &Profile::LAN);
-        assert_eq!(findings.iter().filter(|finding| finding.level == Level::Fault).count(), 4, "{findings:?}");
+        assert_eq!(findings.iter().filter(|finding| finding.level == FindingLevel::Fault).count(), 4, "{findings:?}");
         assert!(findings.iter().any(|finding| finding.check == "open-files"));
     }
 }

@@ -18,20 +18,20 @@ use protocol::sorting::{CollectTree as _, OrderBy as _};
 
 use super::clock::Ahead;
 use super::disk::slow_writes;
-use super::finding::{Finding, Level, list};
+use super::finding::{Finding, FindingLevel, list};
 
 /// The answers of the nodes.
 #[derive(Debug, Default)]
-pub(super) struct Nodes {
+pub(super) struct NodeSurvey {
     /// One for each node that answered.
-    pub(super) answers: Vec<Answer>,
+    pub(super) answers: Vec<NodeResponses>,
     /// The findings about nodes that did not answer.
     pub(super) missing: Vec<Finding>,
 }
 
 /// The answers of one node.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct NodeResponses {
     pub(super) status: Status,
     pub(super) clock: Option<Ahead>,
     /// The durations of its writes, if it has written often enough.
@@ -40,7 +40,7 @@ pub(super) struct Answer {
     pub(super) epoch_age_s: Option<i64>,
 }
 
-impl Nodes {
+impl NodeSurvey {
     /// Asks the nodes at the addresses of `client`, and at most [`ASKED_MAX`] members that can be reached from here.
     pub(super) async fn ask(client: &Cluster, members: &[Member]) -> Self {
         let (alive, skipped) = sample(members);
@@ -51,7 +51,7 @@ impl Nodes {
         let addresses: Vec<&str> = known.iter().copied().chain(others.take(ASKED_MAX)).collect();
         let asked = join_all(addresses.iter().map(|address| ask(client, address))).await;
         let mut errors: Vec<(&str, Diagnostic)> = Vec::new();
-        let mut answers: Vec<Answer> = Vec::new();
+        let mut answers: Vec<NodeResponses> = Vec::new();
         for (address, answer) in addresses.iter().copied().zip(asked) {
             match answer {
                 // Several addresses may lead to the same node.
@@ -81,7 +81,7 @@ impl Nodes {
     }
 }
 
-impl Answer {
+impl NodeResponses {
     /// Creates an answer without metrics of the disk.
     #[cfg(test)]
     pub(super) fn new(status: Status, epoch_age_s: Option<i64>) -> Self {
@@ -109,7 +109,7 @@ fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
     (checked, skipped)
 }
 
-async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
+async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnostic> {
     // This answer takes the node the least time, so it is the best one for the clock.
     let sent = actors::unix_ms();
     let reply = client.send_to(address, monitoring::OVERVIEW.at(())).await?;
@@ -121,9 +121,9 @@ async fn ask(client: &Cluster, address: &str) -> Result<Answer, Diagnostic> {
     );
     let status = status?.answer()?;
     // Without metrics, some checks are left out.
-    let Ok(metrics) = metrics else { return Ok(Answer { status, clock, writes: None, epoch_age_s: None }) };
+    let Ok(metrics) = metrics else { return Ok(NodeResponses { status, clock, writes: None, epoch_age_s: None }) };
     let writes = Histogram::read(&String::from_utf8_lossy(&metrics.body));
-    Ok(Answer { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
+    Ok(NodeResponses { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
 }
 
 /// Judges the nodes that did not answer. In a large cluster they share a finding, with the error of the first.
@@ -139,7 +139,7 @@ fn judge_failed(failed: &[(&str, &Diagnostic)], nodes: usize) -> Vec<Finding> {
 
 /// Returns the finding about the nodes beyond [`ASKED_MAX`].
 fn judge_skipped(count: usize) -> Option<Finding> {
-    let finding = Finding::new(Level::Note, "http", "nodes that were not asked", count.to_string());
+    let finding = Finding::new(FindingLevel::Note, "http", "nodes that were not asked", count.to_string());
     let remedy = format!(
         "only {ASKED_MAX} nodes are checked, starting with the nodes that store the log; add others with --node"
     );
@@ -148,14 +148,14 @@ fn judge_skipped(count: usize) -> Option<Finding> {
 
 fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
     let why = error.causes.first().unwrap_or(&error.message);
-    Finding::new(Level::Warning, "http", format!("HTTP of {label}"), why)
+    Finding::new(FindingLevel::Warning, "http", format!("HTTP of {label}"), why)
         .should_be("an answer")
         .remedy("check that node's log, and the firewalls between here and there")
 }
 
 /// Returns the finding about living nodes that serve no HTTP for this machine.
 fn judge_unasked(labels: &[&str]) -> Option<Finding> {
-    let finding = Finding::new(Level::Note, "http", "nodes that are unreachable from here", list(labels));
+    let finding = Finding::new(FindingLevel::Note, "http", "nodes that are unreachable from here", list(labels));
     (!labels.is_empty())
         .then(|| finding.remedy("run `tenure doctor` on their machines, too, or with a context that reaches them"))
 }
@@ -242,12 +242,13 @@ mod tests {
             format!("# TYPE tenure_store_commit_seconds histogram\n{buckets}tenure_store_commit_seconds_sum 3\n")
         };
         let level = |metrics: &str| {
-            let answer = Answer { writes: Histogram::read(metrics), ..Answer::new(Status::default(), None) };
+            let answer =
+                NodeResponses { writes: Histogram::read(metrics), ..NodeResponses::new(Status::default(), None) };
             answer.judge_disk(&Profile::LAN).map(|finding| finding.level)
         };
-        assert_eq!(level(&metrics(1990, 2000)), Some(Level::Ok));
-        assert_eq!(level(&metrics(900, 2000)), Some(Level::Warning), "the median is above 10 ms");
-        assert_eq!(level(&metrics(1900, 1990)), Some(Level::Warning), "some take longer than 250 ms");
+        assert_eq!(level(&metrics(1990, 2000)), Some(FindingLevel::Ok));
+        assert_eq!(level(&metrics(900, 2000)), Some(FindingLevel::Warning), "the median is above 10 ms");
+        assert_eq!(level(&metrics(1900, 1990)), Some(FindingLevel::Warning), "some take longer than 250 ms");
         assert_eq!(level("tenure_store_commit_seconds_bucket{le=\"+Inf\"} 7\n"), None, "too few");
         assert_eq!(level(""), None);
     }

@@ -11,11 +11,11 @@ use futures_util::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use super::finding::{Finding, Level};
+use super::finding::{Finding, FindingLevel};
 
 /// The program behind an address of the join list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Peer {
+pub(super) enum PeerProgram {
     /// A Tenure node, on its port for links.
     Node,
     /// A Tenure node, on its port for HTTP.
@@ -37,29 +37,29 @@ pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Ve
     let own = &own;
     let judged = join.iter().take(JOIN_MAX).map(|address| async move {
         let peer = timeout(client.call_timeout(), find(address, own, client)).await;
-        judge(address, &peer.unwrap_or_else(|_| Peer::Nameless("the name was not found in time".to_owned())))
+        judge(address, &peer.unwrap_or_else(|_| PeerProgram::Nameless("the name was not found in time".to_owned())))
     });
     let mut findings = join_all(judged).await;
     if join.len() > JOIN_MAX {
-        let long = Finding::new(Level::Fault, "join", "addresses in --join", join.len().to_string());
+        let long = Finding::new(FindingLevel::Fault, "join", "addresses in --join", join.len().to_string());
         findings.push(long.should_be(format!("at most {JOIN_MAX}")).remedy("list only the initial nodes"));
     }
     findings
 }
 
-async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
+async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> PeerProgram {
     let found: Vec<SocketAddr> = match lookup_host(address).await {
         Ok(found) => found.collect(),
-        Err(error) => return Peer::Nameless(error.to_string()),
+        Err(error) => return PeerProgram::Nameless(error.to_string()),
     };
     if found.is_empty() {
-        return Peer::Nameless("the host name does not resolve to an address".to_owned());
+        return PeerProgram::Nameless("the host name does not resolve to an address".to_owned());
     }
     match timeout(CONNECT_MAX, TcpStream::connect(&found[..])).await {
         Ok(Ok(_)) => identify(address, client).await,
-        _ if found.iter().any(|address| own.contains(address)) => Peer::Own,
-        Ok(Err(error)) => Peer::Silent(error.kind(), error.to_string()),
-        Err(_) => Peer::Silent(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_MAX:?}")),
+        _ if found.iter().any(|address| own.contains(address)) => PeerProgram::Own,
+        Ok(Err(error)) => PeerProgram::Silent(error.kind(), error.to_string()),
+        Err(_) => PeerProgram::Silent(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_MAX:?}")),
     }
 }
 
@@ -67,36 +67,36 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> Peer {
 ///
 /// A node answers plain HTTP on both of its ports, also if it encrypts. The request has no token, because any program may
 /// listen there.
-pub(super) async fn identify(address: &str, client: &Cluster) -> Peer {
+pub(super) async fn identify(address: &str, client: &Cluster) -> PeerProgram {
     let client = Cluster::new([address.to_owned()]).timeout(client.call_timeout());
     match client.send_to(address, monitoring::OVERVIEW.at(())).await {
-        Ok(reply) if compat::is_overview(&reply.body) => Peer::Http,
-        Err(error) if compat::is_link_port(&error) => Peer::Node,
-        Err(error) if compat::is_protected(&error) => Peer::Http,
-        _ => Peer::Unknown,
+        Ok(reply) if compat::is_overview(&reply.body) => PeerProgram::Http,
+        Err(error) if compat::is_link_port(&error) => PeerProgram::Node,
+        Err(error) if compat::is_protected(&error) => PeerProgram::Http,
+        _ => PeerProgram::Unknown,
     }
 }
 
-fn judge(address: &str, peer: &Peer) -> Finding {
+fn judge(address: &str, peer: &PeerProgram) -> Finding {
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
     let (level, value, remedy) = match peer {
-        Peer::Node => (Level::Ok, "a node answers".to_owned(), String::new()),
-        Peer::Unknown => (Level::Ok, "accepts connections".to_owned(), String::new()),
-        Peer::Own => (Level::Ok, "the address of this node".to_owned(), String::new()),
-        Peer::Http => {
+        PeerProgram::Node => (FindingLevel::Ok, "a node answers".to_owned(), String::new()),
+        PeerProgram::Unknown => (FindingLevel::Ok, "accepts connections".to_owned(), String::new()),
+        PeerProgram::Own => (FindingLevel::Ok, "the address of this node".to_owned(), String::new()),
+        PeerProgram::Http => {
             let remedy = "use the address of that node's --listen, by default with port 7400".to_owned();
-            (Level::Fault, "the HTTP address of a node".to_owned(), remedy)
+            (FindingLevel::Fault, "the HTTP address of a node".to_owned(), remedy)
         }
-        Peer::Silent(io::ErrorKind::ConnectionRefused, error) => {
-            (Level::Note, error.clone(), "start the node there".to_owned())
+        PeerProgram::Silent(io::ErrorKind::ConnectionRefused, error) => {
+            (FindingLevel::Note, error.clone(), "start the node there".to_owned())
         }
-        Peer::Silent(_, error) => {
+        PeerProgram::Silent(_, error) => {
             let remedy = format!("check that the machine is up, and that firewalls allow port {port} (TCP and UDP)");
-            (Level::Warning, error.clone(), remedy)
+            (FindingLevel::Warning, error.clone(), remedy)
         }
-        Peer::Nameless(error) => {
+        PeerProgram::Nameless(error) => {
             let remedy = "correct the address (HOST:PORT), or add the name to DNS or /etc/hosts".to_owned();
-            (Level::Fault, error.clone(), remedy)
+            (FindingLevel::Fault, error.clone(), remedy)
         }
     };
     Finding::new(level, "join", format!("{address} in --join"), value).should_be("a node that answers").remedy(remedy)
@@ -115,11 +115,11 @@ mod tests {
     #[test]
     fn nodes_that_are_not_started_yet_are_no_fault() {
         let level = |peer| judge("a:7400", &peer).level;
-        let silent = |kind| Peer::Silent(kind, String::new());
-        assert_eq!([Peer::Node, Peer::Own, Peer::Unknown].map(level), [Level::Ok; 3]);
-        assert_eq!(level(silent(io::ErrorKind::ConnectionRefused)), Level::Note);
-        assert_eq!(level(silent(io::ErrorKind::TimedOut)), Level::Warning);
-        assert_eq!([Peer::Http, Peer::Nameless(String::new())].map(level), [Level::Fault; 2]);
+        let silent = |kind| PeerProgram::Silent(kind, String::new());
+        assert_eq!([PeerProgram::Node, PeerProgram::Own, PeerProgram::Unknown].map(level), [FindingLevel::Ok; 3]);
+        assert_eq!(level(silent(io::ErrorKind::ConnectionRefused)), FindingLevel::Note);
+        assert_eq!(level(silent(io::ErrorKind::TimedOut)), FindingLevel::Warning);
+        assert_eq!([PeerProgram::Http, PeerProgram::Nameless(String::new())].map(level), [FindingLevel::Fault; 2]);
     }
 
     #[tokio::test]
@@ -133,8 +133,8 @@ mod tests {
         let [own, other] = sockets.each_ref().map(|socket| socket.local_addr().unwrap().to_string());
         let client = Cluster::new([own.clone()]).timeout(Duration::from_secs(5));
         let findings = check(&[own.clone(), other, "no port".into()], &[&own], &client).await;
-        let levels: Vec<Level> = findings.iter().map(|finding| finding.level).collect();
-        assert_eq!(levels, [Level::Ok, Level::Note, Level::Fault]);
+        let levels: Vec<FindingLevel> = findings.iter().map(|finding| finding.level).collect();
+        assert_eq!(levels, [FindingLevel::Ok, FindingLevel::Note, FindingLevel::Fault]);
         let long: Vec<String> = (0..65).map(|_| "no port".to_owned()).collect();
         let long = check(&long, &[&own], &client).await;
         assert_eq!((long.len(), long[64].value.as_str()), (65, "65"));

@@ -10,8 +10,8 @@ use api::cluster::status;
 use api::types::Members;
 use tokio::net::lookup_host;
 
-use super::finding::{Finding, Level};
-use super::peers::{Peer, identify};
+use super::finding::{Finding, FindingLevel};
+use super::peers::{PeerProgram, identify};
 
 /// The findings about the addresses.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct Ports {
 
 /// The result of an attempt to listen at an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Port {
+enum PortStatus {
     Free,
     /// This Tenure node listens there.
     Node(String),
@@ -45,20 +45,20 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
     };
     // Each question may take as long as `client` waits.
     let (answering, has_node, serves_http) = tokio::join!(
-        async { if web == Port::Taken { node(http, client).await } else { None } },
-        async { link == Port::Taken && identify(listen, client).await == Peer::Node },
-        async { web == Port::Taken && identify(http, client).await == Peer::Http },
+        async { if web == PortStatus::Taken { node(http, client).await } else { None } },
+        async { link == PortStatus::Taken && identify(listen, client).await == PeerProgram::Node },
+        async { web == PortStatus::Taken && identify(http, client).await == PeerProgram::Http },
     );
     let link = if has_node {
         let name = answering.as_ref().and_then(|node| node.name_of(listen));
-        Port::Node(name.unwrap_or_else(|| "a node".to_owned()))
+        PortStatus::Node(name.unwrap_or_else(|| "a node".to_owned()))
     } else {
         link
     };
     let web = match answering {
-        Some(node) => Port::Node(node.name),
+        Some(node) => PortStatus::Node(node.name),
         // It wants a token or HTTPS, and this command has no credentials for it.
-        None if serves_http => Port::Node("a node".to_owned()),
+        None if serves_http => PortStatus::Node("a node".to_owned()),
         None => web,
     };
     let mut findings = vec![judge("listen-tcp", &format!("{listen} (TCP)"), "--listen", &link)];
@@ -66,7 +66,7 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
     if let Some(gossip) = gossip.filter(|_| !has_node) {
         findings.push(judge("listen-udp", &format!("{listen} (UDP)"), "--listen", &gossip));
     }
-    if !has_node || !matches!(web, Port::Node(_)) {
+    if !has_node || !matches!(web, PortStatus::Node(_)) {
         findings.push(judge("http", &format!("{http} (HTTP)"), "--http", &web));
     }
     Ports { findings, has_node }
@@ -89,16 +89,16 @@ async fn resolved(text: &str) -> io::Result<SocketAddr> {
 }
 
 /// Converts the result of an attempt to listen, and closes the socket.
-fn bound<T>(socket: io::Result<T>) -> Port {
+fn bound<T>(socket: io::Result<T>) -> PortStatus {
     match socket {
-        Ok(_) => Port::Free,
-        Err(error) if error.kind() == io::ErrorKind::AddrInUse => Port::Taken,
+        Ok(_) => PortStatus::Free,
+        Err(error) if error.kind() == io::ErrorKind::AddrInUse => PortStatus::Taken,
         Err(error) => refused(&error),
     }
 }
 
-fn refused(error: &io::Error) -> Port {
-    Port::Refused(error.kind(), error.to_string())
+fn refused(error: &io::Error) -> PortStatus {
+    PortStatus::Refused(error.kind(), error.to_string())
 }
 
 /// A node that answers over HTTP.
@@ -129,18 +129,18 @@ async fn node(http: &str, client: &Cluster) -> Option<Answering> {
     Some(Answering { name, cluster: status.cluster, members })
 }
 
-fn judge(check: &'static str, what: &str, flag: &str, port: &Port) -> Finding {
+fn judge(check: &'static str, what: &str, flag: &str, port: &PortStatus) -> Finding {
     let another = format!("choose another address with {flag}");
     let (level, value, remedy) = match port {
-        Port::Free => (Level::Ok, "free".to_owned(), String::new()),
-        Port::Node(name) => {
-            (Level::Note, format!("{name} runs here already"), format!("to start another node here, {another}"))
+        PortStatus::Free => (FindingLevel::Ok, "free".to_owned(), String::new()),
+        PortStatus::Node(name) => {
+            (FindingLevel::Note, format!("{name} runs here already"), format!("to start another node here, {another}"))
         }
-        Port::Taken => {
+        PortStatus::Taken => {
             let find = "`ss -lnptu` shows the program that uses it";
-            (Level::Fault, "in use by another program".to_owned(), format!("{another}; {find}"))
+            (FindingLevel::Fault, "in use by another program".to_owned(), format!("{another}; {find}"))
         }
-        Port::Refused(kind, error) => {
+        PortStatus::Refused(kind, error) => {
             let remedy = match kind {
                 io::ErrorKind::AddrNotAvailable if flag != "--listen" => {
                     "use an address of this machine: `ip address` lists them".to_owned()
@@ -151,7 +151,7 @@ fn judge(check: &'static str, what: &str, flag: &str, port: &Port) -> Finding {
                 io::ErrorKind::PermissionDenied => "use a port of 1024 or higher".to_owned(),
                 _ => format!("correct the address after {flag} (HOST:PORT), or add the name to DNS or /etc/hosts"),
             };
-            (Level::Fault, error.clone(), remedy)
+            (FindingLevel::Fault, error.clone(), remedy)
         }
     };
     Finding::new(level, check, what, value).should_be("free").remedy(remedy)
@@ -166,10 +166,10 @@ mod tests {
     #[test]
     fn a_node_that_runs_already_is_no_fault() {
         let level = |port| judge("http", "127.0.0.1:1", "--http", &port).level;
-        assert_eq!(level(Port::Free), Level::Ok);
-        assert_eq!(level(Port::Node("node n1".into())), Level::Note);
-        assert_eq!(level(Port::Taken), Level::Fault);
-        assert_eq!(level(Port::Refused(io::ErrorKind::AddrNotAvailable, "no".into())), Level::Fault);
+        assert_eq!(level(PortStatus::Free), FindingLevel::Ok);
+        assert_eq!(level(PortStatus::Node("node n1".into())), FindingLevel::Note);
+        assert_eq!(level(PortStatus::Taken), FindingLevel::Fault);
+        assert_eq!(level(PortStatus::Refused(io::ErrorKind::AddrNotAvailable, "no".into())), FindingLevel::Fault);
     }
 
     #[tokio::test]
@@ -181,10 +181,13 @@ mod tests {
         let client = Cluster::new([taken.clone()]).timeout(Duration::from_secs(5));
         let ports = check(&taken, "127.0.0.1:0", &client).await;
         let levels: Vec<_> = ports.findings.iter().map(|finding| (finding.check, finding.level)).collect();
-        assert_eq!(levels, [("listen-tcp", Level::Fault), ("listen-udp", Level::Ok), ("http", Level::Ok)]);
+        assert_eq!(
+            levels,
+            [("listen-tcp", FindingLevel::Fault), ("listen-udp", FindingLevel::Ok), ("http", FindingLevel::Ok)]
+        );
         assert!(!ports.has_node);
         let wrong = check("nonsense", "127.0.0.1:0", &client).await;
-        assert_eq!(wrong.findings[0].level, Level::Fault);
+        assert_eq!(wrong.findings[0].level, FindingLevel::Fault);
         served.abort();
     }
 }

@@ -2,7 +2,7 @@
 
 use api::diagnostic::{Code, Diagnostic};
 
-use super::finding::{Finding, Level};
+use super::finding::{Finding, FindingLevel};
 
 /// Judges the refusal or the warnings of a node. `others` are the findings of the other checks.
 ///
@@ -14,15 +14,19 @@ pub(super) fn judge(
     others: &[Finding],
 ) -> Vec<Finding> {
     match rehearsal {
-        Ok(warnings) if warnings.is_empty() => vec![Finding::new(Level::Ok, "settings", "settings", "valid")],
-        Ok(warnings) => warnings.into_iter().map(|warning| finding(Level::Warning, warning)).collect(),
-        Err(error) if error.code == Code::WrongCluster && may_have_other_name => vec![finding(Level::Note, error)],
-        Err(error) if others.iter().any(|other| other.level == Level::Fault && other.value == error.message) => vec![],
-        Err(error) => vec![finding(Level::Fault, error)],
+        Ok(warnings) if warnings.is_empty() => vec![Finding::new(FindingLevel::Ok, "settings", "settings", "valid")],
+        Ok(warnings) => warnings.into_iter().map(|warning| finding(FindingLevel::Warning, warning)).collect(),
+        Err(error) if error.code == Code::WrongCluster && may_have_other_name => {
+            vec![finding(FindingLevel::Note, error)]
+        }
+        Err(error) if others.iter().any(|other| other.level == FindingLevel::Fault && other.value == error.message) => {
+            vec![]
+        }
+        Err(error) => vec![finding(FindingLevel::Fault, error)],
     }
 }
 
-fn finding(level: Level, Diagnostic { message, hint, .. }: Diagnostic) -> Finding {
+fn finding(level: FindingLevel, Diagnostic { message, hint, .. }: Diagnostic) -> Finding {
     let remedy = hint.unwrap_or_else(|| "`tenure config show` lists the source of each setting".to_owned());
     Finding::new(level, "settings", "settings", message).remedy(remedy)
 }

@@ -1,7 +1,7 @@
 //! The help of the command line, and the command `help`.
 //!
-//! [`complete`] is a part of the definition of the commands, so manual pages have the examples, too. [`Form`] only
-//! decides how the help is printed.
+//! [`complete`] is a part of the definition of the commands, so manual pages have the examples, too. [`HelpLength`]
+//! only decides how the help is printed.
 
 mod examples;
 mod guesses;
@@ -38,7 +38,7 @@ pub(crate) fn complete(command: Command) -> Command {
 
 /// The extent of the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum HelpLength {
     /// The commands fit one screen, and each command only refers to the global options.
     Concise,
     /// The commands fit one screen, and each command lists the global options.
@@ -47,7 +47,7 @@ pub(crate) enum Form {
     Full,
 }
 
-impl Form {
+impl HelpLength {
     /// Returns the form for these arguments. A search in the output of `--help` finds every option.
     pub(crate) fn of(words: impl Iterator<Item = OsString>) -> Self {
         let is_long = words.take_while(|word| word != "--").any(|word| word == "--help");
@@ -106,7 +106,7 @@ fn text(args: &Args, tenure: Command) -> Result<String, Diagnostic> {
     if args.topic == ["options"] {
         return Ok(global_options(&tenure));
     }
-    let mut tenure = if args.all { Form::Full } else { Form::Concise }.apply(tenure);
+    let mut tenure = if args.all { HelpLength::Full } else { HelpLength::Concise }.apply(tenure);
     tenure.build();
     let mut command = &tenure;
     for (place, name) in args.topic.iter().enumerate() {

@@ -3,7 +3,7 @@
 use clap::builder::Styles;
 
 /// A title, and the name and the summary of each command below it.
-type Group = (&'static str, &'static [(&'static str, &'static str)]);
+type CommandGroup = (&'static str, &'static [(&'static str, &'static str)]);
 
 /// Returns the form that fits one screen. It has only the names of the less common commands.
 pub(super) fn concise(styles: &Styles) -> String {
@@ -41,7 +41,7 @@ fn section(title: &str, commands: &[(&str, &str)], styles: &Styles) -> String {
 const ABOUT: &str = "Tenure is a fault-tolerant coordination service and task queue.";
 
 /// The commands that most users need.
-pub(super) const EVERYDAY: [Group; 4] = [
+pub(super) const EVERYDAY: [CommandGroup; 4] = [
     (
         "Start",
         &[
@@ -76,7 +76,7 @@ pub(super) const EVERYDAY: [Group; 4] = [
 ];
 
 /// All other commands, by subject.
-pub(super) const OTHERS: [Group; 6] = [
+pub(super) const OTHERS: [CommandGroup; 6] = [
     (
         "Task",
         &[

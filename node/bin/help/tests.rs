@@ -56,7 +56,7 @@ fn the_overview_has_every_command_once_and_fits_a_screen() {
 #[test]
 fn the_long_flag_adds_the_global_options_to_the_overview() {
     for (line, has_options) in [("tenure", false), ("tenure -h", false), ("tenure --help", true)] {
-        let form = Form::of(words(line).into_iter().map(Into::into));
+        let form = HelpLength::of(words(line).into_iter().map(Into::into));
         let printed = form.apply(Cli::command()).try_get_matches_from(words(line)).unwrap_err();
         let rest = printed.to_string().strip_prefix(&help("", false)).expect("the overview is first").to_owned();
         assert_eq!(rest.contains("--token-file"), has_options, "{line}");
@@ -83,7 +83,7 @@ fn every_command_has_examples_that_are_valid() {
 #[test]
 fn the_examples_come_between_the_description_and_the_usage() {
     let tenure = Cli::command();
-    let mut parser = Form::WithOptions.apply(Cli::command());
+    let mut parser = HelpLength::WithOptions.apply(Cli::command());
     for (path, _) in below(&tenure) {
         for flag in ["-h", "--help"] {
             let text =
@@ -105,7 +105,7 @@ fn the_settings_of_a_node_are_grouped() {
 
 #[test]
 fn the_long_help_keeps_the_possible_values_on_one_line() {
-    let mut parser = Form::WithOptions.apply(Cli::command());
+    let mut parser = HelpLength::WithOptions.apply(Cli::command());
     let text = parser.try_get_matches_from_mut(words("tenure dev --help")).unwrap_err().to_string();
     assert!(text.lines().any(|line| line.trim() == "[possible values: dev, lan, wan]"), "{text}");
 }

@@ -118,7 +118,7 @@ mod tests {
         let (path, moved) = (folder.path().join("audit.log"), folder.path().join("audit.log.1"));
         std::fs::write(&path, "earlier\n").unwrap();
         let log = AuditLog::start(path.clone()).unwrap();
-        let event = |node: &str| audit::Event::NodeLeft { node: node.into(), name: "n1".into() };
+        let event = |node: &str| audit::AuditEvent::NodeLeft { node: node.into(), name: "n1".into() };
         audit::record(&event("first"));
         let has = |path: &Path, text: &str| std::fs::read_to_string(path).unwrap_or_default().contains(text);
         while !has(&path, "first") {

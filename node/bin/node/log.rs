@@ -26,7 +26,7 @@ use super::line_queue::LineQueue;
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Format {
+pub(crate) enum LogFormat {
     /// Plain text.
     Pretty,
     /// One JSON object per line.
@@ -34,7 +34,7 @@ pub(crate) enum Format {
 }
 
 /// Starts logging.
-pub(crate) fn start(format: Format, output: &Output) -> Result<(), Diagnostic> {
+pub(crate) fn start(format: LogFormat, output: &Output) -> Result<(), Diagnostic> {
     let filter = filter(if output.is_quiet() { "warn" } else { "info" })?;
     let report = |count: u64| tracing::warn!(count, "lines of this log were dropped, because stderr did not take them");
     let queue = LineQueue::start(io::stderr(), report)
@@ -44,11 +44,11 @@ pub(crate) fn start(format: Format, output: &Output) -> Result<(), Diagnostic> {
     // The subscriber would print its own errors directly to stderr.
     let builder =
         tracing_subscriber::fmt().with_env_filter(filter).with_ansi(output.has_color_err()).log_internal_errors(false);
-    let builder = builder.with_writer(move || Lines(format));
+    let builder = builder.with_writer(move || LineWriter(format));
     // A subscriber that is already installed stays.
     let _ = match format {
-        Format::Pretty => builder.with_target(false).fmt_fields(EscapedFields).try_init(),
-        Format::Json => builder.json().flatten_event(true).try_init(),
+        LogFormat::Pretty => builder.with_target(false).fmt_fields(EscapedFields).try_init(),
+        LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };
     Ok(())
 }
@@ -135,13 +135,13 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
 }
 
 /// The writer of the subscriber, which writes each line at once.
-struct Lines(Format);
+struct LineWriter(LogFormat);
 
-impl io::Write for Lines {
+impl io::Write for LineWriter {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         push(match self.0 {
-            Format::Pretty => line.to_vec(),
-            Format::Json => escaping::json(&without_secrets(&String::from_utf8_lossy(line))).as_bytes().to_vec(),
+            LogFormat::Pretty => line.to_vec(),
+            LogFormat::Json => escaping::json(&without_secrets(&String::from_utf8_lossy(line))).as_bytes().to_vec(),
         });
         Ok(line.len())
     }

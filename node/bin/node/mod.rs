@@ -31,7 +31,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::audit_log::AuditLog;
 use self::notify::Notifier;
-use self::traces::Export;
+use self::traces::SpanExport;
 use crate::sources::Sources;
 
 /// A verb of `node`, or the flags of a node to run.
@@ -208,7 +208,7 @@ pub(crate) struct StartArgs {
     drain: Duration,
     /// Format of log lines
     #[arg(long, env = "TENURE_LOG_FORMAT", value_enum, default_value = "pretty")]
-    log_format: crate::node::log::Format,
+    log_format: crate::node::log::LogFormat,
     /// Require a token from local HTTP clients too, except on the Unix socket. Needs --secret, because other users of
     /// the machine could otherwise connect as if they were a node
     #[arg(long, env = "TENURE_REQUIRE_TOKEN")]
@@ -307,10 +307,10 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     // A service manager sends SIGHUP to all of its nodes, also to those that have nothing to read again.
     let reads_again = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
     // From here on, a signal does not end the process by itself.
-    let mut signals = Signals::new(reads_again)?;
+    let mut signals = ShutdownSignals::new(reads_again)?;
     // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
     let mut hangups = if reads_again { signal(SignalKind::hangup()).ok() } else { None };
-    let traces = Export::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
+    let traces = SpanExport::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
     let start = traces.enable_on(builder(args)).start();
     let node = tokio::select! {
         node = start => node.map_err(|error| error.diagnostic().clone())?,
@@ -511,7 +511,7 @@ fn builder(args: StartArgs) -> tenure::Builder {
 }
 
 /// The signals that ask a process to end.
-struct Signals {
+struct ShutdownSignals {
     interrupt: Signal,
     terminate: Signal,
     /// Counts only once, because a shell and the kernel may both report that the terminal was closed.
@@ -520,7 +520,7 @@ struct Signals {
     needs_closed_terminal: bool,
 }
 
-impl Signals {
+impl ShutdownSignals {
     fn new(reads_again: bool) -> Result<Self, Diagnostic> {
         let listen = |kind| {
             signal(kind)

@@ -4,13 +4,13 @@ use api::diagnostic::Diagnostic;
 use tenure::Builder;
 
 /// The export of the spans of this process. Without a collector, it does nothing.
-pub(crate) struct Export {
+pub(crate) struct SpanExport {
     #[cfg(feature = "otel")]
     provider: Option<opentelemetry_sdk::trace::SdkTracerProvider>,
 }
 
 #[cfg(feature = "otel")]
-impl Export {
+impl SpanExport {
     /// Begins the export, if a collector is named. `name` is that of the node.
     pub(crate) fn start(name: Option<String>) -> Result<Self, Diagnostic> {
         use api::diagnostic::Code;
@@ -56,7 +56,7 @@ impl Export {
 }
 
 #[cfg(not(feature = "otel"))]
-impl Export {
+impl SpanExport {
     pub(crate) fn start(_name: Option<String>) -> Result<Self, Diagnostic> {
         if is_wanted(variable) {
             tracing::warn!(

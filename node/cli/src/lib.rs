@@ -17,4 +17,4 @@ pub mod shell;
 pub mod start;
 pub mod tasks;
 
-pub use start::{Running, Start, explain, top};
+pub use start::{CommandFuture, Start, explain, top};

@@ -17,12 +17,12 @@ use crate::tasks;
 use crate::tasks::task_name::TaskName;
 
 /// A command that runs until it has its exit code.
-pub type Running<'a> = LocalBoxFuture<'a, Result<Exit, Diagnostic>>;
+pub type CommandFuture<'a> = LocalBoxFuture<'a, Result<Exit, Diagnostic>>;
 
 /// The arguments of a command.
 pub trait Start {
     /// Returns the work of the command.
-    fn start(self, frame: &Frame) -> Running<'_>;
+    fn start(self, frame: &Frame) -> CommandFuture<'_>;
 }
 
 /// Implements [`Start`] for the arguments of commands, with the functions that run them.
@@ -30,7 +30,7 @@ pub trait Start {
 macro_rules! commands {
     ($($arguments:ty => $run:path,)*) => {$(
         impl $crate::start::Start for $arguments {
-            fn start(self, frame: &$crate::shell::frame::Frame) -> $crate::start::Running<'_> {
+            fn start(self, frame: &$crate::shell::frame::Frame) -> $crate::start::CommandFuture<'_> {
                 Box::pin($run(self, frame))
             }
         }
@@ -60,7 +60,7 @@ commands! {
     coordination::shards::Args => coordination::shards::run,
     keys::kv::Verb => keys::kv::run,
     keys::zookeeper::Import => keys::zookeeper::import,
-    keys::zookeeper::Export => keys::zookeeper::export,
+    keys::zookeeper::ExportTarget => keys::zookeeper::export,
     tasks::kind::Verb => tasks::kind::run,
     tasks::limit::Verb => tasks::limit::run,
     tasks::map::job::Verb => tasks::map::job::run,
@@ -75,12 +75,12 @@ commands! {
 
 /// Starts `tenure top`, which has no arguments.
 #[must_use]
-pub fn top(frame: &Frame) -> Running<'_> {
+pub fn top(frame: &Frame) -> CommandFuture<'_> {
     Box::pin(cluster::top::run(frame))
 }
 
 /// Starts `tenure explain`.
 #[must_use]
-pub fn explain(task: TaskName, frame: &Frame) -> Running<'_> {
+pub fn explain(task: TaskName, frame: &Frame) -> CommandFuture<'_> {
     Box::pin(tasks::explain::run(task, frame))
 }

@@ -10,7 +10,7 @@ pub mod process_table;
 
 cli::commands! {
     bench::Args => bench::run,
-    bench::primitives::Holder => bench::primitives::hold,
+    bench::primitives::HoldArgs => bench::primitives::hold,
     demo::Args => demo::run,
     dev::Args => dev::run,
 }

@@ -14,10 +14,10 @@ use parking_lot::Mutex;
 
 /// A handle with which another thread can abort one [`Launch`](crate::Launch).
 #[derive(Clone, Debug, Default)]
-pub struct Abort(Arc<Mutex<Stage>>);
+pub struct Abort(Arc<Mutex<AbortStage>>);
 
 #[derive(Debug, Default)]
-enum Stage {
+enum AbortStage {
     #[default]
     Pending,
     /// The pipe gets the id of the child, or closes if there is no child.
@@ -32,12 +32,12 @@ impl Abort {
         // The lock keeps the starting thread from returning the child, so no caller can collect it meanwhile.
         let mut stage = self.0.lock();
         let mut id = [0; size_of::<i32>()];
-        if let Stage::Starting(pipe) = &mut *stage
+        if let AbortStage::Starting(pipe) = &mut *stage
             && pipe.read_exact(&mut id).is_ok()
         {
             let _ = killpg(Pid::from_raw(i32::from_ne_bytes(id)), Signal::SIGKILL);
         }
-        *stage = Stage::Aborted;
+        *stage = AbortStage::Aborted;
     }
 
     /// Calls `start`, unless the launch was aborted. The child must write its id to the pipe as soon as it leads its
@@ -45,12 +45,12 @@ impl Abort {
     pub(crate) fn guard<T>(&self, start: impl FnOnce(BorrowedFd<'_>) -> io::Result<T>) -> io::Result<T> {
         let (reader, writer) = io::pipe()?;
         match &mut *self.0.lock() {
-            Stage::Aborted => return Err(Errno::ECANCELED.into()),
-            stage => *stage = Stage::Starting(reader),
+            AbortStage::Aborted => return Err(Errno::ECANCELED.into()),
+            stage => *stage = AbortStage::Starting(reader),
         }
         let started = start(writer.as_fd());
         drop(writer);
-        *self.0.lock() = Stage::Finished;
+        *self.0.lock() = AbortStage::Finished;
         started
     }
 }

@@ -54,7 +54,7 @@ pub struct Launch<'a> {
     /// program runs. If the program cannot be started after that, the negative id follows.
     pub announce_to: Option<BorrowedFd<'a>>,
     /// The mark of the child and its descendants. The fallback sets none.
-    pub mark: Option<Mark>,
+    pub mark: Option<ProcessMark>,
     /// The handle that aborts this start.
     pub abort: Abort,
 }
@@ -69,9 +69,9 @@ impl Launch<'_> {
 
 /// A number that all descendants of a child inherit. It identifies them in any session, also after their parents have ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark(pub(crate) u64);
+pub struct ProcessMark(pub(crate) u64);
 
-impl Mark {
+impl ProcessMark {
     /// Creates a mark from the lower 62 bits of a random number. As a limit, it is above any real one, and not infinite.
     #[must_use]
     pub fn new(number: u64) -> Self {

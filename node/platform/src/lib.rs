@@ -42,9 +42,9 @@ use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
 
 pub use self::abort::Abort;
-pub use self::launch::{Command, Launch, Mark, end_with_this_thread};
+pub use self::launch::{Command, Launch, ProcessMark, end_with_this_thread};
 pub use self::linger::Linger;
-pub use self::sample::Sample;
+pub use self::sample::ProcessSample;
 pub use self::session::{InnerSession, ProcessSession};
 
 #[cfg(not(any(target_os = "linux", target_os = "macos")))]
@@ -58,7 +58,7 @@ pub trait System: Sync {
     // Files
 
     /// Returns the identity and the space of a file. Follows links.
-    fn stat(&self, path: &Path) -> io::Result<Stat>;
+    fn stat(&self, path: &Path) -> io::Result<FileStat>;
 
     /// Returns an error unless the effective user of this process has this access to a path.
     fn check_access(&self, path: &Path, access: AccessFlags) -> io::Result<()>;
@@ -94,7 +94,7 @@ pub trait System: Sync {
     fn abstract_address(&self, name: &[u8]) -> io::Result<net::SocketAddr>;
 
     /// Returns the process at the other end of a socket.
-    fn peer(&self, stream: &UnixStream) -> io::Result<Peer>;
+    fn peer(&self, stream: &UnixStream) -> io::Result<SocketPeer>;
 
     /// Returns the known TCP listeners of this machine that have this port.
     fn listeners(&self, port: u16) -> Vec<Listener>;
@@ -193,12 +193,12 @@ pub trait System: Sync {
 
     /// Returns the ids of the other sessions that have a process with this mark, or a child of a session's process, and
     /// so on. The fallback knows none.
-    fn inner_sessions(&self, _leader: Pid, _mark: Mark) -> Vec<Pid> {
+    fn inner_sessions(&self, _leader: Pid, _mark: ProcessMark) -> Vec<Pid> {
         Vec::new()
     }
 
     /// Kills all visible processes that have one of these marks. The fallback knows none.
-    fn kill_marked(&self, _marks: &BTreeSet<Mark>) {}
+    fn kill_marked(&self, _marks: &BTreeSet<ProcessMark>) {}
 
     /// Removes the mark that this process has inherited.
     fn remove_own_mark(&self) {}
@@ -228,12 +228,13 @@ pub trait System: Sync {
     }
 
     /// Measures a session and its inner ones. This blocks while one of their processes hangs in the kernel.
-    fn sample(&self, _leader: Pid, _mark: Option<Mark>) -> Option<Sample> {
+    fn sample(&self, _leader: Pid, _mark: Option<ProcessMark>) -> Option<ProcessSample> {
         None
     }
 
-    /// Returns the bytes that the processes of a [`Sample`] own, with each shared page counted once. Their command has
-    /// started at `begun`, so older files are not theirs. This may block, and its cost grows with the memory.
+    /// Returns the bytes that the processes of a [`ProcessSample`] own, with each shared page counted once. Their
+    /// command has started at `begun`, so older files are not theirs. This may block, and its cost grows with the
+    /// memory.
     fn own_memory(&self, _processes: &[Pid], _begun: SystemTime) -> Option<u64> {
         None
     }
@@ -258,7 +259,7 @@ pub type SignalReader = Box<dyn Fn() -> Option<Signal>>;
 /// The identity and the space of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Stat {
+pub struct FileStat {
     /// The device and the inode.
     pub identity: (u64, u64),
     /// The space on the disk, in blocks of 512 bytes.
@@ -268,7 +269,7 @@ pub struct Stat {
 /// The process at the other end of a Unix socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Peer {
+pub struct SocketPeer {
     /// The id of its user.
     pub user: u32,
     /// The process id.

@@ -37,20 +37,20 @@ pub fn is_cut(address: SocketAddr) -> bool {
 
 /// Opens a connection. Behind a partition, it neither succeeds nor is refused.
 pub async fn connect(address: SocketAddr) -> std::io::Result<TcpStream> {
-    Gate { peer: Some(address), delay: None }.opened().await;
+    PartitionGate { peer: Some(address), delay: None }.opened().await;
     crate::segment_size::connect(address).await
 }
 
 /// The gate of a connection, which is closed during a partition. Only the side that has dialled knows the port of the
 /// other node, so that side stops both reading and writing.
 #[derive(Debug)]
-pub struct Gate {
+pub struct PartitionGate {
     /// `None` if the gate is always open.
     peer: Option<SocketAddr>,
     delay: Option<Pin<Box<Sleep>>>,
 }
 
-impl Gate {
+impl PartitionGate {
     /// Returns the gate of a connection.
     #[must_use]
     pub fn of(stream: &TcpStream) -> Self {

@@ -19,7 +19,7 @@ use rustix::fs::{FallocateFlags, fallocate};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::{Launch, Listener, Peer, Process, SignalReader, Stat, System, Timer, lower_open_files, uptime};
+use super::{FileStat, Launch, Listener, Process, SignalReader, SocketPeer, System, Timer, lower_open_files, uptime};
 
 /// The system without the calls of Linux.
 pub(super) struct Portable;
@@ -31,8 +31,8 @@ impl System for Portable {
         Ok(Box::new(RuntimeTimer { deadline }))
     }
 
-    fn stat(&self, path: &Path) -> io::Result<Stat> {
-        fs::metadata(path).map(|file| Stat { identity: (file.dev(), file.ino()), blocks: file.blocks() })
+    fn stat(&self, path: &Path) -> io::Result<FileStat> {
+        fs::metadata(path).map(|file| FileStat { identity: (file.dev(), file.ino()), blocks: file.blocks() })
     }
 
     fn check_access(&self, path: &Path, access: AccessFlags) -> io::Result<()> {
@@ -61,7 +61,7 @@ impl System for Portable {
         Err(needs_linux("a socket without a file"))
     }
 
-    fn peer(&self, _: &UnixStream) -> io::Result<Peer> {
+    fn peer(&self, _: &UnixStream) -> io::Result<SocketPeer> {
         Err(needs_linux("finding the process behind a socket"))
     }
 

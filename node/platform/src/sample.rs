@@ -10,7 +10,7 @@ use nix::unistd::Pid;
 /// [`System::own_memory`](crate::System::own_memory) tells these apart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Sample {
+pub struct ProcessSample {
     /// The processor time of the processes, and of the children that they have collected.
     pub cpu_time: Duration,
     /// The anonymous memory of the largest process, in bytes.

@@ -10,7 +10,7 @@ use nix::libc::{STDERR_FILENO, STDIN_FILENO, STDOUT_FILENO};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::{Pid, getpgid, getppid, setpgid, setsid};
 
-use crate::{Mark, system};
+use crate::{ProcessMark, system};
 
 /// The processes of one session. The fallback knows only those in the process group of the leader.
 #[derive(Clone, Copy, Debug)]
@@ -64,7 +64,7 @@ impl ProcessSession {
 
     /// Returns the sessions that processes of this one have started, directly or not. `mark` is that of the leader.
     #[must_use]
-    pub fn inner(self, mark: Mark) -> Vec<InnerSession> {
+    pub fn inner(self, mark: ProcessMark) -> Vec<InnerSession> {
         let known = |leader| InnerSession { leader, begun: system().process(leader).map(|leader| leader.begun) };
         system().inner_sessions(self.leader, mark).into_iter().map(known).collect()
     }

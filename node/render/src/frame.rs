@@ -13,11 +13,11 @@ use sha2::{Digest, Sha256};
 
 /// One drawn frame: a palette index per pixel, row by row. Index zero is the set itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Frame {
+pub struct RenderedFrame {
     pixels: Vec<u8>,
 }
 
-impl Frame {
+impl RenderedFrame {
     /// Draws frame `number` of [`FRAMES`]. Returns `None` if there is no such frame. It takes at most about a second,
     /// so it cannot be stopped before the end.
     #[must_use]
@@ -130,14 +130,14 @@ mod tests {
         let golden: Vec<_> = golden().collect();
         assert_eq!(golden.len(), FRAMES as usize);
         for number in [0, 20, 47] {
-            let frame = Frame::draw(number).expect("there is such a frame");
+            let frame = RenderedFrame::draw(number).expect("there is such a frame");
             assert_eq!(frame.sha256(), golden[number as usize], "frame {number}");
         }
     }
 
     #[test]
     fn there_is_no_frame_beyond_the_last() {
-        assert_eq!(Frame::draw(FRAMES), None);
+        assert_eq!(RenderedFrame::draw(FRAMES), None);
     }
 
     #[test]
@@ -153,7 +153,7 @@ mod tests {
     fn print_the_golden_sums() {
         for number in 0..FRAMES {
             let started = std::time::Instant::now();
-            let frame = Frame::draw(number).expect("there is such a frame");
+            let frame = RenderedFrame::draw(number).expect("there is such a frame");
             eprintln!("{number} {:?}", started.elapsed());
             println!("{}  frame-{number:02}", frame.sha256());
         }

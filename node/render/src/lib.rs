@@ -3,7 +3,7 @@
 mod frame;
 pub mod picture;
 
-pub use frame::{FRAMES, Frame, HEIGHT, WIDTH, golden};
+pub use frame::{FRAMES, HEIGHT, RenderedFrame, WIDTH, golden};
 
 /// The kind of task that draws one frame.
 pub const KIND: &str = "tenure.render";

@@ -8,11 +8,11 @@
 
 use std::io::Cursor;
 
-use super::{FRAMES, Frame, HEIGHT, WIDTH};
+use super::{FRAMES, HEIGHT, RenderedFrame, WIDTH};
 
 /// Encodes a frame as a PNG file with a palette.
 #[must_use]
-pub fn encode(frame: &Frame) -> Vec<u8> {
+pub fn encode(frame: &RenderedFrame) -> Vec<u8> {
     png(WIDTH, HEIGHT, frame.pixels())
 }
 
@@ -21,7 +21,7 @@ pub fn encode(frame: &Frame) -> Vec<u8> {
 /// # Errors
 ///
 /// The reason in words, if the file is anything else.
-pub fn decode(file: &[u8]) -> Result<Frame, String> {
+pub fn decode(file: &[u8]) -> Result<RenderedFrame, String> {
     let mut reader = png::Decoder::new_with_limits(Cursor::new(file), png::Limits { bytes: DECODE_MAX })
         .read_info()
         .map_err(|error| format!("not a picture: {error}"))?;
@@ -36,13 +36,13 @@ pub fn decode(file: &[u8]) -> Result<Frame, String> {
     }
     let mut pixels = vec![0; WIDTH * HEIGHT];
     reader.next_frame(&mut pixels).map_err(|error| format!("a damaged picture: {error}"))?;
-    Frame::from_pixels(pixels).ok_or_else(|| "the picture does not have the size of a frame".to_owned())
+    RenderedFrame::from_pixels(pixels).ok_or_else(|| "the picture does not have the size of a frame".to_owned())
 }
 
 /// Returns a sheet with all frames, at a quarter of their width and height, in rows of [`COLUMNS`]. The place of a
 /// missing frame stays dark.
 #[must_use]
-pub fn contact_sheet(frames: &[Option<Frame>]) -> Vec<u8> {
+pub fn contact_sheet(frames: &[Option<RenderedFrame>]) -> Vec<u8> {
     let rows = (FRAMES as usize).div_ceil(COLUMNS);
     let (wide, high) = (COLUMNS * (THUMB.0 + GAP) + GAP, rows * (THUMB.1 + GAP) + GAP);
     let mut sheet = vec![0; wide * high];
@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn a_frame_survives_its_file() {
-        let frame = Frame::draw(30).expect("there is such a frame");
+        let frame = RenderedFrame::draw(30).expect("there is such a frame");
         let file = encode(&frame);
         assert!(file.len() < 256 * 1024, "a result of {} bytes", file.len());
         assert_eq!(decode(&file), Ok(frame));
@@ -115,14 +115,14 @@ mod tests {
     fn what_is_no_frame_is_refused_in_words() {
         assert!(decode(b"hello").unwrap_err().contains("not a picture"));
         assert!(decode(&contact_sheet(&[])).unwrap_err().contains("not a frame"));
-        let mut file = encode(&Frame::draw(30).expect("there is such a frame"));
+        let mut file = encode(&RenderedFrame::draw(30).expect("there is such a frame"));
         file.truncate(file.len() / 2);
         assert!(decode(&file).is_err());
     }
 
     #[test]
     fn a_missing_frame_leaves_its_place_dark() {
-        let frame = Frame::draw(30).expect("there is such a frame");
+        let frame = RenderedFrame::draw(30).expect("there is such a frame");
         assert_ne!(contact_sheet(&[None, Some(frame.clone())]), contact_sheet(&[Some(frame), None]));
     }
 }

@@ -21,7 +21,7 @@ use std::time::Duration;
 use actors::KeptSession;
 use api::diagnostic::Diagnostic;
 use futures_util::future::BoxFuture;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::bounds::Quota;
 use protocol::state::{
     Answer, ClientEnd, NodeView, OpenSession, Operation, PrefixQuota, Query, RightId, RightLine, Room, SessionView,
@@ -100,7 +100,7 @@ pub struct Client {
 
 /// A function that sees each call before it is sent, and may ask for its result.
 #[doc(hidden)]
-pub type Witness = fn(&Work) -> Option<OnResult>;
+pub type Witness = fn(&CallWork) -> Option<OnResult>;
 
 /// The receiver of the result of a call. It is dropped without a result if the caller stops waiting.
 #[doc(hidden)]
@@ -122,13 +122,13 @@ struct Memo {
     #[cfg(feature = "ractor-0-16")]
     proxies: crate::actors::singleton::Proxies,
     #[cfg(feature = "ractor-0-16")]
-    sharded: crate::actors::sharded::Kinds,
+    sharded: crate::actors::sharded::ShardedKinds,
 }
 
 /// Transport of calls to the client state machine, which may run in this process or behind a connection.
 pub trait Backend: Send + Sync + 'static {
     /// Executes the work, or returns an error after `timeout`.
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>>;
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>>;
 
     /// Opens a session and renews it until it is ended.
     fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>>;
@@ -401,7 +401,7 @@ impl Client {
     }
 
     #[cfg(feature = "ractor-0-16")]
-    pub(crate) fn sharded_kinds(&self) -> &crate::actors::sharded::Kinds {
+    pub(crate) fn sharded_kinds(&self) -> &crate::actors::sharded::ShardedKinds {
         &self.memo.sharded
     }
 
@@ -420,7 +420,7 @@ impl Client {
         Self { shared: Arc::default(), ..self.clone() }
     }
 
-    async fn call(&self, mut work: Work, mut timeout: Duration) -> Result<Answer, Error> {
+    async fn call(&self, mut work: CallWork, mut timeout: Duration) -> Result<Answer, Error> {
         if !self.memo.version.covers(compat::needed_by(&work)) {
             let began = tokio::time::Instant::now();
             work = Box::pin(compat::adapt(self, work, timeout)).await?;
@@ -430,7 +430,7 @@ impl Client {
     }
 
     /// Sends work whatever the version of the cluster is. A refusal is an error.
-    fn send(&self, work: Work, timeout: Duration) -> impl Future<Output = Result<Answer, Error>> + Send {
+    fn send(&self, work: CallWork, timeout: Duration) -> impl Future<Output = Result<Answer, Error>> + Send {
         let on_result = self.witness.and_then(|witness| witness(&work));
         let call = self.backend.call(work, timeout);
         async move {
@@ -465,7 +465,7 @@ pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
 }
 
 /// Repeats a request until the cluster answers it. A repetition must do no harm. Cancellation safe.
-pub(crate) async fn until_answered(client: &Client, work: Work) -> Result<Answer, Error> {
+pub(crate) async fn until_answered(client: &Client, work: CallWork) -> Result<Answer, Error> {
     loop {
         match client.call(work.clone(), LONG).await {
             Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
@@ -523,10 +523,10 @@ mod tests {
             std::future::ready(Some(Version::NEWEST)).boxed()
         }
 
-        fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        fn call(&self, work: CallWork, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
             // A later attempt of a task does not begin before it knows that there is no checkpoint.
             let answer = match work {
-                Work::Read(protocol::state::Query::Checkpoint(_), _) => {
+                CallWork::Read(protocol::state::Query::Checkpoint(_), _) => {
                     Ok(Answer::Value { found: None, at: protocol::Revision(0) })
                 }
                 _ => Err(Error::Busy),

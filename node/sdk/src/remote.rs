@@ -12,7 +12,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::secret_files;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{CallError, Work};
+use protocol::client::{CallError, CallWork};
 use protocol::state::{Answer, OpenSession};
 use protocol::{NodeId, Profile, SessionId};
 use security::Keyring;
@@ -127,19 +127,19 @@ impl Client {
             let peers = nodes.filter(|node| cluster.is_some() && remote.cluster_of(*node) == cluster).collect();
             Some(Look { cluster, peers, own: None })
         });
-        Ok(Self::new(Arc::new(Outside { remote, watch_client }), profile))
+        Ok(Self::new(Arc::new(RemoteBackend { remote, watch_client }), profile))
     }
 }
 
 /// Backend that passes calls to the client state machine of this process. It lives as long as the last clone of the
 /// client.
-struct Outside {
+struct RemoteBackend {
     remote: Arc<Remote>,
     watch_client: WatchClient,
 }
 
-impl Backend for Outside {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+impl Backend for RemoteBackend {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         async move { self.explain(self.remote.client().call(work, timeout).await) }.boxed()
     }
 
@@ -177,7 +177,7 @@ impl Backend for Outside {
     }
 }
 
-impl Outside {
+impl RemoteBackend {
     fn explain<T>(&self, result: Result<T, CallError>) -> Result<T, Error> {
         match (result.map_err(Error::from), self.remote.refusal()) {
             // No node has ever accepted this client, so the client could wait forever. The refusal is the better error.

@@ -9,14 +9,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::store::spare::{self, Shortage};
+use actors::store::spare::{self, DiskShortage};
 use membership::Membership;
 use protocol::{Incarnation, NodeId, TaskId};
 use security::{Keyring, unix_time};
 use tokio::sync::watch;
 
 use crate::cluster::symptoms::Symptoms;
-use crate::cluster::unheard_voters::Process;
+use crate::cluster::unheard_voters::VoterProcess;
 use crate::files::store::StoreFault;
 use crate::files::{Files, LostOutputs};
 
@@ -33,7 +33,7 @@ pub(crate) struct Alarms {
     /// list them.
     pub(crate) nodes_down: Option<u16>,
     /// On the master: the voters that do not answer it, or take no entries.
-    pub(crate) unheard_voters: BTreeSet<Process>,
+    pub(crate) unheard_voters: BTreeSet<VoterProcess>,
     /// The number of needed outputs that only this node has, if there are any.
     pub(crate) sole_outputs: Option<u32>,
     /// The needed outputs that this node has found at no place.
@@ -105,7 +105,7 @@ fn parse_disk_use(text: &str) -> Option<DiskUse> {
     Some(DiskUse { percent: percent.parse().ok()?, total_mib: total_mib.parse().ok()? })
 }
 
-fn parse_process(text: &str) -> Option<Process> {
+fn parse_process(text: &str) -> Option<VoterProcess> {
     let (node, incarnation) = text.split_once('.')?;
     Some((NodeId(u64::from_str_radix(node, 16).ok()?), Incarnation(incarnation.parse().ok()?)))
 }
@@ -172,7 +172,7 @@ fn measure_disk(folder: &Path) -> Option<(DiskUse, Option<u8>)> {
     let disk = platform::conditions::measure_disk(folder).ok()?;
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
     let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
-    let is_short = Shortage::of(folder, 0).exists() || spare::is_short(folder);
+    let is_short = DiskShortage::of(folder, 0).exists() || spare::is_short(folder);
     let alarm = (is_tight || is_short).then(|| percent.max(used_percent(disk.f_favail, disk.f_files)));
     Some((DiskUse { percent, total_mib: disk.f_blocks.saturating_mul(disk.f_frsize) >> 20 }, alarm))
 }

@@ -13,7 +13,7 @@
 
 use std::path::{Path, PathBuf};
 
-use actors::store::Note;
+use actors::store::NoteFile;
 use api::diagnostic::{Code, Diagnostic};
 
 /// The path of the file.
@@ -44,8 +44,8 @@ impl NameFile {
     }
 
     /// Returns the file with its content, ready to be written.
-    pub fn note(&self, cluster: &str) -> Note {
-        Note { path: self.0.clone(), text: format!("{cluster}\n") }
+    pub fn note(&self, cluster: &str) -> NoteFile {
+        NoteFile { path: self.0.clone(), text: format!("{cluster}\n") }
     }
 
     /// Writes the name if the file is missing or contains no name.

@@ -18,37 +18,37 @@ use membership::{Config, Event, EventStream, MemberState, Membership, Timing, Vi
 use protocol::effects::Part;
 use protocol::{ClusterId, NodeId, Profile};
 use sdk::error::StartError;
-use security::{Keyring, Keys, audit};
+use security::{KeySet, Keyring, audit};
 use tokio::sync::watch;
 
 use crate::cluster::alarms::{Alarms, INTERVAL};
 use crate::cluster::mass_loss::MassLoss;
-use crate::cluster::member_file::Known;
+use crate::cluster::member_file::SavedMember;
 use crate::cluster::member_tags::{
     CLUSTER, EPHEMERAL, HTTP, NAME, OBSERVER, PART, foreign_cluster, part, part_word, presences, row, rows,
 };
 use crate::cluster::members::Sightings;
-use crate::cluster::node_access::{Identity, Member};
+use crate::cluster::node_access::{Member, NodeIdentity};
 use crate::cluster::secrets;
 use crate::start_errors;
 
 /// The settings of a node that membership needs.
-pub(crate) struct Settings<'a> {
+pub(crate) struct GossipSettings<'a> {
     pub(crate) profile: Profile,
     /// The address to listen at.
     pub(crate) listen: SocketAddr,
     /// The addresses of the join list.
     pub(crate) join: &'a JoinAddresses,
     /// Members that were stored before the restart.
-    pub(crate) known: &'a [Known],
+    pub(crate) known: &'a [SavedMember],
     pub(crate) keyring: Option<&'a Arc<Keyring>>,
     pub(crate) is_insecure: bool,
 }
 
 /// Starts membership at the same address as the links, but with UDP.
 pub(crate) fn start(
-    identity: &Identity,
-    settings: &Settings<'_>,
+    identity: &NodeIdentity,
+    settings: &GossipSettings<'_>,
     tags: BTreeMap<String, String>,
 ) -> Result<(Membership, EventStream), StartError> {
     let config = Config {
@@ -68,7 +68,11 @@ pub(crate) fn start(
 }
 
 /// Passes new addresses of the join list to membership, as long as the node runs.
-pub(crate) async fn follow_names(mut join: watch::Receiver<JoinAddresses>, known: Vec<Known>, membership: Membership) {
+pub(crate) async fn follow_names(
+    mut join: watch::Receiver<JoinAddresses>,
+    known: Vec<SavedMember>,
+    membership: Membership,
+) {
     while join.changed().await.is_ok() {
         let seeds = seeds(&join.borrow_and_update(), &known);
         membership.set_seeds(seeds);
@@ -77,7 +81,7 @@ pub(crate) async fn follow_names(mut join: watch::Receiver<JoinAddresses>, known
 
 /// Returns the tags that this node sends to the other members. `ids` has the public names of its secrets.
 pub(crate) fn tags(
-    identity: &Identity,
+    identity: &NodeIdentity,
     cluster: ClusterId,
     part: Part,
     ids: Option<String>,
@@ -112,7 +116,7 @@ pub(crate) async fn pass_on(
     mut mastership: watch::Receiver<KnownMaster>,
     sightings: Arc<Sightings>,
 ) {
-    let mut reporter = Reporter {
+    let mut reporter = MemberEventForwarder {
         membership_feed,
         cluster: mastership.borrow_and_update().cluster,
         foreigners: BTreeSet::new(),
@@ -138,7 +142,7 @@ pub(crate) async fn pass_on(
 }
 
 /// Converts membership events into updates for the actors.
-struct Reporter {
+struct MemberEventForwarder {
     membership_feed: MembershipFeed,
     /// The cluster of this node.
     cluster: ClusterId,
@@ -148,7 +152,7 @@ struct Reporter {
     reported: BTreeSet<NodeId>,
 }
 
-impl Reporter {
+impl MemberEventForwarder {
     fn tell(&mut self, event: Event) {
         match event {
             Event::Snapshot(view) => self.catch_up(&view),
@@ -241,9 +245,9 @@ pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
 /// Sends the cluster, the role, the secrets and the alarms of this node to the other members, and announces the master
 /// if it is this node.
 pub(crate) async fn show(
-    identity: Identity,
+    identity: NodeIdentity,
     mut mastership: watch::Receiver<KnownMaster>,
-    mut keys: Option<watch::Receiver<Arc<Keys>>>,
+    mut keys: Option<watch::Receiver<Arc<KeySet>>>,
     mut alarms: watch::Receiver<Alarms>,
     membership: Membership,
 ) {
@@ -328,15 +332,15 @@ fn record(event: &Event) {
     let event = match event {
         Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
             let ((node, name), address) = (facts(member), member.link.to_string());
-            audit::Event::NodeJoined { node, name, address }
+            audit::AuditEvent::NodeJoined { node, name, address }
         }
         Event::Left(member) => {
             let (node, name) = facts(member);
-            audit::Event::NodeLeft { node, name }
+            audit::AuditEvent::NodeLeft { node, name }
         }
         Event::Failed(member) => {
             let (node, name) = facts(member);
-            audit::Event::NodeLost { node, name }
+            audit::AuditEvent::NodeLost { node, name }
         }
         _ => return,
     };
@@ -345,7 +349,7 @@ fn record(event: &Event) {
 
 /// Returns the addresses at which this node looks for others. Those of the join list come first, because membership
 /// uses only a limited number.
-fn seeds(join: &JoinAddresses, known: &[Known]) -> Vec<SocketAddr> {
+fn seeds(join: &JoinAddresses, known: &[SavedMember]) -> Vec<SocketAddr> {
     let mut seen = BTreeSet::new();
     let all = join.addresses.iter().copied().chain(known.iter().map(|known| known.gossip));
     all.filter(|addr| seen.insert(*addr)).collect()

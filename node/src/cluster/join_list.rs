@@ -14,7 +14,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use actors::store::Note;
+use actors::store::NoteFile;
 use serde::{Deserialize, Serialize};
 
 /// The addresses of the first nodes, and the number of voters among them.
@@ -28,7 +28,7 @@ pub(crate) struct JoinList {
 
 /// The join list that a node uses at a start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Beginning {
+pub(crate) struct StartupJoinList {
     /// The given list, or the stored one of an earlier start.
     pub(crate) list: JoinList,
     /// True if this is the stored list.
@@ -36,16 +36,16 @@ pub(crate) struct Beginning {
     /// True if no list was given and the stored one cannot be read.
     pub(crate) is_damaged: bool,
     /// The file to write before the node communicates with other nodes.
-    pub(crate) note: Option<Note>,
+    pub(crate) note: Option<NoteFile>,
 }
 
-impl Beginning {
+impl StartupJoinList {
     /// Selects the join list for a start with this data folder. The folder need not exist yet.
     pub(crate) fn new(folder: Option<&Path>, given: JoinList) -> Self {
         let Some(path) = folder.map(file) else { return Self { list: given, ..Self::default() } };
         if !given.addresses.is_empty() {
             let text = serde_json::to_string(&given).expect("a list of texts can be written") + "\n";
-            return Self { list: given, note: Some(Note { path, text }), ..Self::default() };
+            return Self { list: given, note: Some(NoteFile { path, text }), ..Self::default() };
         }
         match read(&path).map(|found| found.filter(|list| !list.addresses.is_empty())) {
             Ok(None) => Self { list: given, ..Self::default() },
@@ -99,7 +99,7 @@ mod tests {
     fn a_start_without_a_list_goes_by_that_of_the_last_one() {
         let folder = tempfile::tempdir().unwrap();
         let start = |given: &JoinList| {
-            let beginning = Beginning::new(Some(folder.path()), given.clone());
+            let beginning = StartupJoinList::new(Some(folder.path()), given.clone());
             beginning.note.iter().for_each(|note| note.write().unwrap());
             (beginning.list, beginning.is_recalled)
         };
@@ -116,14 +116,14 @@ mod tests {
     fn no_part_of_a_list_is_taken_for_the_whole() {
         let folder = tempfile::tempdir().unwrap();
         let given = list(&["a:1", "b:1"], Some(1));
-        let Note { path, text } = Beginning::new(Some(folder.path()), given.clone()).note.unwrap();
+        let NoteFile { path, text } = StartupJoinList::new(Some(folder.path()), given.clone()).note.unwrap();
         for len in 0..text.trim_end().len() {
             for torn in [text[..len].to_owned(), text[..len].to_owned() + &"\0".repeat(text.len() - len)] {
                 std::fs::write(&path, torn).unwrap();
-                let found = Beginning::new(Some(folder.path()), JoinList::default());
-                assert_eq!(found, Beginning { is_damaged: true, ..Beginning::default() }, "{len}");
+                let found = StartupJoinList::new(Some(folder.path()), JoinList::default());
+                assert_eq!(found, StartupJoinList { is_damaged: true, ..StartupJoinList::default() }, "{len}");
             }
         }
-        assert_eq!(Beginning::new(Some(folder.path()), given.clone()).list, given, "what is given counts");
+        assert_eq!(StartupJoinList::new(Some(folder.path()), given.clone()).list, given, "what is given counts");
     }
 }

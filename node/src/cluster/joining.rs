@@ -25,14 +25,14 @@ use api::diagnostic::{Code, Diagnostic};
 use membership::Membership;
 use protocol::effects::Part;
 use protocol::text::hex;
-use security::{Grant, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
+use security::{IssuedCredentials, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
 
 use crate::cluster::{member_tags, secrets};
 
 /// The credentials of a worker.
-pub(crate) struct Credentials {
+pub(crate) struct JoinCredentials {
     pair: KeyPair,
-    grant: Grant,
+    grant: IssuedCredentials,
     /// The [`mark`] of the token that the worker has used.
     used: Option<String>,
     /// The file with the credentials. An ephemeral worker has none.
@@ -47,7 +47,7 @@ pub(crate) struct Credentials {
 struct Stored {
     pair: KeyPair,
     /// `None` before a member has admitted the worker.
-    grant: Option<Grant>,
+    grant: Option<IssuedCredentials>,
     /// The [`mark`] of the token that the worker has used.
     used: Option<String>,
 }
@@ -65,7 +65,7 @@ pub(crate) async fn open(
     folder: Option<&Path>,
     token_file: Option<PathBuf>,
     name: &str,
-) -> Result<Option<Credentials>, Diagnostic> {
+) -> Result<Option<JoinCredentials>, Diagnostic> {
     let file = folder.map(path);
     let (pair, grant, used) = match file.as_deref().map(read).transpose()?.flatten() {
         Some(Stored { pair, grant, used }) => (Some(pair), grant, used),
@@ -82,7 +82,7 @@ pub(crate) async fn open(
         let is_other = |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(mark(token)));
         let is_needed = token.as_ref().is_ok_and(is_other);
         let (file, name) = (file.clone(), name.clone());
-        let credentials = Credentials { pair, grant, used, file, name, addresses: Vec::new() };
+        let credentials = JoinCredentials { pair, grant, used, file, name, addresses: Vec::new() };
         if !is_needed {
             return Ok(Some(credentials));
         }
@@ -116,7 +116,7 @@ pub(crate) async fn open(
     store(file.as_deref(), &pair, Some(&grant), used.as_deref())?;
     tracing::info!("the cluster has admitted this node as a worker; it needs no token any more");
     let addresses = token.addresses().to_vec();
-    Ok(Some(Credentials { pair, grant, used, file, name, addresses }))
+    Ok(Some(JoinCredentials { pair, grant, used, file, name, addresses }))
 }
 
 /// Returns the error that [`open`] would return before it asks a member. A token on standard input or in a pipe is not
@@ -138,7 +138,7 @@ pub(crate) fn rehearse(folder: Option<&Path>, token_file: Option<&Path>) -> Resu
     other.map_or(Ok(()), |folder| Err(other_folder(folder)))
 }
 
-impl Credentials {
+impl JoinCredentials {
     /// Returns the keys for links and gossip.
     pub(crate) fn keyring(&self, cluster: &str) -> Result<Arc<Keyring>, Diagnostic> {
         Keyring::of_worker(cluster, self.pair.clone(), &self.grant).map_err(|_| incomplete(self.file.as_deref()))
@@ -147,7 +147,7 @@ impl Credentials {
     /// Returns true if the credentials should be renewed: because of their age, because members have other secrets, or
     /// because this worker hears no member. Then they may have replaced the secret while it was away, and drop its
     /// gossip.
-    fn are_due(&self, keyring: &Keyring, heard: &Heard) -> bool {
+    fn are_due(&self, keyring: &Keyring, heard: &GossipedSecrets) -> bool {
         let own = keyring.keys().ids().join(",");
         let is_other = heard.said.iter().any(|ids| *ids != own) || heard.silent >= SILENT_LOOKS;
         self.grant.is_due(unix_time()) || is_other && heard.answered.as_ref() != Some(&heard.said)
@@ -175,7 +175,7 @@ impl Credentials {
 
 /// The secrets of the members, as a worker hears of them by gossip.
 #[derive(Default)]
-struct Heard {
+struct GossipedSecrets {
     /// The values of the tag [`secrets::TAG`] of the members that hold the log.
     said: BTreeSet<String>,
     /// The same values when the worker got its credentials, or had no reason to renew them.
@@ -184,7 +184,7 @@ struct Heard {
     silent: u32,
 }
 
-impl Heard {
+impl GossipedSecrets {
     fn look(&mut self, said: BTreeSet<String>) {
         self.silent = if said.is_empty() { self.silent.saturating_add(1) } else { 0 };
         self.said = said;
@@ -197,12 +197,12 @@ impl Heard {
 
 /// Renews the credentials as long as the node runs. `known` has addresses of nodes for a worker that hears no member.
 pub(crate) async fn keep(
-    mut credentials: Credentials,
+    mut credentials: JoinCredentials,
     keyring: Arc<Keyring>,
     membership: Membership,
     known: Vec<SocketAddr>,
 ) {
-    let mut heard = Heard::default();
+    let mut heard = GossipedSecrets::default();
     let mut told = String::new();
     loop {
         let view = membership.members();
@@ -239,7 +239,7 @@ async fn buy(
     token: &JoinToken,
     name: &str,
     timeout: Duration,
-) -> Result<Grant, Diagnostic> {
+) -> Result<IssuedCredentials, Diagnostic> {
     let newcomer = Newcomer::with_token(cluster, pair, token)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
     let begin = Instant::now();
@@ -361,7 +361,12 @@ fn read(path: &Path) -> Result<Option<Stored>, Diagnostic> {
 }
 
 /// Stores a key pair with its credentials, unless the worker is ephemeral.
-fn store(file: Option<&Path>, pair: &KeyPair, grant: Option<&Grant>, used: Option<&str>) -> Result<(), Diagnostic> {
+fn store(
+    file: Option<&Path>,
+    pair: &KeyPair,
+    grant: Option<&IssuedCredentials>,
+    used: Option<&str>,
+) -> Result<(), Diagnostic> {
     let Some(file) = file else { return Ok(()) };
     let mut text = pair.to_text(grant);
     if let Some(used) = used {
@@ -443,13 +448,13 @@ const FILE_MAX: u64 = 64 * 1024;
 mod tests {
     use std::os::unix::fs::MetadataExt as _;
 
-    use security::Name;
+    use security::CertificateName;
     use tokio::net::TcpListener;
 
     use super::*;
     use crate::fixtures::keyring;
 
-    async fn open(folder: &Path, token: Option<&Path>) -> Result<Option<Credentials>, Diagnostic> {
+    async fn open(folder: &Path, token: Option<&Path>) -> Result<Option<JoinCredentials>, Diagnostic> {
         super::open("photos", Some(folder), token.map(Path::to_owned), "w").await
     }
 
@@ -469,8 +474,8 @@ mod tests {
     }
 
     /// Returns credentials that follow from the secret of this keyring.
-    fn grant(keyring: &Keyring) -> Grant {
-        keyring.grant([1; 32], &Name::new("photos", 1, "worker"), unix_time()).unwrap()
+    fn grant(keyring: &Keyring) -> IssuedCredentials {
+        keyring.grant([1; 32], &CertificateName::new("photos", 1, "worker"), unix_time()).unwrap()
     }
 
     #[tokio::test]
@@ -496,8 +501,8 @@ mod tests {
     fn a_worker_asks_for_other_secrets_when_members_have_some_or_are_silent() {
         let photos = keyring("photos");
         let (pair, grant, name) = (KeyPair::generate(), grant(&photos), String::new());
-        let credentials = Credentials { pair, grant, used: None, file: None, name, addresses: Vec::new() };
-        let mut heard = Heard::default();
+        let credentials = JoinCredentials { pair, grant, used: None, file: None, name, addresses: Vec::new() };
+        let mut heard = GossipedSecrets::default();
         let mut is_due = |said: &[&str], is_answered: bool| {
             heard.look(said.iter().map(|ids| (*ids).to_owned()).collect());
             let is_due = credentials.are_due(&photos, &heard);

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use actors::KnownMaster;
-use actors::store::Note;
+use actors::store::NoteFile;
 use futures_util::FutureExt as _;
 use membership::Membership;
 use protocol::effects::Part;
@@ -36,7 +36,7 @@ pub struct MemberFile(PathBuf);
 
 /// One line of the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct SavedMember {
     /// The member's id.
     pub node: NodeId,
     /// The address of its gossip.
@@ -52,22 +52,22 @@ impl MemberFile {
     }
 
     /// Reads the list. It is empty if the file is missing or cannot be read.
-    pub fn read(&self) -> Vec<Known> {
+    pub fn read(&self) -> Vec<SavedMember> {
         let text = std::fs::read_to_string(&self.0).unwrap_or_default();
-        text.lines().filter_map(Known::parse).take(LINES_MAX).collect()
+        text.lines().filter_map(SavedMember::parse).take(LINES_MAX).collect()
     }
 
-    pub(crate) fn write(&self, list: &[Known]) {
-        let line = |known: &Known| format!("{} {} {}\n", known.node, known.gossip, known.link);
+    pub(crate) fn write(&self, list: &[SavedMember]) {
+        let line = |known: &SavedMember| format!("{} {} {}\n", known.node, known.gossip, known.link);
         let text: String = list.iter().take(LINES_MAX).map(line).collect();
-        if let Err(error) = (Note { path: self.0.clone(), text }).write() {
+        if let Err(error) = (NoteFile { path: self.0.clone(), text }).write() {
             // The file is needed only for the next start without a join list.
             tracing::warn!(%error, "cannot write the list of members into the data directory");
         }
     }
 }
 
-impl Known {
+impl SavedMember {
     fn parse(line: &str) -> Option<Self> {
         let mut words = line.split(' ');
         let node = NodeId(u64::from_str_radix(words.next()?, 16).ok()?);
@@ -85,10 +85,11 @@ pub(crate) async fn keep(
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE).await.is_err() {
         return;
     }
-    let mut list = List { lines: member_file.read(), outside: BTreeSet::new() };
+    let mut list = SavedMembers { lines: member_file.read(), outside: BTreeSet::new() };
     loop {
         let cluster = mastership.borrow().cluster;
-        let seen: Vec<Seen> = membership.members().members.values().map(|member| Seen::new(member, cluster)).collect();
+        let seen: Vec<GossipedMember> =
+            membership.members().members.values().map(|member| GossipedMember::new(member, cluster)).collect();
         let has_changed = list.update(&seen);
         if has_changed {
             let (member_file, lines) = (member_file.clone(), list.lines.clone());
@@ -108,26 +109,26 @@ pub(crate) async fn keep(
 }
 
 /// The content of the file.
-struct List {
-    lines: Vec<Known>,
+struct SavedMembers {
+    lines: Vec<SavedMember>,
     /// The listed members that were last seen in this cluster and without the log.
     outside: BTreeSet<NodeId>,
 }
 
 /// A member that gossip knows.
 #[derive(Clone, Copy)]
-struct Seen {
-    known: Known,
+struct GossipedMember {
+    known: SavedMember,
     /// Its part in the log. `None` until it says that it is in a cluster.
     part: Option<Part>,
     is_active: bool,
     is_foreign: bool,
 }
 
-impl Seen {
+impl GossipedMember {
     fn new(member: &membership::Member, cluster: ClusterId) -> Self {
         Self {
-            known: Known { node: member.node, gossip: member.addr, link: member.link },
+            known: SavedMember { node: member.node, gossip: member.addr, link: member.link },
             part: member.tags.contains_key(member_tags::CLUSTER).then(|| member_tags::part(member)),
             is_active: member.state.is_active(),
             is_foreign: member_tags::foreign_cluster(member, cluster).is_some(),
@@ -139,15 +140,15 @@ impl Seen {
     }
 }
 
-impl List {
+impl SavedMembers {
     /// Updates the list from the members that gossip knows, which are sorted by id. Returns true if it has changed.
-    fn update(&mut self, seen: &[Seen]) -> bool {
+    fn update(&mut self, seen: &[GossipedMember]) -> bool {
         let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.known.node).ok().map(|at| seen[at]);
         let ours = || seen.iter().filter(|seen| !seen.is_foreign);
         let is_taken = |link: SocketAddr| ours().any(|seen| seen.is_active && seen.known.link == link);
-        let mut holders: Vec<&Seen> = ours().filter(|seen| seen.holds_log()).collect();
+        let mut holders: Vec<&GossipedMember> = ours().filter(|seen| seen.holds_log()).collect();
         holders.retain(|seen| seen.is_active || !is_taken(seen.known.link));
-        let mut lines: Vec<Known> = holders.iter().map(|seen| seen.known).collect();
+        let mut lines: Vec<SavedMember> = holders.iter().map(|seen| seen.known).collect();
         let mut active = 0;
         for line in &self.lines {
             match find(line.node) {
@@ -193,9 +194,9 @@ const REST: Duration = Duration::from_millis(100);
 mod tests {
     use super::*;
 
-    fn known(number: u64) -> Known {
+    fn known(number: u64) -> SavedMember {
         let address = |port: u64| SocketAddr::from(([127, 0, 0, 1], u16::try_from(port).unwrap()));
-        Known { node: NodeId(number), gossip: address(7000 + number), link: address(8000 + number) }
+        SavedMember { node: NodeId(number), gossip: address(7000 + number), link: address(8000 + number) }
     }
 
     #[test]
@@ -208,29 +209,29 @@ mod tests {
         assert_eq!(member_file.read(), [known(2), known(3)]);
     }
 
-    fn alive(number: u64, part: Part) -> Seen {
-        Seen { known: known(number), part: Some(part), is_active: true, is_foreign: false }
+    fn alive(number: u64, part: Part) -> GossipedMember {
+        GossipedMember { known: known(number), part: Some(part), is_active: true, is_foreign: false }
     }
 
     #[test]
     fn a_voter_stays_until_it_is_replaced_and_a_worker_until_it_is_forgotten() {
-        let mut list = List { lines: vec![known(1), known(2)], outside: BTreeSet::new() };
+        let mut list = SavedMembers { lines: vec![known(1), known(2)], outside: BTreeSet::new() };
         assert!(!list.update(&[]));
         assert!(list.update(&[alive(2, Part::Voter), alive(3, Part::Outside)]));
         assert_eq!(list.lines, [known(2), known(1), known(3)]);
-        assert!(!list.update(&[Seen { is_active: false, ..alive(3, Part::Outside) }]));
+        assert!(!list.update(&[GossipedMember { is_active: false, ..alive(3, Part::Outside) }]));
         assert!(list.update(&[]));
         assert_eq!(list.lines, [known(2), known(1)]);
-        let successor = Known { node: NodeId(9), ..known(1) };
-        let foreigner = Seen { is_foreign: true, ..alive(2, Part::Voter) };
-        assert!(list.update(&[foreigner, Seen { known: successor, ..alive(9, Part::Outside) }]));
+        let successor = SavedMember { node: NodeId(9), ..known(1) };
+        let foreigner = GossipedMember { is_foreign: true, ..alive(2, Part::Voter) };
+        assert!(list.update(&[foreigner, GossipedMember { known: successor, ..alive(9, Part::Outside) }]));
         assert_eq!(list.lines, [successor]);
     }
 
     #[test]
     fn the_joins_of_a_large_cluster_cause_few_writes_and_displace_no_voter() {
-        let mut list = List { lines: Vec::new(), outside: BTreeSet::new() };
-        let mut seen: Vec<Seen> = (1..500).map(|number| alive(number, Part::Outside)).collect();
+        let mut list = SavedMembers { lines: Vec::new(), outside: BTreeSet::new() };
+        let mut seen: Vec<GossipedMember> = (1..500).map(|number| alive(number, Part::Outside)).collect();
         seen.push(alive(500, Part::Voter));
         let writes = (0..seen.len()).rev().filter(|&first| list.update(&seen[first..])).count();
         assert_eq!((writes, list.lines[0]), (1 + SAMPLE, known(500)));

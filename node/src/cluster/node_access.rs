@@ -18,7 +18,7 @@ use sdk::handler::task_logs::TaskLogs;
 use security::JoinToken;
 
 use crate::cluster::alarms::Alarms;
-use crate::cluster::reach::Reach;
+use crate::cluster::reach::Reachability;
 use crate::cluster::readiness_state::Readiness;
 use crate::files::Files;
 use crate::tasks::http_workers::HttpWorkers;
@@ -26,7 +26,7 @@ use crate::tasks::http_workers::HttpWorkers;
 /// A node, as its HTTP server and its diagnostics see it.
 pub(crate) trait NodeAccess: Send + Sync + 'static {
     /// Returns the node's identity.
-    fn identity(&self) -> &Identity;
+    fn identity(&self) -> &NodeIdentity;
     /// Returns a client that sends its calls through this node.
     fn client(&self) -> Client;
     /// Returns the node's view of the cluster, read atomically, or `None` if its control plane does not answer.
@@ -57,8 +57,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
         Alarms::default()
     }
     /// Returns the other nodes as the links of this node see them.
-    fn reach(&self) -> Reach {
-        Reach::default()
+    fn reach(&self) -> Reachability {
+        Reachability::default()
     }
     /// Returns the secrets of this node, each with the members that do not know it.
     fn secrets(&self) -> Vec<Secret> {
@@ -106,7 +106,7 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
 
 /// The identity of a running node. It does not change until the node stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Identity {
+pub(crate) struct NodeIdentity {
     /// The node's id.
     pub(crate) node: NodeId,
     /// The incarnation of the node.

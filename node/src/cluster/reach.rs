@@ -9,7 +9,7 @@ use crate::cluster::node_access::{Member, Presence};
 
 /// The other nodes as the links of this node see them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Reach {
+pub(crate) struct Reachability {
     /// The nodes to which a link is up.
     pub(crate) linked: BTreeSet<NodeId>,
     /// The addresses that refuse connections. Their machines can be reached, so the nodes there have stopped.
@@ -21,7 +21,7 @@ pub(crate) struct Reach {
 /// Nodes that gossip misses, with the addresses of their links.
 pub(crate) type WithoutGossip = BTreeMap<NodeId, SocketAddr>;
 
-impl Reach {
+impl Reachability {
     /// Returns true if the node answers this one, by gossip or over a link.
     pub(crate) fn answers(&self, node: NodeId, members: &[Member]) -> bool {
         self.linked.contains(&node) || find(members, node).is_some_and(|member| member.presence == Presence::Alive)
@@ -89,13 +89,15 @@ pub(crate) mod tests {
     #[test]
     fn a_node_may_be_cut_off_only_if_a_majority_may_be_running_out_of_its_reach() {
         use Presence::{Alive, Left, Unreachable};
-        let (alone, none) = (voters(&[Alive, Unreachable, Unreachable]), Reach::default());
+        let (alone, none) = (voters(&[Alive, Unreachable, Unreachable]), Reachability::default());
         assert!(none.may_be_cut_off(&VOTERS, &alone));
         assert!(none.may_be_cut_off(&VOTERS, &voters(&[Alive])), "it has restarted");
         assert!(!none.may_be_cut_off(&VOTERS, &voters(&[Alive, Left, Unreachable])));
         assert!(!none.may_be_cut_off(&VOTERS, &voters(&[Alive, Alive, Unreachable])));
-        assert!(!Reach { linked: [NodeId(2)].into(), ..Reach::default() }.may_be_cut_off(&VOTERS, &alone));
-        let refused = Reach { refusing: [address(2)].into(), ..Reach::default() };
+        assert!(
+            !Reachability { linked: [NodeId(2)].into(), ..Reachability::default() }.may_be_cut_off(&VOTERS, &alone)
+        );
+        let refused = Reachability { refusing: [address(2)].into(), ..Reachability::default() };
         assert!(!refused.may_be_cut_off(&VOTERS, &alone) && !refused.may_be_cut_off(&VOTERS, &voters(&[Alive])));
     }
 }

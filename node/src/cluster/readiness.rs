@@ -30,18 +30,18 @@ use protocol::state::{Answer, Query, RosterView};
 use protocol::{ClusterId, NodeId};
 use sdk::client::ClientInternals as _;
 
-use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence, name_of};
+use crate::cluster::node_access::{Member, NodeAccess, NodeIdentity, Presence, name_of};
 use crate::cluster::waiting;
 use crate::compat;
 
 /// One condition of readiness.
-pub(crate) struct Check {
+pub(crate) struct ReadinessCheck {
     pub(crate) name: &'static str,
     /// The missing condition, if there is one.
     pub(crate) failure: Option<Diagnostic>,
 }
 
-impl Check {
+impl ReadinessCheck {
     pub(crate) fn new(name: &'static str, failure: Option<Diagnostic>) -> Self {
         Self { name, failure }
     }
@@ -53,14 +53,14 @@ impl Check {
 
 /// Checks all conditions. The check of the disk takes at most `timeout`. The disk counts as healthy until it has not
 /// answered for [`DISK_MAX`](crate::cluster::readiness_state::DISK_MAX).
-pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Check> {
-    let mut checks = vec![Check::that("staying", !node.is_leaving(), "this node is shutting down")];
+pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<ReadinessCheck> {
+    let mut checks = vec![ReadinessCheck::that("staying", !node.is_leaving(), "this node is shutting down")];
     let status = node.status().await;
-    checks.push(Check::that("control", status.is_some(), "the control plane does not answer"));
+    checks.push(ReadinessCheck::that("control", status.is_some(), "the control plane does not answer"));
     if let Some(status) = status {
         let waits = status.waits_for.as_ref().map(|wait| waiting::in_words(wait).message);
         let is_joined = status.cluster != ClusterId::NONE;
-        checks.push(Check::that("joined", is_joined, waits.as_deref().unwrap_or("not in a cluster yet")));
+        checks.push(ReadinessCheck::that("joined", is_joined, waits.as_deref().unwrap_or("not in a cluster yet")));
         let why = match (status.leader, &waits) {
             (Some(_), _) => "the master does not answer",
             (None, Some(why)) if is_joined => why,
@@ -69,33 +69,43 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Chec
         let is_led = status.leader.is_some() && status.master_fresh;
         let why = if node.suspects_clock_skew() { format!("{why}; {}", waiting::CLOCKS) } else { why.to_owned() };
         let why = if node.suspects_wrong_secret() { format!("{why}; {}", waiting::SECRET) } else { why };
-        checks.push(Check::that("master", is_led, &why));
+        checks.push(ReadinessCheck::that("master", is_led, &why));
         checks.push(quorum(&status));
         if is_joined && is_led {
-            checks.push(Check::new("seat", seat(node, &status).await));
-            checks.push(Check::new("files", missing_files(node)));
-            checks.extend(node.identity().is_observer.then(|| Check::new("zookeeper", zookeeper(node, &status))));
+            checks.push(ReadinessCheck::new("seat", seat(node, &status).await));
+            checks.push(ReadinessCheck::new("files", missing_files(node)));
+            checks.extend(
+                node.identity().is_observer.then(|| ReadinessCheck::new("zookeeper", zookeeper(node, &status))),
+            );
             if let Some(joining) = &node.readiness().actors {
-                checks.push(Check::that("actors", joining.has_ended(), "this node does not host its actors yet"));
+                checks.push(ReadinessCheck::that(
+                    "actors",
+                    joining.has_ended(),
+                    "this node does not host its actors yet",
+                ));
             }
         }
     }
-    checks.push(Check::new("disk", node.readiness().disk_failure(timeout).await));
+    checks.push(ReadinessCheck::new("disk", node.readiness().disk_failure(timeout).await));
     let own = node.identity().node;
     let sees_itself = node.members().iter().any(|member| member.node == own && member.presence == Presence::Alive);
-    checks.push(Check::that("gossip", sees_itself, "membership has stopped"));
+    checks.push(ReadinessCheck::that("gossip", sees_itself, "membership has stopped"));
     checks
 }
 
 /// Checks the quorum. A follower that hears a fresh master knows that the master has a quorum. Only the master knows
 /// whether the disks of the voters keep up, so it counts for itself.
-fn quorum(status: &Status) -> Check {
+fn quorum(status: &Status) -> ReadinessCheck {
     if status.role != Role::Leader {
-        return Check::that("quorum", status.master_fresh, "no master confirms to this node that there is a quorum");
+        return ReadinessCheck::that(
+            "quorum",
+            status.master_fresh,
+            "no master confirms to this node that there is a quorum",
+        );
     }
     let (heard, need) = (status.heard.len(), status.voters.len() / 2 + 1);
     let why = format!("{heard} of {} voters answer and keep up; need {need}", status.voters.len());
-    Check::that("quorum", heard >= need, &why)
+    ReadinessCheck::that("quorum", heard >= need, &why)
 }
 
 /// Returns the reason why this node does not have its seat and the data, if so. The caller has checked that there is a
@@ -177,7 +187,12 @@ fn zookeeper(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
 
 /// Returns the reason why a member without a vote is not ready: a seat that it could take is free, or the voter in it
 /// does not answer.
-fn vacancy(view: &RosterView, own: &Identity, ephemeral: &BTreeSet<NodeId>, members: &[Member]) -> Option<Diagnostic> {
+fn vacancy(
+    view: &RosterView,
+    own: &NodeIdentity,
+    ephemeral: &BTreeSet<NodeId>,
+    members: &[Member],
+) -> Option<Diagnostic> {
     let roster = &view.roster;
     let here: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
     let staying: BTreeSet<NodeId> = roster.voters.difference(&roster.excluded).copied().collect();

@@ -19,7 +19,7 @@ pub(crate) struct Readiness {
     pub(crate) serves_zookeeper: AtomicBool,
     /// `None` if the node has no kinds of actor.
     pub(crate) actors: Option<Joining>,
-    disk: Disk,
+    disk: DiskProbe,
 }
 
 impl Readiness {
@@ -29,7 +29,7 @@ impl Readiness {
             has_been_ready: AtomicBool::new(false),
             serves_zookeeper: AtomicBool::new(false),
             actors,
-            disk: Disk { store, signs: Mutex::default() },
+            disk: DiskProbe { store, signs: Mutex::default() },
         }
     }
 
@@ -40,7 +40,7 @@ impl Readiness {
 }
 
 /// Health check of the disk under the store. It runs only on request, and at most once per [`DISK_PERIOD`].
-struct Disk {
+struct DiskProbe {
     /// `None` in tests of HTTP alone.
     store: Option<StoreHandle>,
     signs: Mutex<Signs>,
@@ -54,7 +54,7 @@ struct Signs {
     next: Option<(Instant, Shared<BoxFuture<'static, bool>>)>,
 }
 
-impl Disk {
+impl DiskProbe {
     /// Returns the problem of the disk, if there is one.
     async fn failure(&self, timeout: Duration) -> Option<Diagnostic> {
         let store = self.store.as_ref()?;
@@ -91,7 +91,7 @@ const DISK_PERIOD: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
-    use actors::store::{Change, LogStore, StoreError, StoreThread};
+    use actors::store::{LogStore, StoreChange, StoreError, StoreThread};
     use protocol::LogId;
     use protocol::durable::Durable;
 
@@ -105,7 +105,7 @@ mod tests {
             unreachable!("only a node loads its store")
         }
 
-        fn commit(&mut self, _: &[Change]) -> Result<bool, StoreError> {
+        fn commit(&mut self, _: &[StoreChange]) -> Result<bool, StoreError> {
             // Without a sender, the disk works again.
             let _ = self.0.recv();
             Ok(false)
@@ -120,7 +120,7 @@ mod tests {
     async fn a_node_is_not_ready_while_its_disk_hangs() {
         let (hanging, commits) = std::sync::mpsc::channel();
         let store = StoreThread::start(Box::new(Hanging(commits)), Box::new(drop)).unwrap();
-        let disk = Disk { store: Some(store.handle()), signs: Mutex::default() };
+        let disk = DiskProbe { store: Some(store.handle()), signs: Mutex::default() };
         let failure = disk.failure(2 * DISK_MAX).await;
         drop(hanging);
         assert!(failure.unwrap().message.contains("has not finished a write"));

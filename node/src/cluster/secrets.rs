@@ -5,7 +5,7 @@ use std::sync::Arc;
 use api::types::Secret;
 use membership::{MemberState, View};
 use protocol::ClusterId;
-use security::{Keyring, Keys};
+use security::{KeySet, Keyring};
 use tokio::sync::watch;
 
 use crate::cluster::member_tags;
@@ -30,12 +30,12 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
 }
 
 /// Returns the value of the tag that names the secrets of this node, if it has some.
-pub(crate) fn tag(keys: Option<&mut watch::Receiver<Arc<Keys>>>) -> Option<String> {
+pub(crate) fn tag(keys: Option<&mut watch::Receiver<Arc<KeySet>>>) -> Option<String> {
     keys.map(|keys| keys.borrow_and_update().ids().join(","))
 }
 
 /// Waits until the secrets of this node have changed.
-pub(crate) async fn changed(keys: Option<&mut watch::Receiver<Arc<Keys>>>) {
+pub(crate) async fn changed(keys: Option<&mut watch::Receiver<Arc<KeySet>>>) {
     let is_over = match keys {
         Some(keys) => keys.changed().await.is_err(),
         None => true,

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use actors::{KnownMaster, Probe, Traces};
+use actors::{KnownMaster, StatusReader, Traces};
 use membership::Membership;
 use protocol::effects::Role;
 use protocol::{Incarnation, NodeId};
@@ -14,17 +14,17 @@ use tokio::sync::watch;
 use crate::cluster::alarms::Alarms;
 
 /// One process of a voter. An alarm does not apply to the next one, so a voter that restarts is up at once.
-pub(crate) type Process = (NodeId, Incarnation);
+pub(crate) type VoterProcess = (NodeId, Incarnation);
 
 /// Keeps [`Alarms::unheard_voters`] up to date, as long as the node runs.
 pub(crate) async fn watch(
-    probe: Probe,
+    probe: StatusReader,
     mut mastership: watch::Receiver<KnownMaster>,
     membership: Membership,
     traces: Traces,
     alarms: watch::Sender<Alarms>,
 ) {
-    let publish = |found: BTreeSet<Process>| {
+    let publish = |found: BTreeSet<VoterProcess>| {
         alarms.send_if_modified(|known| std::mem::replace(&mut known.unheard_voters, found) != known.unheard_voters);
     };
     while mastership.wait_for(|known| known.role == Role::Leader).await.is_ok() {
@@ -47,11 +47,11 @@ pub(crate) async fn watch(
 
 /// The voters that the last check has missed, each with the time since which all checks have.
 #[derive(Default)]
-struct Unheard(BTreeMap<Process, Instant>);
+struct Unheard(BTreeMap<VoterProcess, Instant>);
 
 impl Unheard {
     /// Notes the voters that a check has missed, and returns those that have been missing for [`GRACE`].
-    fn update(&mut self, now: Instant, missing: impl IntoIterator<Item = Process>) -> BTreeSet<Process> {
+    fn update(&mut self, now: Instant, missing: impl IntoIterator<Item = VoterProcess>) -> BTreeSet<VoterProcess> {
         self.0 = missing.into_iter().map(|voter| (voter, self.0.get(&voter).copied().unwrap_or(now))).collect();
         self.0.iter().filter(|(_, since)| now >= **since + GRACE).map(|(voter, _)| *voter).collect()
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use protocol::effects::Part;
-use protocol::founding::Wait;
+use protocol::founding::BootstrapWait;
 use protocol::replica::Status;
 use protocol::{ClusterId, NodeId};
 use security::{unix_time, utc};
@@ -18,16 +18,16 @@ use crate::cluster::reach::MAY_BE_CUT_OFF;
 use crate::cluster::symptoms;
 
 /// Describes a wait, with a remedy.
-pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
+pub(crate) fn in_words(wait: &BootstrapWait) -> Diagnostic {
     let (why, hint) = match wait {
-        Wait::Answers(silent) => (
+        BootstrapWait::Answers(silent) => (
             format!("waiting to create the cluster: no answer yet from {}", silent.join(", ")),
             format!(
                 "start the nodes there; {MOVED}; {LOST}{RECOVER}; if there never was a cluster: \
                  `tenure node found --without ADDRESS`"
             ),
         ),
-        Wait::Founder(founder) => (
+        BootstrapWait::Founder(founder) => (
             format!(
                 "waiting for {founder}, the first address of the join list, to create the cluster or admit this node"
             ),
@@ -36,7 +36,7 @@ pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
                  `tenure node found --without {founder}` at the next node of the list"
             ),
         ),
-        Wait::Master => (
+        BootstrapWait::Master => (
             "a cluster of this name exists already: this node joins it as soon as its master answers".into(),
             format!(
                 "start the nodes of that cluster with their data directories; {MOVED}; {LOST}{RECOVER}; if no data \
@@ -44,7 +44,7 @@ pub(crate) fn in_words(wait: &Wait) -> Diagnostic {
                  start it again"
             ),
         ),
-        Wait::Majority { founder } => (
+        BootstrapWait::Majority { founder } => (
             "waiting for a master of the new cluster: a majority of its voters must be running".into(),
             match founder {
                 None => "start the other nodes of the join list".into(),
@@ -256,25 +256,29 @@ mod tests {
     fn whoever_waits_says_what_helps() {
         let hint = |wait| in_words(&wait).hint.expect("something helps");
         assert!(
-            in_words(&Wait::Answers(vec!["b:1".into(), "c:1".into()])).message.contains("no answer yet from b:1, c:1")
+            in_words(&BootstrapWait::Answers(vec!["b:1".into(), "c:1".into()]))
+                .message
+                .contains("no answer yet from b:1, c:1")
         );
-        assert!(hint(Wait::Founder("a:1".into())).contains("--without a:1"));
-        assert!(hint(Wait::Master).contains("stop this node"));
-        for wait in [Wait::Answers(vec!["b:1".into()]), Wait::Founder("a:1".into()), Wait::Master] {
+        assert!(hint(BootstrapWait::Founder("a:1".into())).contains("--without a:1"));
+        assert!(hint(BootstrapWait::Master).contains("stop this node"));
+        for wait in
+            [BootstrapWait::Answers(vec!["b:1".into()]), BootstrapWait::Founder("a:1".into()), BootstrapWait::Master]
+        {
             let hint = hint(wait);
             let (recover, empty) = (hint.find("node recover"), hint.find("--without").or(hint.find("move `members`")));
             assert!(recover.expect("data is left") < empty.expect("nothing is left"), "{hint}");
         }
         assert!(
-            hint(Wait::Majority { founder: Some("a:1".into()) })
+            hint(BootstrapWait::Majority { founder: Some("a:1".into()) })
                 .contains("a:1 is permanently lost, start a new one there")
         );
-        assert!(!hint(Wait::Majority { founder: None }).contains("lost"), "it is this node itself");
+        assert!(!hint(BootstrapWait::Majority { founder: None }).contains("lost"), "it is this node itself");
     }
 
     #[test]
     fn a_wrong_clock_comes_before_the_other_remedies() {
-        let why = with_clocks(in_words(&Wait::Master));
+        let why = with_clocks(in_words(&BootstrapWait::Master));
         assert!(why.message.contains("a clock is wrong") && why.causes[0].ends_with(" UTC"), "{why:?}");
         let hint = why.hint.unwrap();
         assert!(hint.starts_with("set the clocks") && hint.contains("stop this node"), "{hint}");

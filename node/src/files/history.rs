@@ -25,7 +25,7 @@ use super::peers::Peers;
 
 /// The history of this node, and its access to those of the voters. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct History {
+pub(crate) struct ClusterHistory {
     pub(super) handle: Option<HistoryHandle>,
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
@@ -35,12 +35,12 @@ pub(crate) struct History {
 
 /// The gaps of this node, and the nodes that may fill them.
 #[derive(Default, PartialEq)]
-struct Need {
+struct GapsToFill {
     gaps: Vec<Wanted>,
     sources: Vec<NodeId>,
 }
 
-impl History {
+impl ClusterHistory {
     pub(crate) fn new(handle: Option<HistoryHandle>, peers: Peers, mastership: watch::Receiver<KnownMaster>) -> Self {
         Self { handle, peers, mastership, has_asked: Arc::default() }
     }
@@ -124,7 +124,7 @@ impl History {
         }
         self.has_asked.store(true, Ordering::Relaxed);
 
-        let (mut unmet, mut tried, mut pause) = (Need::default(), Instant::now(), CHECK);
+        let (mut unmet, mut tried, mut pause) = (GapsToFill::default(), Instant::now(), CHECK);
         loop {
             sleep(CHECK).await;
             let need = self.need(handle).await;
@@ -143,21 +143,21 @@ impl History {
         matches!(own, Ok(Answer::Summary(own)) if own.revision >= cluster.revision)
     }
 
-    async fn need(&self, handle: &HistoryHandle) -> Need {
+    async fn need(&self, handle: &HistoryHandle) -> GapsToFill {
         let gaps = handle.wanted().await.unwrap_or_default();
         if gaps.is_empty() || !self.peers.is_open().await {
-            return Need::default();
+            return GapsToFill::default();
         }
         let mut sources = self.peers.voters().await;
         if sources.is_empty() {
-            return Need::default();
+            return GapsToFill::default();
         }
         sources.retain(|voter| self.peers.directory.peer(*voter).is_some_and(|peer| peer.is_up));
-        Need { gaps, sources }
+        GapsToFill { gaps, sources }
     }
 
     /// Asks each source in turn. Returns false if there are gaps, and no source has answered for all of them.
-    async fn fill(&self, handle: &HistoryHandle, need: &Need) -> bool {
+    async fn fill(&self, handle: &HistoryHandle, need: &GapsToFill) -> bool {
         let mut is_answered = need.gaps.is_empty();
         for &source in &need.sources {
             match self.fill_from(handle, source).await {

@@ -45,7 +45,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, spawn_blocking};
 
-use self::history::History;
+use self::history::ClusterHistory;
 use self::ledger::Ledger;
 pub(crate) use self::losses::LostOutputs;
 pub(crate) use self::outcomes::Remains;
@@ -60,7 +60,7 @@ pub(crate) struct Files {
     outputs: Arc<OutputStore>,
     logs: TaskLogs,
     store: Option<Store>,
-    history: History,
+    history: ClusterHistory,
     archive: ArchiveHandle,
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
@@ -84,7 +84,7 @@ pub(crate) struct Parts {
     pub(crate) outputs: Arc<OutputStore>,
     pub(crate) logs: TaskLogs,
     pub(crate) store: Option<Store>,
-    pub(crate) history: History,
+    pub(crate) history: ClusterHistory,
     pub(crate) archive: ArchiveHandle,
     pub(crate) peers: Peers,
     pub(crate) mastership: watch::Receiver<KnownMaster>,

@@ -12,7 +12,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use actors::links::cluster::{
-    FileAnswer, FileId, FileKind, FileQuestion, FileRef, Held, Intent, StoredAnswer, StoredQuestion,
+    FileAnswer, FileId, FileKind, FileLocation, FileQuestion, FileRef, Intent, StoredAnswer, StoredQuestion,
 };
 use api::types::short;
 use bytes::Bytes;
@@ -215,14 +215,14 @@ impl Files {
         }));
         let mut copies = BTreeMap::new();
         for (id, held) in at_most(NODES_AT_ONCE, looks).await.into_iter().flatten() {
-            let is_safe = held == Held::Stored || copies.contains_key(&id);
+            let is_safe = held == FileLocation::Stored || copies.contains_key(&id);
             copies.insert(id, if is_safe { Copies::Safe } else { Copies::One });
         }
         files.iter().map(|(_, file)| copies.get(&file.id).copied().unwrap_or(Copies::Missing)).collect()
     }
 
     /// Returns those files that a node has, on its disk or in its store.
-    pub(super) async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, Held> {
+    pub(super) async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
         let mut found = BTreeMap::new();
         for batch in files.chunks(BATCH) {
             let is_here = node == self.peers.me;
@@ -232,7 +232,7 @@ impl Files {
                 self.have(node, batch, Intent::Look).await
             };
             let Ok(places) = answer else { break };
-            found.extend(batch.iter().map(|file| file.id).zip(places).filter(|(_, held)| *held != Held::No));
+            found.extend(batch.iter().map(|file| file.id).zip(places).filter(|(_, held)| *held != FileLocation::No));
         }
         found
     }

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{Caller, FileAnswer, FileKind, FileQuestion, FileRef, Held, Intent};
+use actors::links::cluster::{Caller, FileAnswer, FileKind, FileLocation, FileQuestion, FileRef, Intent};
 use actors::task_history::HistoryRequest;
 use bytes::Bytes;
 use protocol::Attempt;
@@ -82,7 +82,7 @@ impl Files {
         };
         match self.on_disk(receive).await {
             Ok(false) => Ok(FileAnswer::Taken),
-            Ok(true) => self.note_shared(caller, file, intent).map(|()| FileAnswer::Held(vec![Held::Here])),
+            Ok(true) => self.note_shared(caller, file, intent).map(|()| FileAnswer::Held(vec![FileLocation::Here])),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(FileAnswer::Busy),
             Err(error) if error.kind() == ErrorKind::StorageFull => {
                 self.incoming.shortage.notify_one();
@@ -113,7 +113,12 @@ impl Files {
         }
     }
 
-    async fn answer_have(&self, caller: Caller, files: &[FileRef], intent: Intent) -> Result<Vec<Held>, String> {
+    async fn answer_have(
+        &self,
+        caller: Caller,
+        files: &[FileRef],
+        intent: Intent,
+    ) -> Result<Vec<FileLocation>, String> {
         if files.len() > BATCH {
             return Err(format!("a question may name {BATCH} files, not {}", files.len()));
         }
@@ -124,8 +129,8 @@ impl Files {
         let (mut answers, mut shared) = (self.held(files, intent).await, Vec::new());
         for (file, held) in files.iter().zip(&mut answers) {
             if foreign.contains(&file.id.attempt) {
-                *held = Held::No;
-            } else if *held == Held::Here && intent != Intent::Look {
+                *held = FileLocation::No;
+            } else if *held == FileLocation::Here && intent != Intent::Look {
                 self.note_shared(caller, *file, intent)?;
                 shared.push(file.id);
             }
@@ -140,7 +145,7 @@ impl Files {
 
     /// Returns the place of each file. The disk comes first: a file stays there until another voter has seen it in the
     /// store, so this node never vouches for its own upload.
-    pub(super) async fn held(&self, files: &[FileRef], intent: Intent) -> Vec<Held> {
+    pub(super) async fn held(&self, files: &[FileRef], intent: Intent) -> Vec<FileLocation> {
         let ids = Vec::from_iter(files.iter().map(|file| file.id));
         let measure = move |disk: &OutputStore| Vec::from_iter(ids.into_iter().map(|id| Some(disk.find(id)?.bytes)));
         let lengths = self.on_disk(measure).await;
@@ -151,20 +156,28 @@ impl Files {
         at_most(LOOKUPS_AT_ONCE, places).await
     }
 
-    async fn place_of(&self, file: FileRef, length_on_disk: Option<u64>, intent: Intent, deadline: Instant) -> Held {
+    async fn place_of(
+        &self,
+        file: FileRef,
+        length_on_disk: Option<u64>,
+        intent: Intent,
+        deadline: Instant,
+    ) -> FileLocation {
         if length_on_disk == Some(file.bytes) {
             let ledger = self.ledger();
             if !ledger.is_damaged(file.id) && ledger.file(file.id).is_none_or(|known| known == file) {
-                return if ledger.is_stored(file.id) { Held::Stored } else { Held::Here };
+                return if ledger.is_stored(file.id) { FileLocation::Stored } else { FileLocation::Here };
             }
         }
-        let Some(store) = self.store.as_ref().filter(|_| file.id.kind != FileKind::Log) else { return Held::No };
+        let Some(store) = self.store.as_ref().filter(|_| file.id.kind != FileKind::Log) else {
+            return FileLocation::No;
+        };
         let cluster = self.cluster();
         let lookup = async {
             if intent == Intent::Look { store.has(cluster, file).await } else { store.keeps(cluster, file).await }
         };
         let found = timeout_at(deadline.into(), Box::pin(lookup)).await;
-        if matches!(found, Ok(Ok(true))) { Held::Stored } else { Held::No }
+        if matches!(found, Ok(Ok(true))) { FileLocation::Stored } else { FileLocation::No }
     }
 
     /// Notes that both the caller and this node have a file. Fails if this node has begun to leave meanwhile, because its

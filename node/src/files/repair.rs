@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileId, FileRef, Held, Intent};
+use actors::links::cluster::{FileId, FileLocation, FileRef, Intent};
 use protocol::effects::Part;
 use protocol::{Incarnation, NodeId};
 use sdk::handler::outputs::OutputStore;
@@ -98,9 +98,9 @@ impl Files {
                 // Gossip decides on a partner that does not answer.
                 let Ok(answers) = self.have(node, batch, Intent::Pair).await else { break };
                 for (file, held) in batch.iter().zip(answers) {
-                    if held == Held::No {
+                    if held == FileLocation::No {
                         self.ledger().unpair(file.id, Partner::Node(node, incarnation), Instant::now());
-                    } else if held == Held::Stored && self.peers.voters().await.contains(&node) {
+                    } else if held == FileLocation::Stored && self.peers.voters().await.contains(&node) {
                         self.note_stored(file.id).await;
                     } else if self.store_for(*file).is_some() {
                         self.ledger().schedule(file.id, Instant::now(), Duration::ZERO);

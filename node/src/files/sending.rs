@@ -9,7 +9,7 @@
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileAnswer, FileId, FileQuestion, FileRef, Held, Intent, PUT_MAX};
+use actors::links::cluster::{FileAnswer, FileId, FileLocation, FileQuestion, FileRef, Intent, PUT_MAX};
 use protocol::NodeId;
 use sdk::handler::outputs::{LocalFile, OutputDir};
 use sdk::mutex::lock;
@@ -113,7 +113,7 @@ impl Files {
             if !asked.is_empty()
                 && let Ok(answers) = self.have(voter.node, &asked, Intent::Pair).await
             {
-                for (file, _) in asked.iter().zip(answers).filter(|(_, held)| *held != Held::No) {
+                for (file, _) in asked.iter().zip(answers).filter(|(_, held)| *held != FileLocation::No) {
                     lacking.retain(|other| other != file);
                 }
                 staying.push(voter);
@@ -170,8 +170,8 @@ impl Files {
         let (mut is_seen, mut is_missed) = (is_only_voter, false);
         for voter in self.living_voters(file.id.attempt.task.0).await {
             let held = self.have(voter.node, &[file], Intent::Look).await.unwrap_or_default();
-            is_missed |= held == [Held::No];
-            is_seen = held == [Held::Stored];
+            is_missed |= held == [FileLocation::No];
+            is_seen = held == [FileLocation::Stored];
             if is_seen {
                 break;
             }
@@ -188,7 +188,7 @@ impl Files {
     }
 
     /// Sends a file to a voter, part by part.
-    async fn put(&self, voter: &Peer, file: FileRef, age: Duration, intent: Intent) -> Result<Held, String> {
+    async fn put(&self, voter: &Peer, file: FileRef, age: Duration, intent: Intent) -> Result<FileLocation, String> {
         let (mut offset, mut advanced) = (0_u64, Instant::now());
         loop {
             let part = self.on_disk(move |disk| disk.read(file.id, offset, PUT_MAX)).await;
@@ -212,11 +212,11 @@ impl Files {
         }
     }
 
-    async fn note_held(&self, id: FileId, voter: &Peer, held: Held, intent: Intent) {
+    async fn note_held(&self, id: FileId, voter: &Peer, held: FileLocation, intent: Intent) {
         match held {
-            Held::No => {}
-            Held::Here => self.ledger().pair(id, Partner::Node(voter.node, voter.incarnation), intent),
-            Held::Stored => self.note_stored(id).await,
+            FileLocation::No => {}
+            FileLocation::Here => self.ledger().pair(id, Partner::Node(voter.node, voter.incarnation), intent),
+            FileLocation::Stored => self.note_stored(id).await,
         }
     }
 
@@ -243,7 +243,12 @@ impl Files {
     }
 
     /// Asks another node which files of a batch it has.
-    pub(super) async fn have(&self, node: NodeId, files: &[FileRef], intent: Intent) -> Result<Vec<Held>, String> {
+    pub(super) async fn have(
+        &self,
+        node: NodeId,
+        files: &[FileRef],
+        intent: Intent,
+    ) -> Result<Vec<FileLocation>, String> {
         match self.peers.ask(node, &FileQuestion::Have { files: files.to_vec(), intent }).await? {
             FileAnswer::Held(held) if held.len() == files.len() => Ok(held),
             other => Err(self.peers.refusal(node, other)),

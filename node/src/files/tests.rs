@@ -3,7 +3,7 @@
 use std::fs;
 
 use actors::Fatal;
-use actors::links::cluster::{Caller, FileId, FileQuestion, Held, Intent};
+use actors::links::cluster::{Caller, FileId, FileLocation, FileQuestion, Intent};
 use bytes::Bytes;
 use protocol::state::{TaskDetails, TaskSpec, TaskStage};
 use protocol::{Incarnation, TaskId};
@@ -36,7 +36,7 @@ fn voter() -> (Files, TempDir) {
     let logs = TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap();
     let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Alone), None);
     let (_, mastership) = watch::channel(KnownMaster { part: Part::Voter, ..KnownMaster::default() });
-    let history = History::new(None, peers.clone(), mastership.clone());
+    let history = ClusterHistory::new(None, peers.clone(), mastership.clone());
     (
         Files::new(
             Parts { outputs, logs, store: None, history, archive: Default::default(), peers, mastership, zone: None },
@@ -56,7 +56,7 @@ fn put(file: FileRef, intent: Intent) -> FileQuestion {
 
 async fn voter_with_copy() -> (Files, FileRef, TempDir) {
     let ((files, data), file) = (voter(), file("t7-1.stdout"));
-    assert_eq!(files.answer(MEMBER, put(file, Intent::Pair)).await, FileAnswer::Held(vec![Held::Here]));
+    assert_eq!(files.answer(MEMBER, put(file, Intent::Pair)).await, FileAnswer::Held(vec![FileLocation::Here]));
     (files, file, data)
 }
 
@@ -114,7 +114,7 @@ async fn a_damaged_copy_counts_as_absent_until_a_good_one_replaces_it() {
     let (files, file, _data) = voter_with_copy().await;
     fs::write(files.outputs.find(file.id).unwrap().path, "test").unwrap();
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(Bytes::new())));
-    assert_eq!(files.held(&[file], Intent::Look).await, [Held::No]);
+    assert_eq!(files.held(&[file], Intent::Look).await, [FileLocation::No]);
     files.answer(MEMBER, put(file, Intent::Pair)).await;
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
 }

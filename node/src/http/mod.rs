@@ -49,7 +49,7 @@ use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::access::admission::Admission;
+use self::access::admission::ClientAdmission;
 use self::access::protection;
 use self::access::protection::Protection;
 use self::cluster::masters;
@@ -76,16 +76,16 @@ pub(crate) struct HttpState {
 /// The part of the state that all listeners of a node share.
 pub(crate) struct Shared {
     node: Arc<dyn NodeAccess>,
-    kinds: Arc<kinds::Known>,
-    payloads: Arc<payloads::Payloads>,
+    kinds: Arc<kinds::KnownKinds>,
+    payloads: Arc<payloads::PayloadHashes>,
     /// Cancelled when the node stops, to end long waits.
     stopping: CancellationToken,
     streams: streams::Streams,
     outages: outages::Outages,
     right_readers: right_watch::Readers,
     /// The masters that this node has seen.
-    masters: Arc<masters::Record>,
-    history: history::History,
+    masters: Arc<masters::MasterHistory>,
+    history: history::MetricsHistory,
     revision_times: Arc<Mutex<revision_times::RevisionTimes>>,
 }
 
@@ -100,7 +100,7 @@ impl HttpState {
             outages: outages::Outages::default(),
             right_readers: right_watch::Readers::default(),
             masters: Arc::default(),
-            history: history::History::default(),
+            history: history::MetricsHistory::default(),
             revision_times: Arc::default(),
         };
         Self { shared: Arc::new(shared), is_private }
@@ -116,27 +116,27 @@ impl Deref for HttpState {
 }
 
 /// A running HTTP server.
-pub(crate) struct Server {
+pub(crate) struct HttpServer {
     address: SocketAddr,
     stopping: CancellationToken,
     task: JoinHandle<()>,
 }
 
-impl Server {
+impl HttpServer {
     /// Serves `node`. The application's handlers must not be able to block `runtime`.
     pub(crate) fn start(
-        settings: protection::Settings,
+        settings: protection::HttpSettings,
         node: Arc<dyn NodeAccess>,
         keyring: Option<Arc<Keyring>>,
         runtime: &Handle,
     ) -> Result<Self, StartError> {
-        Self::within(listening::Bounds::of_this_process(), settings, node, keyring, runtime)
+        Self::within(listening::ConnectionLimits::of_this_process(), settings, node, keyring, runtime)
     }
 
-    /// Like [`Server::start`], with these limits.
+    /// Like [`HttpServer::start`], with these limits.
     fn within(
-        bounds: listening::Bounds,
-        settings: protection::Settings,
+        bounds: listening::ConnectionLimits,
+        settings: protection::HttpSettings,
         node: Arc<dyn NodeAccess>,
         keyring: Option<Arc<Keyring>>,
         runtime: &Handle,
@@ -156,7 +156,7 @@ impl Server {
         let outages = stopping.clone().run_until_cancelled_owned(outages::detect(state.clone()));
         let unix = socket.map(|socket| {
             let state = HttpState { is_private: true, ..state };
-            socket::serve(socket, router(state, Admission::Open, false), stopping.clone())
+            socket::serve(socket, router(state, ClientAdmission::Open, false), stopping.clone())
         });
         let task = runtime.spawn(vital("the HTTP server", async move {
             tokio::join!(tcp, OptionFuture::from(unix), masters, history, outages);
@@ -176,14 +176,14 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for HttpServer {
     fn drop(&mut self) {
         self.stopping.cancel();
     }
 }
 
 /// Returns the answers of a listener. If `is_guarded`, it answers only requests for a loopback host.
-fn router(state: HttpState, admission: Admission, is_guarded: bool) -> App {
+fn router(state: HttpState, admission: ClientAdmission, is_guarded: bool) -> App {
     let mut routes = Routes::default();
     for add in [
         tasks::routes,

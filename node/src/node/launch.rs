@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use actors::store::spare;
 use actors::{
-    Clock, Fatal, HistorySettings, KnownMaster, MemberUpdate, NodeRuntime, Notes, Settings, Storage, Transport,
+    Clock, Fatal, HistorySettings, KnownMaster, MemberUpdate, NodeRuntime, NoteFiles, Settings, Storage, Transport,
 };
 use api::address;
 use api::types::short;
@@ -22,7 +22,7 @@ use protocol::replica::Compaction;
 use protocol::state::WorkerOffer;
 use protocol::version::Build;
 use protocol::{ClusterId, Profile};
-use sdk::actors::host::{Hosted, Hosts};
+use sdk::actors::host::{ActorHosts, Hosted};
 use sdk::client::Client;
 use sdk::error::StartError;
 use sdk::handler::outputs::OutputStore;
@@ -32,29 +32,29 @@ use sdk::handler::task_logs::TaskLogs;
 use sdk::os::service_thread::ServiceThread;
 use sdk::os::{ports, process_watch};
 use sdk::start;
-use sdk::tasks::attached::Attachments;
+use sdk::tasks::attached::SessionWatcher;
 use security::Keyring;
 use tokio::sync::watch;
 
 use super::directory::MemberDirectory;
-use super::inside::Inside;
-use super::{Local, Node};
+use super::node_internals::NodeInternals;
+use super::{LocalBackend, Node};
 use crate::cluster::alarms::{self, Alarms};
 use crate::cluster::folder::NameFile;
-use crate::cluster::join_list::{Beginning, JoinList};
+use crate::cluster::join_list::{JoinList, StartupJoinList};
 use crate::cluster::member_file::MemberFile;
 use crate::cluster::members::Sightings;
-use crate::cluster::node_access::{Identity, NodeAccess};
+use crate::cluster::node_access::{NodeAccess, NodeIdentity};
 use crate::cluster::reach::WithoutGossip;
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::self_check::SelfCheck;
 use crate::cluster::{gossip, joining, member_file, secrets, unheard_voters, waiting};
 use crate::compat::schedule_ticker;
-use crate::files::history::History;
+use crate::files::history::ClusterHistory;
 use crate::files::peers::Peers;
 use crate::files::store::Store;
 use crate::files::{Files, Parts};
-use crate::http::Server;
+use crate::http::HttpServer;
 use crate::http::access::protection;
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
@@ -63,16 +63,16 @@ use crate::tasks::http_workers::HttpWorkers;
 use crate::zookeeper;
 
 /// Checked settings of a node that is about to start.
-pub(crate) struct Plan {
+pub(crate) struct LaunchPlan {
     pub(crate) cluster: String,
     pub(crate) storage: Storage,
     pub(crate) listen: SocketAddr,
     pub(crate) advertise: Option<SocketAddr>,
-    pub(crate) http: Option<protection::Settings>,
+    pub(crate) http: Option<protection::HttpSettings>,
     pub(crate) advertise_http: Option<SocketAddr>,
     /// The port for the clients of ZooKeeper.
     pub(crate) zookeeper: Option<zookeeper::Bound>,
-    pub(crate) hosts: protection::Hosts,
+    pub(crate) hosts: protection::HostNames,
     pub(crate) join: Vec<String>,
     pub(crate) voters: Option<u8>,
     pub(crate) offer: WorkerOffer,
@@ -97,11 +97,11 @@ pub(crate) struct Plan {
 impl Node {
     /// Starts a node. The future is boxed here, because a program that embeds a node would otherwise compile all of its
     /// asynchronous code once more.
-    pub(crate) fn start(plan: Plan) -> BoxFuture<'static, Result<Self, StartError>> {
+    pub(crate) fn start(plan: LaunchPlan) -> BoxFuture<'static, Result<Self, StartError>> {
         Self::begin(plan).boxed()
     }
 
-    async fn begin(mut plan: Plan) -> Result<Self, StartError> {
+    async fn begin(mut plan: LaunchPlan) -> Result<Self, StartError> {
         if platform::partition::is_possible() {
             tracing::info!("a test can partition this node, because {} is set", platform::partition::VARIABLE);
         }
@@ -117,7 +117,7 @@ impl Node {
         let zone = plan.offer.zone().map(str::to_owned);
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
-        let (attachments, orders) = Attachments::new();
+        let (attachments, orders) = SessionWatcher::new();
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
         let log_folder = match &plan.storage {
@@ -153,7 +153,7 @@ impl Node {
         let alarm_checks = alarms::watch(folder.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
         let member_file = folder.map(MemberFile::new);
         let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
-        let beginning = Beginning::new(folder, JoinList { addresses: plan.join, voters: plan.voters });
+        let beginning = StartupJoinList::new(folder, JoinList { addresses: plan.join, voters: plan.voters });
         let JoinList { addresses: join, voters } = beginning.list;
         // Gossip must use the same port as the links, because other nodes expect it there. If the port is 0, one free
         // port is reserved for both, until membership binds it.
@@ -172,7 +172,7 @@ impl Node {
             is_join_recalled: beginning.is_recalled,
             had_others: !known.is_empty() || beginning.is_damaged,
             known: known.iter().map(|known| known.link).collect(),
-            notes: Notes {
+            notes: NoteFiles {
                 at_start: beginning.note.into_iter().collect(),
                 at_genesis: name_file.iter().map(|file| file.note(&plan.cluster)).collect(),
             },
@@ -196,7 +196,7 @@ impl Node {
         let link = node_runtime.address();
         let http = http.map(|http| address::advertised_http(http, plan.advertise_http, link));
         let name = if plan.offer.label.is_empty() { short(node_runtime.node()) } else { plan.offer.label };
-        let identity = Identity {
+        let identity = NodeIdentity {
             node: node_runtime.node(),
             incarnation: node_runtime.incarnation(),
             cluster: plan.cluster,
@@ -213,7 +213,7 @@ impl Node {
         let mut names = node_runtime.join_addresses();
         // A slow name server delays this by two seconds at most. An error means that the node has stopped already.
         let found = names.wait_for(|names| names.is_complete).await.map(|names| names.clone()).unwrap_or_default();
-        let settings = gossip::Settings {
+        let settings = gossip::GossipSettings {
             profile: plan.profile,
             listen,
             join: &found,
@@ -264,7 +264,7 @@ impl Node {
             );
         }
         let (peers, mastership) = (peers_of(&node_runtime, &membership, plan.profile), node_runtime.mastership());
-        let history = History::new(node_runtime.history(), peers.clone(), mastership.clone());
+        let history = ClusterHistory::new(node_runtime.history(), peers.clone(), mastership.clone());
         let parts = Parts {
             outputs: plan.outputs,
             logs: task_logs.clone(),
@@ -291,7 +291,7 @@ impl Node {
         service_thread.spawn("the check of the disk's speed and of the links", self_check.run());
         file_thread.spawn("the checks of the outputs", alarms::watch_files(files.clone(), alarm_sender));
         files_of_handlers.set(Arc::downgrade(&files)).expect("a node starts once");
-        let local = Local::of(&node_runtime).watched(&node_runtime).reading(&files);
+        let local = LocalBackend::of(&node_runtime).watched(&node_runtime).reading(&files);
         let client = Client::new(Arc::new(local), plan.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         service_thread.spawn("the watch of attached tasks", orders.serve(client.clone()));
@@ -315,7 +315,7 @@ impl Node {
         }
         let is_leaving = AtomicBool::new(false);
         let (probe, mastership) = (node_runtime.probe(), node_runtime.mastership());
-        let hosts = Hosts::start(&client, &identity.name, plan.hosted);
+        let hosts = ActorHosts::start(&client, &identity.name, plan.hosted);
         let readiness = Readiness::new(Some(node_runtime.store()), hosts.joining());
         let output = node_runtime.output();
         if let Some(output) = &output {
@@ -325,7 +325,7 @@ impl Node {
                 async move { logs.read_view(asked.attempt, view, asked.offset, asked.wait).await }
             });
         }
-        let inside = Arc::new(Inside {
+        let inside = Arc::new(NodeInternals {
             identity,
             client,
             probe,
@@ -353,7 +353,7 @@ impl Node {
             .map(|port| port.serve(node.clone(), certificate, &node_runtime, plan.profile, fatal.clone()));
         let zookeeper = zookeeper.transpose().map_err(start_errors::thread)?;
         let server = match plan.http {
-            Some(http) => Some(Server::start(http, node, plan.keyring, service_thread.handle())?),
+            Some(http) => Some(HttpServer::start(http, node, plan.keyring, service_thread.handle())?),
             None => None,
         };
         Ok(Self {
@@ -388,7 +388,7 @@ fn archive_settings(retention: Duration, history: HistorySettings) -> ArchiveSet
 
 /// Returns the access of the files to other nodes. It has a client of its own, because the node's client uses the files.
 fn peers_of(node_runtime: &NodeRuntime, membership: &Membership, profile: Profile) -> Peers {
-    let client = Client::new(Arc::new(Local::of(node_runtime)), profile);
+    let client = Client::new(Arc::new(LocalBackend::of(node_runtime)), profile);
     let (traces, mastership) = (node_runtime.traces(), node_runtime.mastership());
     let directory = MemberDirectory { membership: membership.clone(), traces, mastership };
     Peers::new(node_runtime.node(), client, Arc::new(directory), node_runtime.output())

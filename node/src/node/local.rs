@@ -3,10 +3,10 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use actors::{ClientHandle, KeptSession, NodeRuntime, Probe};
+use actors::{ClientHandle, KeptSession, NodeRuntime, StatusReader};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::effects::Part;
 use protocol::state::UploadHash;
 use protocol::state::{Answer, OpenSession, Query};
@@ -20,21 +20,21 @@ use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
 use sdk::handler::task_error::TaskError;
 use sdk::os::process_watch::{Look, WatchClient};
 
-use super::inside::TIMEOUT;
+use super::node_internals::TIMEOUT;
 use crate::files::{self, Files};
 
 /// Client backend that passes calls to the client state machine of this node.
-pub(crate) struct Local {
+pub(crate) struct LocalBackend {
     client: ClientHandle,
     router: Option<actors::router::Router>,
     host: protocol::state::Host,
-    probe: Probe,
+    probe: StatusReader,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
     watch_client: Option<WatchClient>,
     files: Weak<Files>,
 }
 
-impl Local {
+impl LocalBackend {
     pub(crate) fn of(node_runtime: &NodeRuntime) -> Self {
         let run = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
         Self {
@@ -61,7 +61,7 @@ impl Local {
         self
     }
 
-    async fn search_history(&self, search: HistorySearch, work: Work, timeout: Duration) -> Result<Answer, Error> {
+    async fn search_history(&self, search: HistorySearch, work: CallWork, timeout: Duration) -> Result<Answer, Error> {
         Ok(match self.client.call(work, timeout).await? {
             Answer::TaskHistory(page) => {
                 Answer::TaskHistory(Box::new(files::complete_history(self.files.clone(), None, search, *page).await))
@@ -71,9 +71,9 @@ impl Local {
     }
 }
 
-impl Backend for Local {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-        if let Work::Read(Query::TaskHistory(search), _) = &work {
+impl Backend for LocalBackend {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        if let CallWork::Read(Query::TaskHistory(search), _) = &work {
             return self.search_history(HistorySearch::clone(search), work, timeout).boxed();
         }
         self.client.call(work, timeout).map(|result| result.map_err(Error::from)).boxed()

@@ -32,9 +32,9 @@
 
 pub(crate) mod builder;
 mod directory;
-mod inside;
 mod launch;
 mod local;
+mod node_internals;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,20 +48,20 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::replica::Status;
 use protocol::{ClusterId, Incarnation, NodeId};
-use sdk::actors::host::Hosts;
+use sdk::actors::host::ActorHosts;
 use sdk::client::{Client, polling};
 use sdk::os::service_thread::ServiceThread;
 use security::audit;
 
-use self::inside::Inside;
-pub(crate) use self::launch::Plan;
-pub(crate) use self::local::Local;
+pub(crate) use self::launch::LaunchPlan;
+pub(crate) use self::local::LocalBackend;
+use self::node_internals::NodeInternals;
 use crate::cluster::alarms;
 use crate::cluster::members::Members;
 use crate::cluster::node_access::NodeAccess;
 use crate::cluster::readiness;
 use crate::cluster::readiness_state::DISK_MAX;
-use crate::http::Server;
+use crate::http::HttpServer;
 use crate::zookeeper;
 
 /// A running node.
@@ -78,10 +78,10 @@ use crate::zookeeper;
 /// # }
 /// ```
 pub struct Node {
-    hosts: Hosts,
-    inside: Arc<Inside>,
+    hosts: ActorHosts,
+    inside: Arc<NodeInternals>,
     node_runtime: NodeRuntime,
-    server: Option<Server>,
+    server: Option<HttpServer>,
     zookeeper: Option<zookeeper::Serving>,
     /// Raised if a part of the node outside its actors fails.
     fatal: Fatal,
@@ -136,7 +136,7 @@ impl Node {
     /// Returns the address of the node's HTTP server, if it has one.
     #[must_use]
     pub fn http_address(&self) -> Option<SocketAddr> {
-        self.server.as_ref().map(Server::address)
+        self.server.as_ref().map(HttpServer::address)
     }
 
     /// Returns the address at which the node serves ZooKeeper clients, if it has such an address.
@@ -240,7 +240,7 @@ impl Node {
         keyring.reload().map_err(|error| secret_files::explain(&error))?;
         let secrets = keyring.keys().ids();
         if secrets != before {
-            audit::record(&audit::Event::SecretsChanged { secrets });
+            audit::record(&audit::AuditEvent::SecretsChanged { secrets });
         }
         Ok(())
     }
@@ -308,7 +308,7 @@ impl std::fmt::Debug for Node {
 /// This comes before the leadership transfer. If all nodes stop together, the quorum would not outlast that transfer, and
 /// the singletons of the leader could not stop in order.
 pub(crate) async fn drain_actors<F: Future<Output = ()>>(
-    hosts: Hosts,
+    hosts: ActorHosts,
     #[cfg_attr(not(feature = "ractor-0-16"), expect(unused_variables, reason = "only sharded actors need it"))]
     client: &Client,
     node_runtime: &NodeRuntime,

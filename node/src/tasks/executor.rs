@@ -31,7 +31,7 @@ use parking_lot::Mutex;
 use protocol::Fence;
 use protocol::state::{FailureCause, Outcome, Parent};
 use protocol::wire::MAX_VALUE;
-use protocol::worker::{AbortCause, Address, GRACE, News, Run};
+use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, GRACE, Run};
 use sdk::client::Client;
 use sdk::compat;
 use sdk::handler::exec;
@@ -39,19 +39,19 @@ use sdk::handler::lease::SharedLease;
 use sdk::handler::reports::{Reports, store_delay};
 use sdk::handler::slot::Slot;
 use sdk::handler::task::RawHandler;
-use sdk::handler::task_cx::{Ending, TaskCx, TaskCxInternals as _};
+use sdk::handler::task_cx::{StopSignal, TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
 use sdk::handler::task_logs::{LogOwner, TaskLogs};
 use sdk::handler::traces::AttemptSpan;
 use sdk::handler::waits;
-use sdk::tasks::attached::Attachments;
+use sdk::tasks::attached::SessionWatcher;
 use sdk::tasks::hooks;
 use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
 use crate::files::{Files, Remains};
-use crate::tasks::http_workers::{HttpWorkers, Pace};
+use crate::tasks::http_workers::{HttpWorkers, RelayTiming};
 
 /// The handlers of a node and its running attempts.
 pub(crate) struct Handlers {
@@ -61,14 +61,14 @@ pub(crate) struct Handlers {
     /// The runtime for the attempts of outside workers. On the thread that serves their requests, no attempt wakes
     /// another thread, and the results of one request reach the master together.
     relay_runtime: Handle,
-    running: Arc<Running>,
+    running: Arc<RunningHandlers>,
     /// The parent of the cancellation tokens of all attempts.
     cancel: CancellationToken,
     client: ClientPlace,
     files: FilesPlace,
     lease: SharedLease,
     /// Watches the clients of attached tasks.
-    attachments: Option<Arc<Attachments>>,
+    attachments: Option<Arc<SessionWatcher>>,
     /// The programs that run all other kinds.
     http_workers: Option<Arc<HttpWorkers>>,
     /// Stores the output of the attempts.
@@ -83,22 +83,22 @@ pub(crate) type ClientPlace = Arc<SetOnce<Client>>;
 /// The files of the node. They are set before the client.
 pub(crate) type FilesPlace = Arc<OnceLock<Weak<Files>>>;
 
-type Running = Mutex<HashMap<Fence, Stop>>;
+type RunningHandlers = Mutex<HashMap<Fence, StopSignals>>;
 
 /// The handler of an attempt, and its circumstances.
-struct Work {
+struct HandlerRun {
     handler: Arc<dyn RawHandler>,
     slot: Slot,
     /// `None` unless an outside worker runs the attempt.
-    pace: Option<Arc<Pace>>,
+    pace: Option<Arc<RelayTiming>>,
     /// True if that worker has begun the attempt at another node.
     is_brought: bool,
 }
 
 /// The signals that stop an attempt.
 #[derive(Clone)]
-struct Stop {
-    ending: Ending,
+struct StopSignals {
+    ending: StopSignal,
     /// Cancelled if another node may begin the task. The attempt then ends within [`GRACE`], even if it was given more
     /// time before.
     at_once: CancellationToken,
@@ -126,7 +126,7 @@ impl Handlers {
     }
 
     /// Enables tasks that end with their client.
-    pub(crate) fn attached(mut self, attachments: Attachments) -> Self {
+    pub(crate) fn attached(mut self, attachments: SessionWatcher) -> Self {
         self.attachments = Some(Arc::new(attachments));
         self
     }
@@ -168,20 +168,20 @@ impl Handlers {
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
         };
-        self.spawn(run, Work { handler, slot, pace: None, is_brought: false }, finish);
+        self.spawn(run, HandlerRun { handler, slot, pace: None, is_brought: false }, finish);
     }
 
-    fn spawn(&self, run: Run, mut work: Work, finish: impl FnOnce(Outcome) + Send + 'static) {
+    fn spawn(&self, run: Run, mut work: HandlerRun, finish: impl FnOnce(Outcome) + Send + 'static) {
         if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
             work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
         }
         let fence = run.grant.fence;
         work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));
-        let ending = Ending::from(self.cancel.child_token());
-        let stop = Stop { ending: ending.clone(), at_once: self.cancel.child_token() };
+        let ending = StopSignal::from(self.cancel.child_token());
+        let stop = StopSignals { ending: ending.clone(), at_once: self.cancel.child_token() };
         let at_once = stop.at_once.clone();
         self.running.lock().insert(fence, stop);
-        let entry = Entry { fence, running: self.running.clone() };
+        let entry = RemoveAttemptOnDrop { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
         let owner = run.options.attached_to.zip(attachments.clone());
         let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
@@ -226,7 +226,7 @@ impl Handlers {
             cx.resources_freed().await;
             // The log is complete when the cluster learns of the end.
             drop(until_end);
-            span.end(cx.client(), end.as_ref().and_then(End::outcome));
+            span.end(cx.client(), end.as_ref().and_then(HandlerEnd::outcome));
             let is_command = !is_relayed && run.grant.kind == exec::KIND;
             if let Some(remains) = end.as_ref().and_then(|end| end.remains(&cx, is_command))
                 && let Some(files) = files.get().and_then(Weak::upgrade)
@@ -238,8 +238,10 @@ impl Handlers {
             }
             drop(entry);
             match (end, attachments) {
-                (Some(End::Reported(outcome)), _) => finish(compat::attempts::readable(cx.client(), outcome).await),
-                (Some(End::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
+                (Some(HandlerEnd::Reported(outcome)), _) => {
+                    finish(compat::attempts::readable(cx.client(), outcome).await)
+                }
+                (Some(HandlerEnd::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
                 _ => {}
             }
         });
@@ -249,7 +251,7 @@ impl Handlers {
 
     /// Stops an attempt that has lost its right to run.
     pub(crate) fn abort(&self, fence: Fence, why: AbortCause) {
-        if let Some(Stop { ending, at_once }) = self.running.lock().get(&fence) {
+        if let Some(StopSignals { ending, at_once }) = self.running.lock().get(&fence) {
             let has_time = match why {
                 AbortCause::Cancelled | AbortCause::TimedOut | AbortCause::Leaving => true,
                 AbortCause::SessionLost => false,
@@ -270,12 +272,12 @@ impl Drop for Handlers {
 
 /// Runs the handler until it returns, or until shortly after it lost its right to run or exceeded its time limit.
 async fn attend(
-    Work { handler, slot, pace, .. }: Work,
+    HandlerRun { handler, slot, pace, .. }: HandlerRun,
     cx: &TaskCx,
     payload: Bytes,
     limit: Duration,
     at_once: CancellationToken,
-) -> End {
+) -> HandlerEnd {
     let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, pace.is_some()));
     let deadline = async {
         cx.cancelled().await;
@@ -330,11 +332,11 @@ async fn attend(
             None => Bytes::new(),
         };
         let error = TaskError::retry(format!("timed out after {limit:?}")).because(FailureCause::TimedOut);
-        return End::Reported(failed(error.with_output(output)));
+        return HandlerEnd::Reported(failed(error.with_output(output)));
     }
-    End::Reported(match result {
-        None => return End::Stopped(Bytes::new()),
-        Some(Err(error)) if cx.is_cancelled() => return End::Stopped(error.into_output()),
+    HandlerEnd::Reported(match result {
+        None => return HandlerEnd::Stopped(Bytes::new()),
+        Some(Err(error)) if cx.is_cancelled() => return HandlerEnd::Stopped(error.into_output()),
         Some(Ok(output)) => Outcome::Done { output, effects: cx.take_effects() },
         Some(Err(error)) => {
             // The encoding of an outcome has no room for the delay, so the log gets it first.
@@ -356,14 +358,14 @@ async fn await_copies(copies: impl Future<Output = ()>, cx: &TaskCx, began: Inst
 }
 
 /// The end of an attempt.
-enum End {
+enum HandlerEnd {
     /// The attempt ended by itself. The log decides on this outcome.
     Reported(Outcome),
     /// The attempt lost its right to run before. This is its output so far.
     Stopped(Bytes),
 }
 
-impl End {
+impl HandlerEnd {
     fn outcome(&self) -> Option<&Outcome> {
         match self {
             Self::Reported(outcome) => Some(outcome),
@@ -384,31 +386,31 @@ impl End {
 }
 
 /// Removes the attempt from the table when it is dropped.
-struct Entry {
+struct RemoveAttemptOnDrop {
     fence: Fence,
-    running: Arc<Running>,
+    running: Arc<RunningHandlers>,
 }
 
-impl Drop for Entry {
+impl Drop for RemoveAttemptOnDrop {
     fn drop(&mut self) {
         self.running.lock().remove(&self.fence);
     }
 }
 
 impl actors::Executor for Handlers {
-    fn start(&self, run: Run, done: actors::Done) {
+    fn start(&self, run: Run, done: actors::ResultReporter) {
         Self::start(self, run, Slot::new(done.lender()), move |outcome| done.finish(outcome));
     }
 
-    fn relay(&self, worker: Address, run: Run, done: actors::Done) {
+    fn relay(&self, worker: Address, run: Run, done: actors::ResultReporter) {
         let Some(workers) = &self.http_workers else { return };
         let (handler, pace) = workers.handler(&run.grant, Some(worker));
         let is_brought = workers.is_brought(worker, run.grant.fence);
-        let work = Work { handler, slot: Slot::default(), pace: Some(pace), is_brought };
+        let work = HandlerRun { handler, slot: Slot::default(), pace: Some(pace), is_brought };
         self.spawn(run, work, move |outcome| done.finish(outcome));
     }
 
-    fn hear(&self, worker: Address, news: News) {
+    fn hear(&self, worker: Address, news: ExternalWorkerEvent) {
         self.http_workers.iter().for_each(|workers| workers.hear(worker, news.clone()));
     }
 

@@ -3,12 +3,12 @@
 use api::types::Schedule;
 use bytes::Bytes;
 use protocol::state::TaskStage;
-use protocol::task_history::Ending;
+use protocol::task_history::EndedTask;
 use sdk::handler::exec::{self, ExecPayload, Report};
 
 /// Replaces the input of a command with its command line, and its report with its exit code and stderr. The environment
 /// and stdin are left out, because they may hold secrets.
-pub(crate) fn interpret(Ending { task, output }: &mut Ending) {
+pub(crate) fn interpret(EndedTask { task, output }: &mut EndedTask) {
     if task.kind == exec::KIND {
         let line = |order: ExecPayload| Schedule::command_line(order.command.iter().map(|word| &word.0));
         task.input = Bytes::from(serde_json::from_slice(&task.input).map(line).unwrap_or_default());

@@ -1,7 +1,8 @@
 //! HTTP workers: programs outside of the node, in any language, that run attempts.
 //!
 //! This module translates their requests (`http::workers`) for the state machines in `protocol::worker`. `Workers` decides
-//! about sessions and leases, [`Intake`] about the attempts that a program may fetch, and [`Handout`] about each attempt.
+//! about sessions and leases, [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each
+//! attempt.
 //!
 //! 1. A program registers for kinds of task at any node, and gets a session of its own (`registration`). In cluster
 //!    version 3, the node offers its kinds and slots as a share of the node's own ones.
@@ -16,8 +17,8 @@
 //! * Nothing here waits while it holds the lock.
 
 mod attempts;
-mod overlap;
 mod polls;
+mod recent_exchanges;
 mod registration;
 mod relay;
 
@@ -31,22 +32,22 @@ use futures_util::future::select_all;
 use parking_lot::Mutex;
 use protocol::sorting::CollectTree as _;
 use protocol::state::{Resources, TokenHash, WorkerOffer};
-use protocol::worker::{Address, Handout, HandoutInput, Input, Intake, Loan, OutsideInput, Unreported};
+use protocol::worker::{Address, Handout, HandoutInput, Input, Loan, OutsideInput, PollFacts, Unreported};
 use protocol::{Fence, NodeId};
 use sdk::handler::task_cx::TaskCxInternals as _;
 use sdk::handler::task_error::TaskError;
 use tokio::sync::{Notify, oneshot};
 
-use self::attempts::Attempts;
-use self::overlap::Overlap;
+use self::attempts::RelayedAttempts;
 pub(crate) use self::polls::Poll;
-pub(crate) use self::registration::{Move, Registration, worker_id};
+use self::recent_exchanges::RecentExchanges;
+pub(crate) use self::registration::{Move, RegistrationRequest, worker_id};
 use self::registration::{Stay, shares};
-pub(crate) use self::relay::{Outside, Pace};
+pub(crate) use self::relay::{RelayTiming, RelayedAttempt};
 
 /// The HTTP workers of a node, and the attempts that they run or will fetch.
 pub(crate) struct HttpWorkers {
-    table: Mutex<Table>,
+    table: Mutex<HttpWorkerTable>,
     /// Wakes the shares that wait for attempts.
     news: Arc<Notify>,
     /// Passes inputs to the state machine of the node's worker. It is set when the node is running.
@@ -62,18 +63,18 @@ pub(crate) struct HttpWorkers {
 type Feed = Box<dyn Fn(Input) + Send + Sync>;
 
 #[derive(Default)]
-struct Table {
+struct HttpWorkerTable {
     /// The workers, by their secret ids.
-    workers: BTreeMap<String, Worker>,
+    workers: BTreeMap<String, HttpWorkerRecord>,
     /// The secret ids of those with a session.
     secrets: BTreeMap<NodeId, String>,
-    attempts: Attempts,
+    attempts: RelayedAttempts,
 }
 
 /// A program that has registered.
-struct Worker {
+struct HttpWorkerRecord {
     kinds: BTreeSet<String>,
-    intake: Intake,
+    intake: PollFacts,
     /// Time for which it may be silent.
     ttl: Duration,
     seen: Instant,
@@ -81,7 +82,7 @@ struct Worker {
     token: Option<TokenHash>,
     /// The number of its polls that named its attempts. The worker has given up all but the last one.
     polls: u64,
-    overlap: Overlap,
+    overlap: RecentExchanges,
     /// Wakes it while it waits for attempts.
     news: Arc<Notify>,
     /// True if it sends heartbeats, and so learns which attempts must stop.
@@ -92,10 +93,10 @@ struct Worker {
 
 /// An attempt for an HTTP worker.
 struct Relayed {
-    attempt: Outside,
+    attempt: RelayedAttempt,
     /// The worker to which it is granted. `None` if any share may fetch it.
     owner: Option<Address>,
-    pace: Arc<Pace>,
+    pace: Arc<RelayTiming>,
     loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
@@ -135,8 +136,8 @@ impl HttpWorkers {
         self.note_heartbeat(id, held, &stopping);
         let running = held.iter().filter(|&fence| !stopping.contains(fence));
         let own: Vec<_> = running.map(|&fence| (fence, self.held(id, fence))).collect();
-        let ended = |own: &[(Fence, Option<Outside>)]| -> Vec<Fence> {
-            let has_ended = |held: &Option<Outside>| held.as_ref().is_none_or(|held| held.cx.is_cancelled());
+        let ended = |own: &[(Fence, Option<RelayedAttempt>)]| -> Vec<Fence> {
+            let has_ended = |held: &Option<RelayedAttempt>| held.as_ref().is_none_or(|held| held.cx.is_cancelled());
             own.iter().filter(|(_, held)| has_ended(held)).map(|&(fence, _)| fence).collect()
         };
         let known: Vec<_> = own.iter().filter_map(|(_, held)| Some(Box::pin(held.as_ref()?.cx.cancelled()))).collect();
@@ -181,7 +182,7 @@ impl HttpWorkers {
     }
 
     /// Returns an attempt that a worker has named, if the worker has it.
-    pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<Outside> {
+    pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<RelayedAttempt> {
         let mut table = self.table.lock();
         let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
         self.step(relayed, HandoutInput::Named);
@@ -193,7 +194,7 @@ impl HttpWorkers {
     /// A report without a readable fence is that of the worker's only attempt.
     pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
         let mut table = self.table.lock();
-        let owner = table.workers.get(id).and_then(Worker::address);
+        let owner = table.workers.get(id).and_then(HttpWorkerRecord::address);
         let own = table.attempts.of_mut(owner).filter(|relayed| relayed.runs_at(id));
         let mut meant = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
         if let (Some(relayed), None) = (meant.next(), meant.next()) {
@@ -253,7 +254,7 @@ impl HttpWorkers {
         self.remove_from(&mut self.table.lock(), id);
     }
 
-    fn remove_from(&self, table: &mut Table, id: &str) {
+    fn remove_from(&self, table: &mut HttpWorkerTable, id: &str) {
         let Some(worker) = table.workers.remove(id) else { return };
         self.update(table, worker.address());
         if let Some(address) = worker.address() {
@@ -264,14 +265,14 @@ impl HttpWorkers {
     }
 
     /// Tells the state machine how many attempts a worker with a session takes.
-    fn offer(&self, worker: &Worker) {
+    fn offer(&self, worker: &HttpWorkerRecord) {
         if let Some(stay) = &worker.stay {
             self.tell(Input::Outside(stay.address, OutsideInput::Slots(worker.intake.offered_slots())));
         }
     }
 
     /// Hands back the attempts that no worker runs, after a change of this worker or of a share.
-    fn update(&self, table: &mut Table, changed: Option<Address>) {
+    fn update(&self, table: &mut HttpWorkerTable, changed: Option<Address>) {
         self.call_off(table, changed);
         if changed.is_none() {
             self.tell(Input::Shares(shares(table.workers.values())));
@@ -280,13 +281,13 @@ impl HttpWorkers {
     }
 
     /// Hands back those attempts of an owner that no worker has or may fetch.
-    fn call_off(&self, table: &mut Table, owner: Option<Address>) {
+    fn call_off(&self, table: &mut HttpWorkerTable, owner: Option<Address>) {
         let unserved = table.attempts.of(owner).filter(|one| !one.handout.has_ended() && !table.serves(one));
         let fences: Vec<Fence> = unserved.map(Relayed::fence).collect();
         fences.into_iter().for_each(|fence| self.abandon(table, fence));
     }
 
-    fn abandon(&self, table: &mut Table, fence: Fence) {
+    fn abandon(&self, table: &mut HttpWorkerTable, fence: Fence) {
         if let Some(mut relayed) = table.attempts.remove(fence) {
             self.step(&mut relayed, HandoutInput::Abandoned);
         }
@@ -311,9 +312,9 @@ impl HttpWorkers {
     }
 }
 
-impl Table {
+impl HttpWorkerTable {
     /// Returns a worker with a session and its secret id, unless this stay of it has ended.
-    fn at(&self, address: Address) -> Option<(&String, &Worker)> {
+    fn at(&self, address: Address) -> Option<(&String, &HttpWorkerRecord)> {
         let found = self.workers.get_key_value(self.secrets.get(&address.worker)?);
         found.filter(|(_, worker)| worker.address() == Some(address))
     }
@@ -329,7 +330,7 @@ impl Table {
 
     /// Returns true if a worker has the attempt, or may still fetch it.
     fn serves(&self, relayed: &Relayed) -> bool {
-        let may_fetch = |worker: &Worker| worker.intake.takes(relayed.fence()) && relayed.is_free_for(worker);
+        let may_fetch = |worker: &HttpWorkerRecord| worker.intake.takes(relayed.fence()) && relayed.is_free_for(worker);
         match (relayed.owner, &relayed.holder) {
             (Some(owner), holder) => self.at(owner).is_some_and(|(_, worker)| holder.is_some() || may_fetch(worker)),
             (None, Some(holder)) => self.workers.contains_key(holder),
@@ -338,7 +339,7 @@ impl Table {
     }
 }
 
-impl Worker {
+impl HttpWorkerRecord {
     fn address(&self) -> Option<Address> {
         self.stay.as_ref().map(|stay| stay.address)
     }
@@ -349,7 +350,7 @@ impl Relayed {
         self.attempt.cx.fence()
     }
 
-    fn is_free_for(&self, worker: &Worker) -> bool {
+    fn is_free_for(&self, worker: &HttpWorkerRecord) -> bool {
         self.handout.is_queued() && self.owner == worker.address() && worker.kinds.contains(&self.attempt.kind)
     }
 
@@ -369,7 +370,7 @@ impl Relayed {
     }
 }
 
-impl Outside {
+impl RelayedAttempt {
     /// Returns the number of this attempt, without those that certainly never began or were suspended at a step.
     fn tries(&self) -> u32 {
         // The history is not read for an attempt that comes from another node. In a task with steps, each earlier

@@ -16,21 +16,21 @@ use sdk::handler::task::{RawHandler, TaskHandler, Typed};
 pub(crate) struct Registry {
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     /// The origins of all handlers but the built-in ones, which an application may replace freely.
-    origins: BTreeMap<String, Origin>,
+    origins: BTreeMap<String, HandlerOrigin>,
     collision: Option<String>,
 }
 
 /// The code of a handler.
 #[derive(Clone, Copy)]
-struct Origin {
+struct HandlerOrigin {
     id: TypeId,
     name: &'static str,
-    given: Given,
+    given: HandlerSource,
 }
 
 /// The way in which the application has given a handler.
 #[derive(Clone, Copy, PartialEq)]
-enum Given {
+enum HandlerSource {
     AsType,
     AsValue,
 }
@@ -42,15 +42,15 @@ impl Registry {
     }
 
     pub(crate) fn task<H: TaskHandler + Default>(&mut self) {
-        self.insert::<H>(H::NAME.to_owned(), Given::AsType, Arc::new(Typed(H::default())));
+        self.insert::<H>(H::NAME.to_owned(), HandlerSource::AsType, Arc::new(Typed(H::default())));
     }
 
     pub(crate) fn register<H: TaskHandler>(&mut self, handler: H) {
-        self.insert::<H>(H::NAME.to_owned(), Given::AsValue, Arc::new(Typed(handler)));
+        self.insert::<H>(H::NAME.to_owned(), HandlerSource::AsValue, Arc::new(Typed(handler)));
     }
 
     pub(crate) fn register_raw<H: RawHandler>(&mut self, kind: String, handler: H) {
-        self.insert::<H>(kind, Given::AsValue, Arc::new(handler));
+        self.insert::<H>(kind, HandlerSource::AsValue, Arc::new(handler));
     }
 
     /// Refuses two task functions with one name.
@@ -63,11 +63,11 @@ impl Registry {
         &self.handlers
     }
 
-    fn insert<H: 'static>(&mut self, kind: String, given: Given, handler: Arc<dyn RawHandler>) {
-        let new = Origin { id: TypeId::of::<H>(), name: type_name::<H>(), given };
+    fn insert<H: 'static>(&mut self, kind: String, given: HandlerSource, handler: Arc<dyn RawHandler>) {
+        let new = HandlerOrigin { id: TypeId::of::<H>(), name: type_name::<H>(), given };
         self.handlers.insert(kind.clone(), handler);
         let Some(old) = self.origins.insert(kind.clone(), new) else { return };
-        let are_types = (old.given, given) == (Given::AsType, Given::AsType);
+        let are_types = (old.given, given) == (HandlerSource::AsType, HandlerSource::AsType);
         if old.id == new.id && (are_types || size_of::<H>() == 0) {
             return;
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use actors::KeptSession;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt as _, StreamExt as _};
-use protocol::client::{Validity, Work};
+use protocol::client::{CallWork, Validity};
 use protocol::state::{
     Answer, ClaimState, Claimed, Grant, Host, Mode, OpenSession, Operation, Query, RightId, RightKind, RightOperation,
 };
@@ -319,8 +319,8 @@ struct Silent {
 }
 
 impl Backend for Silent {
-    fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-        if let (Work::Read(Query::Claim { .. }, _), Some(stands)) = (&work, &self.stands) {
+    fn call(&self, work: CallWork, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        if let (CallWork::Read(Query::Claim { .. }, _), Some(stands)) = (&work, &self.stands) {
             return std::future::ready(Ok(Answer::Claim(stands.clone()))).boxed();
         }
         if self.asked.fetch_add(1, Ordering::SeqCst) < self.claims {
@@ -416,8 +416,8 @@ struct Outage {
 }
 
 impl Backend for Outage {
-    fn call(&self, work: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-        let Work::Write(Operation::Right(RightOperation::Claim(claim))) = work else {
+    fn call(&self, work: CallWork, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        let CallWork::Write(Operation::Right(RightOperation::Claim(claim))) = work else {
             return std::future::pending().boxed();
         };
         self.sessions.lock()[0].send_replace(Validity::Ended(crate::Lost::Silence));

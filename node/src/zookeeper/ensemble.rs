@@ -8,9 +8,9 @@ use protocol::Profile;
 use protocol::effects::{Part, Role};
 use protocol::replica::Status;
 use sdk::os::open_files;
-use zookeeper::{Ensemble, Input, Mode, Service};
+use zookeeper::{EnsembleView, Input, ServerMode, Service};
 
-use super::server::Server;
+use super::server::ZooKeeperServer;
 use crate::cluster::node_access::{Member, NodeAccess, Presence};
 use crate::compat;
 
@@ -18,7 +18,7 @@ use crate::compat;
 ///
 /// Clients keep their connections during an election. Only a node that has had no master for a slow failover sends
 /// them away, so that they try the other nodes.
-pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: Server) {
+pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: ZooKeeperServer) {
     let (failover, mut led_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
     loop {
         if let Some(status) = node.status().await {
@@ -42,21 +42,21 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
     }
 }
 
-fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensemble {
+fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> EnsembleView {
     let members = node.members().into_iter().filter(|member| status.voters.contains(&member.node));
     let mut voters: Vec<_> = members.map(|member| member.link).collect();
     voters.sort_unstable();
     let mode = match (status.role, status.part) {
-        (Role::Leader, _) if status.voters.len() == 1 => Mode::Standalone,
-        (Role::Leader, _) => Mode::Leader,
-        (_, Part::Voter) => Mode::Follower,
-        _ => Mode::Observer,
+        (Role::Leader, _) if status.voters.len() == 1 => ServerMode::Standalone,
+        (Role::Leader, _) => ServerMode::Leader,
+        (_, Part::Voter) => ServerMode::Follower,
+        _ => ServerMode::Observer,
     };
     let open_files = platform::system().open_files().unwrap_or(0);
     let synced_followers = status.heard.len().saturating_sub(1);
     let is_observer = |member: &Member| member.part == Part::Learner && member.presence == Presence::Alive;
     let (version, observers) = (status.version, node.members().into_iter().filter(is_observer).count());
-    Ensemble {
+    EnsembleView {
         service,
         version,
         mode,

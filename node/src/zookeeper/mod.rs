@@ -23,13 +23,13 @@ use sdk::os::service_thread::ServiceThread;
 use sdk::os::{open_files, ports};
 use security::{HttpsServer, KeyFiles, Keyring, PortFiles, PortServer};
 use zookeeper::Config;
-use zookeeper::acl::Identity;
+use zookeeper::acl::AuthIdentity;
 
 use self::door::Door;
-use self::server::Server;
+use self::server::ZooKeeperServer;
 use self::users::UserFile;
 use crate::cluster::node_access::NodeAccess;
-use crate::http::access::protection::{self, Hosts};
+use crate::http::access::protection::{self, HostNames};
 
 /// Settings of the port for ZooKeeper clients. An address converts into default settings for that address.
 ///
@@ -147,8 +147,8 @@ impl ZooKeeperPort {
         self.tls()
     }
 
-    /// Lets clients log in by SASL with DIGEST-MD5. The section `Server` of this JAAS file has the users, as for
-    /// ZooKeeper. The file is reloaded when it changes.
+    /// Lets clients log in by SASL with DIGEST-MD5. The section `ZooKeeperServer` of this JAAS file has the users, as
+    /// for ZooKeeper. The file is reloaded when it changes.
     pub fn jaas_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.users = Some(file.into());
         self
@@ -240,7 +240,7 @@ impl ZooKeeperPort {
                 .hint("name the users with --zookeeper-jaas"));
         }
         let stored = |text: &String| {
-            Identity::parse(text).map(Identity::stored).ok_or_else(|| {
+            AuthIdentity::parse(text).map(AuthIdentity::stored).ok_or_else(|| {
                 wrong(format!("`{}` is not an identity", text.escape_debug()))
                     .hint("give --zookeeper-super as sasl:NAME, x509:SUBJECT or digest:USER:HASH")
             })
@@ -270,7 +270,7 @@ impl Bound {
     pub(crate) fn serve(
         self,
         node: Arc<dyn NodeAccess>,
-        certificate: Option<(Arc<Keyring>, &Hosts)>,
+        certificate: Option<(Arc<Keyring>, &HostNames)>,
         runtime: &NodeRuntime,
         profile: Profile,
         fatal: Fatal,
@@ -282,7 +282,7 @@ impl Bound {
         let (address, thread) = (config.address, ServiceThread::named("tenure-zookeeper", fatal)?);
         let _entered = thread.handle().enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        let server = Server::start(config, runtime.probe().follow_tree(), runtime.client());
+        let server = ZooKeeperServer::start(config, runtime.probe().follow_tree(), runtime.client());
         server::spawn(ensemble::report(node, profile, server.clone()));
         users.into_iter().for_each(|users| server::spawn(users.follow(server.clone())));
         server::spawn(server.accept(listener, Arc::new(door)));

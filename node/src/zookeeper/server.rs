@@ -26,7 +26,7 @@ use super::door::Door;
 
 /// The gateway with its sockets. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Server(Arc<Shared>);
+pub(super) struct ZooKeeperServer(Arc<Shared>);
 
 struct Shared {
     state: Mutex<State>,
@@ -59,7 +59,7 @@ struct Socket {
     task: Waker,
 }
 
-impl Server {
+impl ZooKeeperServer {
     /// Creates the gateway, and starts the tasks that bring it news and time. Must be called on a tokio runtime.
     pub(super) fn start(config: Config, feed: TreeFeed, client: ClientHandle) -> Self {
         let files = Arc::new(Semaphore::new(config.max_connections + 1));

@@ -10,7 +10,7 @@ use security::FileStamp;
 use zookeeper::Input;
 use zookeeper::jaas::Users;
 
-use super::server::Server;
+use super::server::ZooKeeperServer;
 
 /// The file, with the users that it had when it was opened.
 #[derive(Debug)]
@@ -25,7 +25,7 @@ impl UserFile {
     }
 
     /// Gives the users to the gateway, and returns the task that does so again after each change.
-    pub(super) fn follow(self, server: Server) -> impl Future<Output = ()> {
+    pub(super) fn follow(self, server: ZooKeeperServer) -> impl Future<Output = ()> {
         server.step(Input::Users(self.users));
         async move {
             loop {

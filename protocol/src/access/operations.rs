@@ -1,6 +1,6 @@
 //! The role and the names that each operation needs.
 
-use super::{ClientRole, EXEC, Forbidden, Judge, Scope, judge_effects};
+use super::{AccessScope, ClientRole, EXEC, Forbidden, Judge, judge_effects};
 use crate::state::compat::{attached_to, schedule_of};
 use crate::state::{
     ActorAction, ActorOperation, Add, ClientEnd, Condition, CounterOperation, HostReport, JobAction, JobRef,
@@ -15,7 +15,7 @@ impl Judge<'_> {
         match operation {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
                 let Submission { tasks, plans, options } = operation.submission().unwrap_or(Submission::NONE);
-                self.need(Submitter, Scope::Common)?;
+                self.need(Submitter, AccessScope::Common)?;
                 options.values().try_for_each(|options| self.task_options(&options.unpack()))?;
                 tasks.iter().try_for_each(|task| self.task_spec(task))?;
                 plans.values().try_for_each(|plan| self.task_limits(&plan.limits))?;
@@ -38,15 +38,15 @@ impl Judge<'_> {
             // The state sends the signal only to a task of this kind.
             Operation::SignalWithStart(request) => self.stored_task(&request.task),
             Operation::Put(put) => self.put(put),
-            Operation::Delete(delete) => self.need(Submitter, Scope::Key(&delete.key)),
+            Operation::Delete(delete) => self.need(Submitter, AccessScope::Key(&delete.key)),
             Operation::Transact(transaction) => self.transaction(transaction),
             Operation::Tree(operation) => self.tree(operation),
-            Operation::Close => self.need(Submitter, Scope::Common),
-            Operation::OpenSession(opening) => self.need(Submitter, Scope::Name(&opening.about.label)),
+            Operation::Close => self.need(Submitter, AccessScope::Common),
+            Operation::OpenSession(opening) => self.need(Submitter, AccessScope::Name(&opening.about.label)),
             Operation::EndSession { session, cause: ClientEnd::Closed | ClientEnd::Killed } => self.session(*session),
             // Only nodes know that a process is dead, or that time has passed.
             Operation::EndSession { cause: ClientEnd::Expired | ClientEnd::Proven | ClientEnd::Evidence, .. } => {
-                self.need(Admin, Scope::Everything)
+                self.need(Admin, AccessScope::Everything)
             }
             Operation::Right(
                 operation @ (RightOperation::Claim(_)
@@ -56,46 +56,46 @@ impl Judge<'_> {
                 | RightOperation::Push { .. }
                 | RightOperation::Forget(_)),
             ) => {
-                self.need(Submitter, Scope::Name(&operation.right().name))?;
+                self.need(Submitter, AccessScope::Name(&operation.right().name))?;
                 // The other operations need a claim that the session has already.
                 if let RightOperation::Claim(claim) = operation { self.session(claim.session) } else { Ok(()) }
             }
-            Operation::Withdraw { right, .. } => self.need(Submitter, Scope::Name(&right.name)),
+            Operation::Withdraw { right, .. } => self.need(Submitter, AccessScope::Name(&right.name)),
             Operation::Idempotent(request) => {
                 // The scopes share their memory evenly, so a team must not use several of them.
                 let is_own = *request.scope == *self.access.prefix;
-                self.need(Submitter, if is_own { Scope::Common } else { Scope::Everything })?;
+                self.need(Submitter, if is_own { AccessScope::Common } else { AccessScope::Everything })?;
                 self.operation(&request.write.clone().into())
             }
             Operation::Shards(operation) => {
-                self.need(Submitter, Scope::Name(&operation.set.name))?;
+                self.need(Submitter, AccessScope::Name(&operation.set.name))?;
                 self.session(operation.session)
             }
             // The state checks that the tasks have no other kinds, and no names outside the prefix.
             Operation::Replay(replay) => {
-                self.kinds(replay.kinds.iter()).and(self.need(Submitter, Scope::Name(&replay.prefix)))
+                self.kinds(replay.kinds.iter()).and(self.need(Submitter, AccessScope::Name(&replay.prefix)))
             }
             Operation::Job(job, action) => self.job(job, action),
             Operation::Actors(operation) => self.actors(operation),
             Operation::Counter(CounterOperation::Add(Add { counter, .. }) | CounterOperation::Remove(counter)) => {
-                self.need(Submitter, Scope::Name(counter))
+                self.need(Submitter, AccessScope::Name(counter))
             }
             Operation::Roster(RosterChange::Promote(_) | RosterChange::Demote(_) | RosterChange::Remove(_)) => {
-                self.need(Operator, Scope::Everything)
+                self.need(Operator, AccessScope::Everything)
             }
             Operation::Purge(purge) | Operation::RemoveEnded(purge) => {
-                self.need(Operator, purge.filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
+                self.need(Operator, purge.filter.kind.as_deref().map_or(AccessScope::Everything, AccessScope::Name))
             }
             // Uploads are for commands, which need the same permission.
-            Operation::Announce(_) => self.need(Operator, Scope::Everything),
+            Operation::Announce(_) => self.need(Operator, AccessScope::Everything),
             Operation::SetQuota(_)
             | Operation::SetPrefixQuota { .. }
             | Operation::Pause(PauseOperation::DrainWorker(_) | PauseOperation::ResumeWorker(_)) => {
-                self.need(Operator, Scope::Everything)
+                self.need(Operator, AccessScope::Everything)
             }
             Operation::Pause(
                 PauseOperation::PauseKind(kind) | PauseOperation::DrainKind(kind) | PauseOperation::ResumeKind(kind),
-            ) => self.need(Operator, Scope::Name(kind)),
+            ) => self.need(Operator, AccessScope::Name(kind)),
             Operation::DecideHeld(_, tasks) => self.tasks(Operator, &Vec::from_iter(tasks.iter().copied())),
             Operation::DeclareDefaults(_, defaults) => self.kinds(defaults.keys()),
             Operation::Acknowledge(tasks) => self.tasks(Submitter, tasks),
@@ -103,9 +103,9 @@ impl Judge<'_> {
                 self.tasks(Operator, tasks)
             }
             // Only nodes know the date.
-            Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, Scope::Everything),
+            Operation::Schedule(ScheduleOperation::Tick { .. }) => self.need(Admin, AccessScope::Everything),
             Operation::Schedule(operation) => {
-                self.need(Operator, Scope::Name(operation.name()))?;
+                self.need(Operator, AccessScope::Name(operation.name()))?;
                 match operation {
                     ScheduleOperation::Set { schedule, .. } => {
                         self.stored_task(&ScheduleDefinition::verbatim(schedule).task)
@@ -120,13 +120,13 @@ impl Judge<'_> {
                     | ScheduleOperation::Tick { .. } => Ok(()),
                 }
             }
-            Operation::Limit(operation) => self.need(Operator, Scope::Name(operation.name())),
+            Operation::Limit(operation) => self.need(Operator, AccessScope::Name(operation.name())),
             // Only nodes with the secret of the cluster admit workers, or report the date.
             Operation::CreateJoinToken(_)
             | Operation::SetDate(_)
             | Operation::Join(_)
             | Operation::Token(TokenOperation::Create(_) | TokenOperation::Revoke(_)) => {
-                self.need(Admin, Scope::Everything)
+                self.need(Admin, AccessScope::Everything)
             }
         }
     }
@@ -134,13 +134,13 @@ impl Judge<'_> {
     fn actors(&mut self, ActorOperation { kind, action }: &ActorOperation) -> Result<(), Forbidden> {
         match action {
             ActorAction::Send { .. } | ActorAction::SendEach { .. } | ActorAction::NoteStart { .. } => {
-                self.need(ClientRole::Submitter, Scope::Name(&kind.name))
+                self.need(ClientRole::Submitter, AccessScope::Name(&kind.name))
             }
             ActorAction::Report { session, reports } => {
-                self.need(ClientRole::Submitter, Scope::Name(&kind.name))?;
+                self.need(ClientRole::Submitter, AccessScope::Name(&kind.name))?;
                 self.session(*session)?;
                 reports.iter().flat_map(HostReport::effects).try_for_each(|effect| match effect {
-                    TurnEffect::Send(to, _) => self.need(ClientRole::Submitter, Scope::Name(&to.kind.name)),
+                    TurnEffect::Send(to, _) => self.need(ClientRole::Submitter, AccessScope::Name(&to.kind.name)),
                     TurnEffect::Submit(task) => self.task_spec(task),
                     TurnEffect::SetTimer { .. }
                     | TurnEffect::CancelTimer(_)
@@ -149,16 +149,16 @@ impl Judge<'_> {
                 })
             }
             ActorAction::Remove(_) | ActorAction::RetryDead(_) | ActorAction::RemoveDead(_) => {
-                self.need(ClientRole::Operator, Scope::Name(&kind.name))
+                self.need(ClientRole::Operator, AccessScope::Name(&kind.name))
             }
         }
     }
 
     fn job(&mut self, job: &JobRef, action: &JobAction) -> Result<(), Forbidden> {
-        self.need(ClientRole::Submitter, Scope::Name(&job.name))?;
+        self.need(ClientRole::Submitter, AccessScope::Name(&job.name))?;
         match action {
             JobAction::Open(new) => {
-                new.after.iter().try_for_each(|name| self.need(ClientRole::Submitter, Scope::Name(name)))?;
+                new.after.iter().try_for_each(|name| self.need(ClientRole::Submitter, AccessScope::Name(name)))?;
                 self.job_settings(&new.settings)
             }
             JobAction::Configure(settings) => self.job_settings(settings),
@@ -178,26 +178,26 @@ impl Judge<'_> {
     }
 
     fn kinds<'k>(&mut self, mut kinds: impl Iterator<Item = &'k String>) -> Result<(), Forbidden> {
-        self.need(ClientRole::Submitter, Scope::Common)?;
+        self.need(ClientRole::Submitter, AccessScope::Common)?;
         kinds.try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, "")))
     }
 
     fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
         self.has_command |= task.kind == EXEC;
         let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
-        self.need(role, Scope::Name(&task.kind))?;
+        self.need(role, AccessScope::Name(&task.kind))?;
         // A command reaches all names through its node. A prefix such as `e` must not allow that by chance.
         if task.kind == EXEC && self.access.prefix != EXEC {
-            self.need(role, Scope::Everything)?;
+            self.need(role, AccessScope::Everything)?;
         }
         let Some(key) = &task.once_key else { return Ok(()) };
         match attached_to(key) {
             Some(session) => self.session(session),
             // The date of a schedule would submit nothing if its key were taken.
             None if schedule_of(key).is_some_and(|name| !self.access.covers(name)) => {
-                self.need(role, Scope::Name(key)).and(self.need(role, Scope::Everything))
+                self.need(role, AccessScope::Name(key)).and(self.need(role, AccessScope::Everything))
             }
-            None => self.need(role, Scope::Name(key)),
+            None => self.need(role, AccessScope::Name(key)),
         }
     }
 
@@ -216,14 +216,14 @@ impl Judge<'_> {
     fn task_options(&mut self, options: &Options) -> Result<(), Forbidden> {
         // The failure of a run starts the hook of its schedule, which may be any task.
         if options.schedule.is_some() {
-            self.need(ClientRole::Operator, Scope::Everything)?;
+            self.need(ClientRole::Operator, AccessScope::Everything)?;
         }
         // A notice can name any task.
         if options.hook_for.as_ref().is_some_and(|notice| notice.may_read) {
-            self.need(ClientRole::Submitter, Scope::Everything)?;
+            self.need(ClientRole::Submitter, AccessScope::Everything)?;
         }
         for name in options.hook_for.iter().flat_map(|notice| notice.names()) {
-            self.need(ClientRole::Submitter, Scope::Name(name))?;
+            self.need(ClientRole::Submitter, AccessScope::Name(name))?;
         }
         if let Some(mut hook) = options.on_failure.as_ref().and_then(PackedHook::unpack) {
             // The state refuses a further level.
@@ -234,30 +234,30 @@ impl Judge<'_> {
     }
 
     fn task_limits(&self, TaskLimits { names, one_per }: &TaskLimits) -> Result<(), Forbidden> {
-        names.iter().chain(one_per).try_for_each(|name| self.need(ClientRole::Submitter, Scope::Name(name)))
+        names.iter().chain(one_per).try_for_each(|name| self.need(ClientRole::Submitter, AccessScope::Name(name)))
     }
 
     fn put(&mut self, put: &Put) -> Result<(), Forbidden> {
-        self.need(ClientRole::Submitter, Scope::Key(&put.key))?;
+        self.need(ClientRole::Submitter, AccessScope::Key(&put.key))?;
         put.owner.map_or(Ok(()), |owner| self.session(owner))
     }
 
     fn transaction(&mut self, transaction: &Transaction) -> Result<(), Forbidden> {
         // A transaction takes room in the log, even if it only reads.
-        self.need(ClientRole::Submitter, Scope::Common)?;
+        self.need(ClientRole::Submitter, AccessScope::Common)?;
         for condition in &transaction.when {
             let scope = match condition {
-                Condition::Key { key, .. } | Condition::Value { key, .. } => Scope::Key(key),
-                Condition::Lives(_) => Scope::Common,
-                Condition::Held { right, .. } => Scope::Name(&right.name),
+                Condition::Key { key, .. } | Condition::Value { key, .. } => AccessScope::Key(key),
+                Condition::Lives(_) => AccessScope::Common,
+                Condition::Held { right, .. } => AccessScope::Name(&right.name),
             };
             self.need(ClientRole::Observer, scope)?;
         }
         for step in transaction.then.iter().chain(&transaction.or_else) {
             match step {
-                KeyOperation::Get(key) => self.need(ClientRole::Observer, Scope::Key(key))?,
+                KeyOperation::Get(key) => self.need(ClientRole::Observer, AccessScope::Key(key))?,
                 KeyOperation::Put(put) => self.put(put)?,
-                KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, Scope::Key(&delete.key))?,
+                KeyOperation::Delete(delete) => self.need(ClientRole::Submitter, AccessScope::Key(&delete.key))?,
             }
         }
         Ok(())
@@ -267,13 +267,13 @@ impl Judge<'_> {
         let batch = match operation {
             TreeOperation::Change(batch) => batch,
             TreeOperation::Connect(_) | TreeOperation::Close(_) | TreeOperation::Import(_) => {
-                return self.need(ClientRole::Admin, Scope::Everything);
+                return self.need(ClientRole::Admin, AccessScope::Everything);
             }
         };
         self.caller(&batch.caller)?;
-        self.need(ClientRole::Submitter, Scope::Common)?;
+        self.need(ClientRole::Submitter, AccessScope::Common)?;
         for step in batch.transactions.iter().flatten() {
-            self.need(ClientRole::Submitter, Scope::Key(step.key()))?;
+            self.need(ClientRole::Submitter, AccessScope::Key(step.key()))?;
             if let TreeStep::Create { life: Life::Session(owner), .. } = step {
                 self.session(*owner)?;
             }

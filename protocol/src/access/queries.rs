@@ -1,6 +1,6 @@
 //! The role and the names that each query needs.
 
-use super::{ClientRole, Forbidden, Judge, Scope};
+use super::{AccessScope, ClientRole, Forbidden, Judge};
 use crate::state::compat::schedule_of;
 use crate::state::{ActorQuery, HeldQuery, Query, ScheduleRange, TaskPart};
 
@@ -17,9 +17,9 @@ impl Judge<'_> {
             | Query::Runners(task)
             | Query::Checkpoint(task) => self.task(Observer, *task),
             Query::Steps(query) | Query::NewSteps(query, _) => self.task(Observer, query.task),
-            Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, Scope::Everything),
+            Query::Tasks { .. } | Query::NewestTasks { .. } => self.need(Observer, AccessScope::Everything),
             Query::FindTasks { filter, .. } => {
-                self.need(Observer, filter.kind.as_deref().map_or(Scope::Everything, Scope::Name))
+                self.need(Observer, filter.kind.as_deref().map_or(AccessScope::Everything, AccessScope::Name))
             }
             Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable | TaskPart::Row) => {
                 self.tasks(Observer, tasks)
@@ -28,50 +28,50 @@ impl Judge<'_> {
             Query::SearchTasks { search, .. } => {
                 let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
                 let mut names = search.names().map(String::as_str).chain(key);
-                names.try_for_each(|name| self.need(Observer, Scope::Name(name)))
+                names.try_for_each(|name| self.need(Observer, AccessScope::Name(name)))
             }
             Query::Waits(tasks) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
             Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
             // A worker asks this for its commands.
-            Query::Uploads(_) => self.need(ClientRole::Submitter, Scope::Everything),
+            Query::Uploads(_) => self.need(ClientRole::Submitter, AccessScope::Everything),
             // The node that runs the hook asks this.
-            Query::FailedTask { .. } => self.need(ClientRole::Submitter, Scope::Everything),
+            Query::FailedTask { .. } => self.need(ClientRole::Submitter, AccessScope::Everything),
             Query::Describe { tasks, with_input } => {
                 self.tasks(if *with_input { ClientRole::Submitter } else { Observer }, tasks)
             }
-            Query::Get(key) => self.need(Observer, Scope::Key(key)),
+            Query::Get(key) => self.need(Observer, AccessScope::Key(key)),
             Query::Path(read) => {
                 self.caller(&read.caller)?;
-                self.need(Observer, Scope::Key(&read.key))
+                self.need(Observer, AccessScope::Key(&read.key))
             }
             Query::ScheduleDetails(ScheduleRange::Named(name) | ScheduleRange::Page { prefix: name, .. })
             | Query::Schedule(name)
-            | Query::Limit(name) => self.need(Observer, Scope::Name(name)),
+            | Query::Limit(name) => self.need(Observer, AccessScope::Name(name)),
             Query::Skips(names) => {
-                self.need(Observer, Scope::Common)?;
-                names.iter().try_for_each(|name| self.need(Observer, Scope::Name(name)))
+                self.need(Observer, AccessScope::Common)?;
+                names.iter().try_for_each(|name| self.need(Observer, AccessScope::Name(name)))
             }
             Query::Schedules { .. } | Query::Agenda | Query::Limits { .. } | Query::Kinds { .. } => {
-                self.need(Observer, Scope::Everything)
+                self.need(Observer, AccessScope::Everything)
             }
-            Query::List(list) => self.need(Observer, Scope::Name(&list.prefix)),
-            Query::Watch(watch) => self.need(Observer, Scope::Name(&watch.prefix)),
-            Query::Events(events) => self.need(Observer, Scope::Name(&events.prefix)),
+            Query::List(list) => self.need(Observer, AccessScope::Name(&list.prefix)),
+            Query::Watch(watch) => self.need(Observer, AccessScope::Name(&watch.prefix)),
+            Query::Events(events) => self.need(Observer, AccessScope::Name(&events.prefix)),
             Query::Right { right, .. }
             | Query::Waiters(right)
             | Query::AwaitRight { right, .. }
             | Query::Claim { right, .. }
-            | Query::AwaitClaim { right, .. } => self.need(Observer, Scope::Name(&right.name)),
-            Query::Rights { .. } | Query::Erasures { .. } => self.need(Observer, Scope::Everything),
-            Query::Jobs(query) => self.need(Observer, Scope::Name(query.name())),
-            Query::Shards(query) => self.need(Observer, Scope::Name(query.name())),
+            | Query::AwaitClaim { right, .. } => self.need(Observer, AccessScope::Name(&right.name)),
+            Query::Rights { .. } | Query::Erasures { .. } => self.need(Observer, AccessScope::Everything),
+            Query::Jobs(query) => self.need(Observer, AccessScope::Name(query.name())),
+            Query::Shards(query) => self.need(Observer, AccessScope::Name(query.name())),
             // Like the inputs of tasks, the messages are for clients that may send them.
             Query::Actors(query @ (ActorQuery::Mail(_) | ActorQuery::Reply(..) | ActorQuery::DeadLetters { .. })) => {
-                self.need(ClientRole::Submitter, Scope::Name(query.name()))
+                self.need(ClientRole::Submitter, AccessScope::Name(query.name()))
             }
             Query::Actors(query @ (ActorQuery::Actor(_) | ActorQuery::Actors { .. } | ActorQuery::Kinds(_))) => {
-                self.need(Observer, Scope::Name(query.name()))
+                self.need(Observer, AccessScope::Name(query.name()))
             }
             Query::Counters { prefix, .. }
             | Query::ScheduleRuns { prefix }
@@ -81,22 +81,22 @@ impl Judge<'_> {
             | Query::UndeliveredSignals { prefix }
             | Query::ResourceDemands { prefix }
             | Query::LaterDemands { prefix }
-            | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, Scope::Name(prefix)),
+            | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, AccessScope::Name(prefix)),
             // The tasks of others are left out of the answer.
-            Query::Held(HeldQuery::Find { .. }) => self.need(Observer, Scope::Common),
+            Query::Held(HeldQuery::Find { .. }) => self.need(Observer, AccessScope::Common),
             Query::TaskHistory(search) => {
                 let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
                 let mut names = search.names().map(String::as_str).chain(key);
                 // Searches for a text would reveal an input piece by piece.
                 let role = if search.command.is_some() { ClientRole::Submitter } else { Observer };
-                names.try_for_each(|name| self.need(role, Scope::Name(name)))
+                names.try_for_each(|name| self.need(role, AccessScope::Name(name)))
             }
             // A task of another client's kind is left out of the answer.
             Query::TaskWithKey(key) | Query::NewestWithKey(key) => {
-                self.need(Observer, Scope::Name(schedule_of(key).unwrap_or(key)))
+                self.need(Observer, AccessScope::Name(schedule_of(key).unwrap_or(key)))
             }
-            Query::Offering(kind) => self.need(Observer, Scope::Name(kind)),
-            Query::Counter(counter) => self.need(Observer, Scope::Name(counter)),
+            Query::Offering(kind) => self.need(Observer, AccessScope::Name(kind)),
+            Query::Counter(counter) => self.need(Observer, AccessScope::Name(counter)),
             Query::Nodes
             | Query::AwaitNodes { .. }
             | Query::Sessions { .. }
@@ -119,9 +119,9 @@ impl Judge<'_> {
             | Query::OutsideWorkers { .. }
             | Query::OutsideAttempts(_)
             // The hash proves that its sender knows the token.
-            | Query::Tokens { with: Some(_) } => self.need(Observer, Scope::Common),
+            | Query::Tokens { with: Some(_) } => self.need(Observer, AccessScope::Common),
             Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::ArchiveFile { .. } | Query::Tokens { with: None } => {
-                self.need(Admin, Scope::Everything)
+                self.need(Admin, AccessScope::Everything)
             }
         }
     }

@@ -1,12 +1,12 @@
 //! Requests, in one form for HTTP and for links.
 
-use crate::client::{RequestBody, Work};
+use crate::client::{CallWork, RequestBody};
 use crate::state::{OpenSession, Operation, Query};
 use crate::types::SessionId;
 
 /// A request, in the form in which it is judged.
 #[derive(Clone, Copy, Debug)]
-pub enum Request<'a> {
+pub enum AccessRequest<'a> {
     /// Changes the replicated state.
     Write(&'a Operation),
     /// Reads the replicated state.
@@ -32,20 +32,20 @@ pub enum NodeRequest {
     Found,
 }
 
-impl<'a> From<&'a Work> for Request<'a> {
-    fn from(work: &'a Work) -> Self {
+impl<'a> From<&'a CallWork> for AccessRequest<'a> {
+    fn from(work: &'a CallWork) -> Self {
         match work {
-            Work::Write(operation) => Self::Write(operation),
-            Work::Read(query, _) => Self::Read(query),
-            Work::HandOver { .. } => Self::HandOver,
-            Work::Keep(opening) => Self::Open(opening),
-            Work::Renew(session) => Self::Renew(std::slice::from_ref(session)),
-            Work::RenewAll(sessions) => Self::Renew(sessions),
+            CallWork::Write(operation) => Self::Write(operation),
+            CallWork::Read(query, _) => Self::Read(query),
+            CallWork::HandOver { .. } => Self::HandOver,
+            CallWork::Keep(opening) => Self::Open(opening),
+            CallWork::Renew(session) => Self::Renew(std::slice::from_ref(session)),
+            CallWork::RenewAll(sessions) => Self::Renew(sessions),
         }
     }
 }
 
-impl<'a> From<&'a RequestBody> for Request<'a> {
+impl<'a> From<&'a RequestBody> for AccessRequest<'a> {
     fn from(request: &'a RequestBody) -> Self {
         match request {
             RequestBody::Register { .. } => Self::Register,

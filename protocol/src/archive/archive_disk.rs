@@ -38,12 +38,12 @@ pub trait ArchiveDisk {
     fn remove(&mut self, file: FileName) -> Result<(), String>;
 
     /// Measures the space of the archive.
-    fn space(&mut self, demand: Demand) -> Space;
+    fn space(&mut self, demand: DiskDemand) -> ArchiveSpace;
 }
 
 /// The sizes that the cluster asks a disk to hold, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Demand {
+pub struct DiskDemand {
     /// The quota, from which the greatest size of the log follows.
     pub quota: u64,
     /// The size of the archive if the disk did not limit it. A budget above this size need not be exact.
@@ -52,7 +52,7 @@ pub struct Demand {
 
 /// The space of the archive on one disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Space {
+pub struct ArchiveSpace {
     /// The size of its files.
     pub used: u64,
     /// The size up to which its files leave room for the log at its largest.
@@ -112,9 +112,9 @@ impl ArchiveDisk for MemoryDisk {
         Ok(())
     }
 
-    fn space(&mut self, _: Demand) -> Space {
+    fn space(&mut self, _: DiskDemand) -> ArchiveSpace {
         let used = self.files.values().map(|content| content.len() as u64).sum();
-        Space { used, budget: self.budget.unwrap_or(u64::MAX) }
+        ArchiveSpace { used, budget: self.budget.unwrap_or(u64::MAX) }
     }
 }
 

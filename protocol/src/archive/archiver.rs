@@ -5,14 +5,15 @@ mod repair;
 
 use std::time::Duration;
 
-use super::archive_disk::{ArchiveDisk, Demand, ReadError, Space};
-use super::copies::{Copies, FileCopy};
+use super::archive_disk::{ArchiveDisk, ArchiveSpace, DiskDemand, ReadError};
+use super::copies::{FileCopy, LocalCopies};
 use super::fetcher::Fetcher;
 use super::handover::Handover;
 use super::scrubber::Scrubber;
 use super::size_limit::{MARGIN_SHARE, SizeLimit};
 use super::{
-    ArchiveMode, ArchiveSettings, Bundle, Catalog, Contents, FileName, Losses, Message, Question, Report, View, Work,
+    ArchiveMode, ArchiveSettings, ArchiveWork, Bundle, BundleContents, Catalog, FileName, Losses, Message,
+    PendingArchiveRead, ReplicaView, Report,
 };
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
@@ -22,14 +23,14 @@ use crate::types::{Nanos, NodeId};
 pub struct Archiver<S> {
     node: NodeId,
     settings: ArchiveSettings,
-    copies: Copies<S>,
+    copies: LocalCopies<S>,
     fetcher: Fetcher,
     scrubber: Scrubber,
-    view: Option<Box<View>>,
+    view: Option<Box<ReplicaView>>,
     /// The time of the present step.
     now: Nanos,
     /// The reads that wait for a file, each with the time at which it is given up.
-    parked: Vec<(Box<Question>, FileName, Nanos)>,
+    parked: Vec<(Box<PendingArchiveRead>, FileName, Nanos)>,
     /// True if a fetch has ended since the waiting reads were last tried.
     has_fetch_ended: bool,
     /// The time at which the files are compared with the catalog.
@@ -47,12 +48,12 @@ pub struct Archiver<S> {
     /// `Some` while the cluster works without this node among the holders.
     handover: Option<Handover>,
     report: Option<Report>,
-    health: Health,
+    health: ArchiveHealth,
 }
 
 /// The condition of the files of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Health {
+pub struct ArchiveHealth {
     /// The reason why the last change of the files has failed.
     pub failure: Option<String>,
     /// The number of files that the node has yet to fetch.
@@ -73,7 +74,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         Self {
             node,
             settings: if disk.is_some() { settings } else { ArchiveSettings { mode: ArchiveMode::Off, ..settings } },
-            copies: Copies::new(disk),
+            copies: LocalCopies::new(disk),
             fetcher: Fetcher::default(),
             scrubber: Scrubber::new(),
             view: None,
@@ -88,23 +89,23 @@ impl<S: ArchiveDisk> Archiver<S> {
             size_limit: SizeLimit::default(),
             handover: None,
             report: None,
-            health: Health::default(),
+            health: ArchiveHealth::default(),
         }
     }
 
     /// Handles some work, or none if a deadline has passed. The only effects are messages.
-    pub fn step(&mut self, now: Nanos, work: impl IntoIterator<Item = Work>, effects: &mut Effects) {
+    pub fn step(&mut self, now: Nanos, work: impl IntoIterator<Item = ArchiveWork>, effects: &mut Effects) {
         self.now = now;
         if self.may_write() {
-            self.attempt(Copies::list);
+            self.attempt(LocalCopies::list);
         }
         let was_fetching = !self.fetcher.is_idle();
         let mut questions = Vec::new();
         for item in work {
             match item {
-                Work::Follow(view) => self.follow(view),
-                Work::Read(question) => questions.push((question, now + reads::PARKED_FOR)),
-                Work::Message(from, message) => self.on_message(from, message, effects),
+                ArchiveWork::Follow(view) => self.follow(view),
+                ArchiveWork::Read(question) => questions.push((question, now + reads::PARKED_FOR)),
+                ArchiveWork::Message(from, message) => self.on_message(from, message, effects),
             }
         }
         self.fetcher.tick(now, effects);
@@ -133,7 +134,7 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     /// Returns the condition of the files at the last comparison with the catalog.
     #[must_use]
-    pub fn health(&self) -> &Health {
+    pub fn health(&self) -> &ArchiveHealth {
         &self.health
     }
 
@@ -149,11 +150,12 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.copies.disk.as_mut()
     }
 
-    fn follow(&mut self, view: Box<View>) {
+    fn follow(&mut self, view: Box<ReplicaView>) {
         let handover = self.handover.take().unwrap_or_else(|| Handover::new(self.now));
         self.handover = view.holders.is_dismissed.then_some(handover);
         let archive = view.catalog.guaranteed_bytes().saturating_add(self.settings.bytes);
-        self.copies.demand = Demand { quota: view.quota, archive: archive.saturating_add(view.quota / MARGIN_SHARE) };
+        self.copies.demand =
+            DiskDemand { quota: view.quota, archive: archive.saturating_add(view.quota / MARGIN_SHARE) };
         (self.view, self.review_at) = (Some(view), self.now);
     }
 
@@ -252,7 +254,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                     self.review_at = self.now;
                 } else if let Some(frames) = catalog.frames_of(name.bundle) {
                     writes += 1;
-                    let content = Contents::from_iter(frames).encode(name);
+                    let content = BundleContents::from_iter(frames).encode(name);
                     self.fills_gaps_first =
                         !self.attempt(|copies| copies.write(FileCopy { name, unreadable: 0 }, &content));
                 }
@@ -290,10 +292,11 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Tells the replica which files this node has, if that has changed.
-    fn report(&mut self, view: &View, effects: &mut Effects) {
+    fn report(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let (catalog, last) = (&view.catalog, view.catalog.sealed_through());
         let (guaranteed, wanted) = (catalog.guaranteed_bytes(), self.settings.bytes);
-        let limit = |space: Space| self.size_limit.update(self.now, space.budget, view.quota, guaranteed, wanted);
+        let limit =
+            |space: ArchiveSpace| self.size_limit.update(self.now, space.budget, view.quota, guaranteed, wanted);
         let settings = ArchiveSettings { bytes: self.copies.space().map_or(wanted, limit), ..self.settings };
         let mut report = Report { written: last, complete: last, settings };
         for (bundle, name) in
@@ -324,7 +327,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Changes the files, and returns true if that has worked.
-    fn attempt(&mut self, change: impl FnOnce(&mut Copies<S>) -> Result<(), String>) -> bool {
+    fn attempt(&mut self, change: impl FnOnce(&mut LocalCopies<S>) -> Result<(), String>) -> bool {
         let Err(why) = change(&mut self.copies) else { return true };
         (self.health.failure, self.write_at) = (Some(why), self.now + RETRY);
         self.review_at = self.review_at.min(self.write_at);

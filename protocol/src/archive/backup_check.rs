@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::{Assembly, Bundle, Contents, FileName, FilePart, count_unreadable};
+use super::{Assembly, Bundle, BundleContents, FileName, FilePart, count_unreadable};
 use crate::state::State;
 use crate::version::Version;
 
@@ -52,7 +52,7 @@ impl BackupCheck {
     pub fn reconcile(&mut self, state: &mut State, name: FileName, content: &Bytes) {
         let listed = state.catalog().bundle(name.bundle).filter(|bundle| bundle.is_stored()).and_then(Bundle::file);
         if listed.is_some_and(|listed| listed.has_bundle_of(name) && listed.tasks > name.tasks)
-            && let Ok(contents) = Contents::decode(name, content)
+            && let Ok(contents) = BundleContents::decode(name, content)
         {
             let needed = state.remove_archived_except(name.bundle, &contents.tasks().collect());
             *self.unreadable.entry(name.bundle).or_default() += needed as u32;

@@ -9,18 +9,18 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use super::archive_disk::{ArchiveDisk, Demand, ReadError, Space, part_of};
-use super::file::{Contents, FILE_MAX, Table};
+use super::archive_disk::{ArchiveDisk, ArchiveSpace, DiskDemand, ReadError, part_of};
+use super::file::{BundleContents, FILE_MAX, FrameTable};
 use super::{Bundle, Catalog, FileName, FilePart};
 use crate::sorting::OrderBy as _;
 use crate::state::CHUNK_BYTES;
 use crate::types::TaskId;
 
 /// The files of one node.
-pub(super) struct Copies<S> {
+pub(super) struct LocalCopies<S> {
     /// `None` on a node without a disk.
     pub(super) disk: Option<S>,
-    pub(super) demand: Demand,
+    pub(super) demand: DiskDemand,
     is_listed: bool,
     /// The files on the disk, by their bundles.
     stored: BTreeMap<u64, FileCopy>,
@@ -31,7 +31,7 @@ pub(super) struct Copies<S> {
     /// The intact frames of the damaged file that was sent last, encoded as a file.
     salvaged: Option<(FileName, Bytes)>,
     /// The table of the file that was read last.
-    table: Option<(FileName, Table)>,
+    table: Option<(FileName, FrameTable)>,
 }
 
 /// One copy of a file.
@@ -42,7 +42,7 @@ pub(super) struct FileCopy {
     pub(super) unreadable: u32,
 }
 
-impl<S: ArchiveDisk> Copies<S> {
+impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn new(disk: Option<S>) -> Self {
         let (stored, garbage, borrowed, salvaged, table, demand) = Default::default();
         Self { is_listed: disk.is_none(), disk, demand, stored, garbage, borrowed, salvaged, table }
@@ -117,7 +117,7 @@ impl<S: ArchiveDisk> Copies<S> {
         self.in_memory(file).is_some()
     }
 
-    pub(super) fn space(&mut self) -> Option<Space> {
+    pub(super) fn space(&mut self) -> Option<ArchiveSpace> {
         Some(self.disk.as_mut()?.space(self.demand))
     }
 
@@ -146,7 +146,7 @@ impl<S: ArchiveDisk> Copies<S> {
     /// Combines a fetched file with the best copy of this node. Returns the result, unless the disk already has one
     /// that is as good.
     pub(super) fn combine(&mut self, name: FileName, content: Bytes) -> Option<(FileCopy, Bytes)> {
-        let fetched = Contents::decode(name, &content).ok()?;
+        let fetched = BundleContents::decode(name, &content).ok()?;
         let as_fetched = (FileCopy { name, unreadable: fetched.unreadable() }, content);
         let Some(own_name) = self.best(name).map(|copy| copy.name).filter(|_| fetched.unreadable() > 0) else {
             return Some(as_fetched);
@@ -171,7 +171,7 @@ impl<S: ArchiveDisk> Copies<S> {
         let known = self.on_disk(file);
         let name = known.map_or(file, |copy| copy.name);
         let Some(disk) = self.disk.as_mut().filter(|_| self.is_listed) else { return Ok(0) };
-        let (unreadable, bytes) = match Contents::read(name, &mut |offset, len| disk.read(name, offset, len)) {
+        let (unreadable, bytes) = match BundleContents::read(name, &mut |offset, len| disk.read(name, offset, len)) {
             Ok(contents) => (contents.unreadable(), contents.bytes()),
             Err(ReadError::Failed(why)) => return Err(why),
             Err(ReadError::Missing) if known.is_none() => return Ok(0),
@@ -230,7 +230,7 @@ impl<S: ArchiveDisk> Copies<S> {
         let name = self.best(file).ok_or(ReadError::Missing)?.name;
         let known = self.table.take().filter(|(known, _)| *known == name).map(|(_, table)| table);
         let mut read = |offset, len| self.read(name, offset, len);
-        let found = known.map_or_else(|| Table::read(name, &mut read), Ok).and_then(|table| {
+        let found = known.map_or_else(|| FrameTable::read(name, &mut read), Ok).and_then(|table| {
             let frames = table.frames(task, &mut read)?;
             Ok((table, frames))
         });
@@ -264,8 +264,8 @@ impl<S: ArchiveDisk> Copies<S> {
         Ok(content)
     }
 
-    fn contents(&mut self, name: FileName) -> Result<Contents, ReadError> {
-        Contents::read(name, &mut |offset, len| self.read(name, offset, len))
+    fn contents(&mut self, name: FileName) -> Result<BundleContents, ReadError> {
+        BundleContents::read(name, &mut |offset, len| self.read(name, offset, len))
     }
 
     fn read(&mut self, name: FileName, offset: u64, len: usize) -> Result<Bytes, ReadError> {
@@ -302,7 +302,7 @@ impl<S: ArchiveDisk> Copies<S> {
     }
 }
 
-fn check_budget(Space { used, budget }: Space, adding: u64) -> Result<(), String> {
+fn check_budget(ArchiveSpace { used, budget }: ArchiveSpace, adding: u64) -> Result<(), String> {
     match (used + adding).saturating_sub(budget).div_ceil(1 << 20) {
         0 => Ok(()),
         lacking => Err(format!(

@@ -11,22 +11,22 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::file::Assembly;
-use super::{FileName, FilePart, Holders, Message};
+use super::{ArchiveHolders, FileName, FilePart, Message};
 use crate::effects::Effects;
 use crate::types::{Nanos, NodeId};
 
 /// The running fetch, and the ones that have failed.
 #[derive(Debug, Default)]
 pub(super) struct Fetcher {
-    running: Option<Fetch>,
+    running: Option<FileFetch>,
     /// By the numbers of their bundles.
-    failures: BTreeMap<u64, Failure>,
+    failures: BTreeMap<u64, FetchFailure>,
     /// The nodes that have not answered the last time. They are asked last.
     silent: Vec<NodeId>,
 }
 
 #[derive(Debug)]
-struct Fetch {
+struct FileFetch {
     file: FileName,
     /// The nodes that are left to ask, the present one last. Each has true if it is a voter.
     nodes: Vec<(NodeId, bool)>,
@@ -39,7 +39,7 @@ struct Fetch {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Failure {
+struct FetchFailure {
     ended_at: Nanos,
     retry_at: Nanos,
     /// The time since which no node has had an intact copy of the file.
@@ -104,7 +104,7 @@ impl Fetcher {
         now: Nanos,
         (file, offered_by): (FileName, Option<NodeId>),
         me: NodeId,
-        holders: &Holders,
+        holders: &ArchiveHolders,
         effects: &mut Effects,
     ) {
         let all = holders.learners.iter().chain(&holders.voters).filter(|node| **node != me);
@@ -112,7 +112,7 @@ impl Fetcher {
             all.map(|node| (*node, holders.voters.contains(node))).partition(|(node, _)| self.silent.contains(node));
         let nodes = offered_by.map(|node| (node, false)).into_iter().chain(silent).chain(answering).collect();
         let assembly = Assembly::default();
-        self.running = Some(Fetch { file, nodes, assembly, deadline: now, is_conclusive: true, offered_by });
+        self.running = Some(FileFetch { file, nodes, assembly, deadline: now, is_conclusive: true, offered_by });
         self.ask(now, effects);
     }
 
@@ -153,9 +153,9 @@ impl Fetcher {
         }
     }
 
-    fn answered_by(&mut self, from: NodeId, file: FileName) -> Option<&mut Fetch> {
+    fn answered_by(&mut self, from: NodeId, file: FileName) -> Option<&mut FileFetch> {
         self.silent.retain(|node| *node != from);
-        let is_asked = |fetch: &&mut Fetch| fetch.nodes.last().is_some_and(|(node, _)| *node == from);
+        let is_asked = |fetch: &&mut FileFetch| fetch.nodes.last().is_some_and(|(node, _)| *node == from);
         self.running.as_mut().filter(is_asked).filter(|fetch| fetch.file.has_bundle_of(file))
     }
 
@@ -180,7 +180,7 @@ impl Fetcher {
         // A node may get the file a moment later, but seldom after a long time.
         let pause = lost_since.map_or(PAUSE_MIN, |since| (now.since(since) / 8).clamp(PAUSE_MIN, PAUSE_MAX));
         self.failures
-            .insert(fetch.file.bundle, Failure { ended_at: now, retry_at: now + pause, lost_since, exhausted });
+            .insert(fetch.file.bundle, FetchFailure { ended_at: now, retry_at: now + pause, lost_since, exhausted });
         self.running = None;
     }
 }

@@ -26,11 +26,11 @@ use crate::types::TaskId;
 
 /// The table of a file.
 #[derive(Debug)]
-pub(super) struct Table(Vec<Line>);
+pub(super) struct FrameTable(Vec<FramePosition>);
 
 /// The position of one frame.
 #[derive(Clone, Copy, Debug)]
-struct Line {
+struct FramePosition {
     task: TaskId,
     offset: u64,
     len: u32,
@@ -39,9 +39,9 @@ struct Line {
 
 /// The tasks of a file, each with its frames. A task whose frames are damaged has `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Contents(BTreeMap<TaskId, Option<Vec<Bytes>>>);
+pub struct BundleContents(BTreeMap<TaskId, Option<Vec<Bytes>>>);
 
-impl<'a> FromIterator<&'a Frame> for Contents {
+impl<'a> FromIterator<&'a Frame> for BundleContents {
     /// The frames of one task keep their order.
     fn from_iter<I: IntoIterator<Item = &'a Frame>>(frames: I) -> Self {
         let mut tasks = BTreeMap::<TaskId, Option<Vec<Bytes>>>::new();
@@ -52,7 +52,7 @@ impl<'a> FromIterator<&'a Frame> for Contents {
     }
 }
 
-impl Contents {
+impl BundleContents {
     /// Decodes a file.
     ///
     /// # Errors
@@ -67,7 +67,7 @@ impl Contents {
     /// # Errors
     ///
     /// [`ReadError`] if no task can be found.
-    pub fn read(name: FileName, read: Source<'_>) -> Result<Self, ReadError> {
+    pub fn read(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         match read(0, FILE_MAX) {
             Ok(content) => Self::decode(name, &content),
             Err(ReadError::Damaged) => Self::read_by_task(name, read),
@@ -136,8 +136,8 @@ impl Contents {
         self.0.values().flatten().flatten()
     }
 
-    fn read_by_task(name: FileName, read: Source<'_>) -> Result<Self, ReadError> {
-        let table = Table::read(name, read)?;
+    fn read_by_task(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
+        let table = FrameTable::read(name, read)?;
         let tasks = table.0.chunk_by(|line, next| line.task == next.task).map(|lines| lines[0].task);
         let frames_of = |task| match table.frames(task, read) {
             Ok(frames) => Ok((task, Some(frames))),
@@ -151,14 +151,14 @@ impl Contents {
 /// Returns the number of the tasks of a file that cannot be read from this content.
 #[must_use]
 pub fn count_unreadable(name: FileName, content: &Bytes) -> u32 {
-    Contents::decode(name, content).map_or(name.tasks, |contents| contents.unreadable())
+    BundleContents::decode(name, content).map_or(name.tasks, |contents| contents.unreadable())
 }
 
 /// A function that returns so many bytes of a file from a position on, or fewer at its end.
-type Source<'a> = &'a mut dyn FnMut(u64, usize) -> Result<Bytes, ReadError>;
+type ReadAt<'a> = &'a mut dyn FnMut(u64, usize) -> Result<Bytes, ReadError>;
 
-impl Table {
-    pub(super) fn read(name: FileName, read: Source<'_>) -> Result<Self, ReadError> {
+impl FrameTable {
+    pub(super) fn read(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         let head = read(0, HEAD_BYTES)?;
         let mut head = head.strip_prefix(&MAGIC[..]).filter(|rest| rest.len() == 8).ok_or(ReadError::Damaged)?;
         let (len, checksum) = ((head.get_u32_le() as usize).saturating_mul(LINE_BYTES), head.get_u32_le());
@@ -170,19 +170,19 @@ impl Table {
         let lines = table.chunks_exact(LINE_BYTES).map(|mut line| {
             let (task, len, checksum) = (TaskId(line.get_u64_le()), line.get_u32_le(), line.get_u32_le());
             end += u64::from(len);
-            Line { task, offset: end - u64::from(len), len, checksum }
+            FramePosition { task, offset: end - u64::from(len), len, checksum }
         });
         let lines = lines.collect();
         if end > FILE_MAX as u64 { Err(ReadError::Damaged) } else { Ok(Self(lines)) }
     }
 
     /// Returns the frames of a task. There are none if the file does not have it.
-    pub(super) fn frames(&self, task: TaskId, read: Source<'_>) -> Result<Vec<Bytes>, ReadError> {
+    pub(super) fn frames(&self, task: TaskId, read: ReadAt<'_>) -> Result<Vec<Bytes>, ReadError> {
         let later = &self.0[self.0.partition_point(|line| line.task < task)..];
         let lines = &later[..later.iter().take_while(|line| line.task == task).count()];
         let Some(first) = lines.first() else { return Ok(Vec::new()) };
         let all = read(first.offset, lines.iter().map(|line| line.len as usize).sum())?;
-        let frame = |line: &Line| {
+        let frame = |line: &FramePosition| {
             let bytes = part_of(&all, line.offset - first.offset, line.len as usize);
             let is_intact = bytes.len() == line.len as usize && crc32c::crc32c(&bytes) == line.checksum;
             if is_intact { Ok(bytes) } else { Err(ReadError::Damaged) }

@@ -11,7 +11,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::copies::Copies;
+use super::copies::LocalCopies;
 use super::{ArchiveDisk, FileName, Message};
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
@@ -39,7 +39,7 @@ impl Handover {
         &mut self,
         now: Nanos,
         master: Option<NodeId>,
-        copies: &Copies<impl ArchiveDisk>,
+        copies: &LocalCopies<impl ArchiveDisk>,
         effects: &mut Effects,
     ) -> Nanos {
         let unconfirmed = |first| copies.files_from(first).find(|file| !self.confirmed.contains(&file.bundle));
@@ -63,7 +63,7 @@ impl Handover {
         &mut self,
         now: Nanos,
         master: Option<NodeId>,
-        copies: &mut Copies<impl ArchiveDisk>,
+        copies: &mut LocalCopies<impl ArchiveDisk>,
     ) -> Result<(), String> {
         if now < self.delete_from {
             Ok(())

@@ -1,8 +1,8 @@
 //! The files of the [archive](state::archive): how each node with the log writes, reads and repairs its copy.
 //!
-//! The replica passes [`Work`] to a [`Archiver`], which runs on a thread of its own and is the only user of the files.
-//! The archiver reports what it has written, and the leader logs what a quorum has reported. So a slow or full disk
-//! delays no heartbeat and no write of the log.
+//! The replica passes [`ArchiveWork`] to a [`Archiver`], which runs on a thread of its own and is the only user of the
+//! files. The archiver reports what it has written, and the leader logs what a quorum has reported. So a slow or full
+//! disk delays no heartbeat and no write of the log.
 //!
 //! | module | subject |
 //! |---|---|
@@ -41,11 +41,11 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 pub use state::archive::*;
 
-pub use self::archive_disk::{ArchiveDisk, Demand, MemoryDisk, ReadError, Space};
-pub use self::archiver::{Archiver, Health};
+pub use self::archive_disk::{ArchiveDisk, ArchiveSpace, DiskDemand, MemoryDisk, ReadError};
+pub use self::archiver::{ArchiveHealth, Archiver};
 pub use self::backup_check::{BackupCheck, MissingResults};
 pub use self::backup_cursor::BackupCursor;
-pub use self::file::{Assembly, Contents, count_unreadable};
+pub use self::file::{Assembly, BundleContents, count_unreadable};
 use crate::client::{Denied, Origin, Response};
 use crate::effects::Effects;
 use crate::state::Answer;
@@ -99,27 +99,27 @@ pub struct Report {
 
 /// One item of work from a replica for its archiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Work {
+pub enum ArchiveWork {
     /// The catalog or the nodes have changed. It makes earlier items of this kind needless.
-    Follow(Box<View>),
+    Follow(Box<ReplicaView>),
     /// A client reads.
-    Read(Box<Question>),
+    Read(Box<PendingArchiveRead>),
     /// Another archiver has sent a message.
     Message(NodeId, Message),
 }
 
 /// The facts from the replica that an archiver needs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct View {
+pub struct ReplicaView {
     pub(crate) catalog: Catalog,
-    pub(crate) holders: Holders,
+    pub(crate) holders: ArchiveHolders,
     /// The quota, in bytes.
     pub(crate) quota: u64,
 }
 
 /// The nodes that hold the log, and so the archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Holders {
+pub(crate) struct ArchiveHolders {
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) learners: BTreeSet<NodeId>,
     /// True if the cluster works without this node among them.
@@ -130,14 +130,14 @@ pub(crate) struct Holders {
 
 /// A read that waits for its answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Question {
+pub struct PendingArchiveRead {
     pub(crate) read: ArchiveRead,
     pub(crate) origin: Origin,
     pub(crate) from: NodeId,
     pub(crate) leader: Option<NodeId>,
 }
 
-impl Question {
+impl PendingArchiveRead {
     /// Tells the client to ask again later.
     pub fn refuse(&self, effects: &mut Effects) {
         self.respond(Err(Denied::Busy), effects);

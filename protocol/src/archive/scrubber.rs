@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::archive_disk::ArchiveDisk;
-use super::copies::Copies;
+use super::copies::LocalCopies;
 use crate::types::Nanos;
 
 /// The position of the check.
@@ -24,7 +24,7 @@ impl Scrubber {
     }
 
     /// Checks one file if that is due. Returns true if it has found new damage.
-    pub(super) fn step(&mut self, now: Nanos, copies: &mut Copies<impl ArchiveDisk>) -> Result<bool, String> {
+    pub(super) fn step(&mut self, now: Nanos, copies: &mut LocalCopies<impl ArchiveDisk>) -> Result<bool, String> {
         if self.due_at == Nanos::NEVER && copies.disk.is_some() {
             self.due_at = now + FIRST_PASS_AFTER;
         }

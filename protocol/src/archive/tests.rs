@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Assembly, Contents, FileName, FilePart, Frame, ReadError};
+use super::{Assembly, BundleContents, FileName, FilePart, Frame, ReadError};
 use crate::state::dice::Dice;
 use crate::types::TaskId;
 
@@ -15,7 +15,7 @@ fn frames(dice: &mut Dice) -> Vec<Frame> {
 }
 
 fn encode(name: FileName, frames: &[Frame]) -> Vec<u8> {
-    Contents::from_iter(frames).encode(name)
+    BundleContents::from_iter(frames).encode(name)
 }
 
 #[test]
@@ -23,8 +23,8 @@ fn a_file_gives_the_frames_of_each_task_in_their_order() {
     for seed in 0..50 {
         let written = frames(&mut Dice(seed));
         let content = encode(NAME, &written).into();
-        assert_eq!(Contents::decode(NAME, &content), Ok(Contents::from_iter(&written)));
-        let renamed = Contents::decode(FileName { tasks: 4, ..NAME }, &content);
+        assert_eq!(BundleContents::decode(NAME, &content), Ok(BundleContents::from_iter(&written)));
+        let renamed = BundleContents::decode(FileName { tasks: 4, ..NAME }, &content);
         assert_eq!(renamed, Err(ReadError::Damaged), "the name belongs to it");
     }
 }
@@ -41,10 +41,14 @@ fn damage_is_noticed_stays_visible_and_never_changes_a_frame() {
         } else {
             content.truncate(at);
         }
-        let Ok(found) = Contents::decode(NAME, &content.into()) else { continue };
+        let Ok(found) = BundleContents::decode(NAME, &content.into()) else { continue };
         assert!(found.unreadable() > 0 && (seed % 2 == 1 || found.unreadable() == 1), "seed {seed}");
-        assert_eq!(Contents::decode(NAME, &found.encode(NAME).into()).as_ref(), Ok(&found), "seed {seed}");
-        assert_eq!(found.filled(Contents::from_iter(&written)), Contents::from_iter(&written), "seed {seed}");
+        assert_eq!(BundleContents::decode(NAME, &found.encode(NAME).into()).as_ref(), Ok(&found), "seed {seed}");
+        assert_eq!(
+            found.filled(BundleContents::from_iter(&written)),
+            BundleContents::from_iter(&written),
+            "seed {seed}"
+        );
     }
 }
 
@@ -57,7 +61,7 @@ fn a_bad_sector_costs_only_the_tasks_in_it() {
         let range = offset as usize..content.len().min(offset as usize + len);
         if range.contains(&bad) { Err(ReadError::Damaged) } else { Ok(content.slice(range)) }
     };
-    assert_eq!(Vec::from_iter(Contents::read(NAME, &mut read).unwrap().damaged_tasks()), [TaskId(2)]);
+    assert_eq!(Vec::from_iter(BundleContents::read(NAME, &mut read).unwrap().damaged_tasks()), [TaskId(2)]);
 }
 
 #[test]

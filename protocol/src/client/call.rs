@@ -13,9 +13,9 @@ use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
 
 /// A call and its tries.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Call {
-    pub(super) purpose: Purpose,
-    pub(super) phase: Phase,
+pub(super) struct PendingCall {
+    pub(super) purpose: CallPurpose,
+    pub(super) phase: CallPhase,
     /// The time at which the call began.
     pub(super) begun: Nanos,
     /// The time at which the client gives up.
@@ -44,7 +44,7 @@ pub(super) struct Call {
 
 /// The request of a call. The field `call` is the number that the application gave it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Purpose {
+pub(super) enum CallPurpose {
     /// A write of the application. `place` is its session and number, once it has them. `is_kept` is true if it opens a
     /// session that the client keeps alive.
     Write { call: u64, operation: Operation, place: Option<(SessionId, Seq)>, is_kept: bool },
@@ -62,7 +62,7 @@ pub(super) enum Purpose {
 
 /// The event that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Phase {
+pub(super) enum CallPhase {
     /// A place in a session.
     Queued,
     /// A link to a node that can be asked.
@@ -73,11 +73,11 @@ pub(super) enum Phase {
     Pausing(Nanos),
 }
 
-impl Call {
-    pub(super) fn new(purpose: Purpose, now: Nanos, timeout: Duration) -> Self {
+impl PendingCall {
+    pub(super) fn new(purpose: CallPurpose, now: Nanos, timeout: Duration) -> Self {
         Self {
             purpose,
-            phase: Phase::Stranded,
+            phase: CallPhase::Stranded,
             begun: now,
             deadline: now + timeout,
             timeout,
@@ -97,7 +97,7 @@ impl Call {
     pub(super) fn ask(&mut self, node: NodeId, now: Nanos, timeout: Duration) {
         self.sent += 1;
         self.asked = now;
-        self.phase = Phase::Asked(node, now + timeout);
+        self.phase = CallPhase::Asked(node, now + timeout);
     }
 
     /// Returns the time since the last try.
@@ -123,13 +123,15 @@ impl Call {
 
     /// Returns the node that holds this call until something changes, if the call is such a query.
     pub(super) fn waits_at(&self) -> Option<NodeId> {
-        let (Purpose::Read { query, .. }, Phase::Asked(node, _)) = (&self.purpose, self.phase) else { return None };
+        let (CallPurpose::Read { query, .. }, CallPhase::Asked(node, _)) = (&self.purpose, self.phase) else {
+            return None;
+        };
         (query.waits() || matches!(query, Query::Watch(_) | Query::Events(_))).then_some(node)
     }
 
     /// Returns true if this is a write that may have been done.
     pub(super) fn may_be_applied(&self) -> bool {
-        matches!(self.purpose, Purpose::Write { .. }) && self.tries_in_doubt() > 0
+        matches!(self.purpose, CallPurpose::Write { .. }) && self.tries_in_doubt() > 0
     }
 
     /// Returns the pause before the next try. Pauses become longer with each try. They depend on the call's number, so
@@ -152,8 +154,8 @@ impl Call {
     /// Returns the time at which the call needs attention, even if no event arrives.
     pub(super) fn wake(&self) -> Nanos {
         match self.phase {
-            Phase::Queued | Phase::Stranded => self.deadline,
-            Phase::Asked(_, until) | Phase::Pausing(until) => until.min(self.deadline),
+            CallPhase::Queued | CallPhase::Stranded => self.deadline,
+            CallPhase::Asked(_, until) | CallPhase::Pausing(until) => until.min(self.deadline),
         }
     }
 }
@@ -173,11 +175,11 @@ mod tests {
 
     #[test]
     fn pauses_grow_and_stay_within_their_bounds() {
-        let mut call = Call::new(Purpose::Register, Nanos(0), Duration::ZERO);
+        let mut call = PendingCall::new(CallPurpose::Register, Nanos(0), Duration::ZERO);
         let pauses: Vec<Duration> = (0..100).map(|_| call.pause(7)).collect();
         assert_eq!(pauses[0], PAUSE_MIN);
         assert!(pauses.iter().all(|pause| (PAUSE_MIN..=PAUSE_MAX).contains(pause)));
         assert!(pauses.iter().any(|pause| *pause > PAUSE_MAX / 2));
-        assert_ne!(Call::new(Purpose::Register, Nanos(0), Duration::ZERO), call);
+        assert_ne!(PendingCall::new(CallPurpose::Register, Nanos(0), Duration::ZERO), call);
     }
 }

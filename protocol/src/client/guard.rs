@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use super::message::Loss;
+use super::message::SessionLoss;
 use crate::mutants::{Bug, is_on};
 use crate::types::Nanos;
 
@@ -21,7 +21,7 @@ pub enum Validity {
     /// Valid at least until this time, by the holder's clock.
     Until(Nanos),
     /// Ended for this reason.
-    Ended(Loss),
+    Ended(SessionLoss),
 }
 
 impl Validity {
@@ -30,7 +30,7 @@ impl Validity {
     #[must_use]
     pub fn of_claim(self, has_ended: bool) -> Self {
         match self {
-            Self::Until(_) if has_ended && !is_on(Bug::HeedsSessionsOnly) => Self::Ended(Loss::Gone),
+            Self::Until(_) if has_ended && !is_on(Bug::HeedsSessionsOnly) => Self::Ended(SessionLoss::Gone),
             validity => validity,
         }
     }
@@ -68,14 +68,14 @@ impl GuardPolicy {
     /// # Errors
     ///
     /// Returns the reason why no step may begin any more.
-    pub fn step(self, validity: Validity, now: Nanos) -> Result<Nanos, Loss> {
+    pub fn step(self, validity: Validity, now: Nanos) -> Result<Nanos, SessionLoss> {
         let end = match validity {
             Validity::Until(until) if is_on(Bug::MarginBehindTheEnd) => until + self.margin,
             Validity::Until(until) => until - self.margin,
             Validity::Ended(why) => return Err(why),
         };
         if end <= now && !is_on(Bug::WorksUntilTold) {
-            return Err(Loss::Silence);
+            return Err(SessionLoss::Silence);
         }
         Ok(end.min(now + self.look))
     }
@@ -88,7 +88,7 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     /// Returns the result of a step for times in milliseconds.
-    fn may_step(until: u64, now: u64) -> Result<u64, Loss> {
+    fn may_step(until: u64, now: u64) -> Result<u64, SessionLoss> {
         let validity = Validity::Until(Nanos(until * MS));
         GuardPolicy::WORK.step(validity, Nanos(now * MS)).map(|look| look.0 / MS)
     }
@@ -98,9 +98,13 @@ mod tests {
         assert_eq!(may_step(1_000, 0), Ok(100));
         assert_eq!(may_step(1_000, 900), Ok(980));
         assert_eq!(may_step(1_000, 979), Ok(980));
-        assert_eq!(may_step(1_000, 980), Err(Loss::Silence));
-        assert_eq!(may_step(1_000, 5_000), Err(Loss::Silence), "also after a sleep");
-        assert_eq!(may_step(10, 0), Err(Loss::Silence), "a right that lasts no longer than the margin allows nothing");
+        assert_eq!(may_step(1_000, 980), Err(SessionLoss::Silence));
+        assert_eq!(may_step(1_000, 5_000), Err(SessionLoss::Silence), "also after a sleep");
+        assert_eq!(
+            may_step(10, 0),
+            Err(SessionLoss::Silence),
+            "a right that lasts no longer than the margin allows nothing"
+        );
     }
 
     #[test]
@@ -108,13 +112,13 @@ mod tests {
         let session = Validity::Until(Nanos(1_000 * MS));
         assert_eq!(session.of_claim(false), session);
         let claim = session.of_claim(true);
-        assert_eq!(GuardPolicy::WORK.step(claim, Nanos(0)), Err(Loss::Gone));
+        assert_eq!(GuardPolicy::WORK.step(claim, Nanos(0)), Err(SessionLoss::Gone));
         assert_eq!((claim.left(Nanos(0)), session.left(Nanos(MS))), (Duration::ZERO, Duration::from_millis(999)));
     }
 
     #[test]
     fn the_end_of_the_session_says_why_whatever_became_of_the_claim() {
-        let ended = Validity::Ended(Loss::Closed);
-        assert_eq!(GuardPolicy::SESSION.step(ended.of_claim(true), Nanos(0)), Err(Loss::Closed));
+        let ended = Validity::Ended(SessionLoss::Closed);
+        assert_eq!(GuardPolicy::SESSION.step(ended.of_claim(true), Nanos(0)), Err(SessionLoss::Closed));
     }
 }

@@ -9,7 +9,7 @@
 //!
 //! * The published end of a session only moves later.
 //! * A session is part of at most one renewal at a time.
-//! * `wakes` contains every kept session once, at the time that [`Kept::wake`] returns.
+//! * `wakes` contains every kept session once, at the time that [`RenewedSession::wake`] returns.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,12 +22,12 @@ use crate::types::{Nanos, SessionId};
 /// All sessions that are kept alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct KeepAlive {
-    kept: BTreeMap<SessionId, Kept>,
+    kept: BTreeMap<SessionId, RenewedSession>,
     wakes: BTreeSet<(Nanos, SessionId)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Kept {
+struct RenewedSession {
     ttl: Duration,
     /// The end of the session for the application, unless it is renewed.
     until: Nanos,
@@ -38,7 +38,7 @@ struct Kept {
 impl KeepAlive {
     /// Adds a session that was requested at `asked`, and returns its end.
     pub(super) fn keep(&mut self, session: SessionId, ttl: Duration, asked: Nanos) -> Nanos {
-        let kept = Kept { ttl, until: end(asked, ttl), renew_at: asked + ttl / 3 };
+        let kept = RenewedSession { ttl, until: end(asked, ttl), renew_at: asked + ttl / 3 };
         if let Some(before) = self.kept.insert(session, kept) {
             self.wakes.remove(&(before.wake(), session));
         }
@@ -111,7 +111,7 @@ impl KeepAlive {
         self.wakes.range(..=(now, SessionId(u64::MAX))).map(|&(_, session)| session)
     }
 
-    fn change(&mut self, session: SessionId, change: impl FnOnce(&mut Kept)) -> Option<Nanos> {
+    fn change(&mut self, session: SessionId, change: impl FnOnce(&mut RenewedSession)) -> Option<Nanos> {
         let kept = self.kept.get_mut(&session)?;
         self.wakes.remove(&(kept.wake(), session));
         change(kept);
@@ -120,7 +120,7 @@ impl KeepAlive {
     }
 }
 
-impl Kept {
+impl RenewedSession {
     fn wake(&self) -> Nanos {
         self.until.min(self.renew_at)
     }

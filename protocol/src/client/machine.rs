@@ -2,19 +2,19 @@
 //!
 //! # Invariants
 //!
-//! * `wakes` contains every call at exactly the time that [`Call::wake`] returns.
+//! * `wakes` contains every call at exactly the time that [`PendingCall::wake`] returns.
 //! * A write without a place in a session is in `queue` or in `put_off`. No other call is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::time::Duration;
 
-use super::call::{Call, Phase, Purpose};
+use super::call::{CallPhase, CallPurpose, PendingCall};
+use super::in_flight_limit::InFlightLimit;
 use super::keepalive::KeepAlive;
-use super::message::{CallError, Config, Denied, Input, Loss, Origin, Request, RequestBody, Response, Work};
-use super::pace::Pace;
+use super::message::{CallError, CallWork, Config, Denied, Input, Origin, Request, RequestBody, Response, SessionLoss};
 use super::probes::Probes;
-use super::session::{Open, Session};
+use super::session::{ActiveSession, ClientSession};
 use super::timeouts::{AWAIT_TIMEOUT, WATCH_TIMEOUT};
 use crate::effects::{Effects, Event};
 use crate::mutants::{Bug, is_on};
@@ -34,13 +34,13 @@ pub struct Client {
     turn: NodeId,
     next_number: u64,
     /// All calls by request number. They are boxed, because the map moves its values whenever one leaves.
-    asked: BTreeMap<u64, Box<Call>>,
+    asked: BTreeMap<u64, Box<PendingCall>>,
     /// The request number of each call of the application.
     numbers: BTreeMap<u64, u64>,
     wakes: BTreeSet<(Nanos, u64)>,
-    session: Session,
+    session: ClientSession,
     /// The number of writes that may be in flight in the session.
-    pace: Pace,
+    pace: InFlightLimit,
     /// The sessions that the client keeps alive for the application.
     keepalive: KeepAlive,
     probes: Probes,
@@ -61,7 +61,7 @@ impl Client {
         config.timeout = config.timeout.max(TIMEOUT_MIN);
         Self {
             next_number: config.first_number,
-            pace: Pace::new(config.timeout),
+            pace: InFlightLimit::new(config.timeout),
             config,
             links: BTreeSet::new(),
             leader: None,
@@ -69,7 +69,7 @@ impl Client {
             asked: BTreeMap::new(),
             numbers: BTreeMap::new(),
             wakes: BTreeSet::new(),
-            session: Session::None,
+            session: ClientSession::None,
             keepalive: KeepAlive::default(),
             probes: Probes::default(),
             queue: BTreeSet::new(),
@@ -106,7 +106,7 @@ impl Client {
     /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
-        let renew = if let Session::Open(open) = &self.session { open.renew_at } else { Nanos::NEVER };
+        let renew = if let ClientSession::Open(open) = &self.session { open.renew_at } else { Nanos::NEVER };
         let wake = self.wakes.first().map_or(Nanos::NEVER, |&(at, _)| at);
         wake.min(renew).min(self.keepalive.next_wake()).min(self.probes.next_round())
     }
@@ -119,30 +119,30 @@ impl Client {
 
     // ---- calls ----
 
-    fn on_call(&mut self, now: Nanos, call: u64, work: Work, timeout: Duration, effects: &mut Effects) {
+    fn on_call(&mut self, now: Nanos, call: u64, work: CallWork, timeout: Duration, effects: &mut Effects) {
         // An application that ends a session has given up all that the session owned, so the client stops renewing it.
-        if let Work::Write(Operation::EndSession { session, .. }) = work {
-            self.lose_kept(session, Loss::Closed, effects);
+        if let CallWork::Write(Operation::EndSession { session, .. }) = work {
+            self.lose_kept(session, SessionLoss::Closed, effects);
         }
         let purpose = match work {
-            Work::Write(operation) => Purpose::Write { call, operation, place: None, is_kept: false },
-            Work::Keep(opening) => {
-                Purpose::Write { call, operation: Operation::OpenSession(opening), place: None, is_kept: true }
+            CallWork::Write(operation) => CallPurpose::Write { call, operation, place: None, is_kept: false },
+            CallWork::Keep(opening) => {
+                CallPurpose::Write { call, operation: Operation::OpenSession(opening), place: None, is_kept: true }
             }
-            Work::Renew(session) => Purpose::RenewOnce { call, sessions: vec![session] },
-            Work::RenewAll(sessions) => Purpose::RenewOnce { call, sessions },
-            Work::Read(query, consistency) => Purpose::Read { call, query, consistency },
-            Work::HandOver { to, epoch } => Purpose::HandOver { call, to, epoch },
+            CallWork::Renew(session) => CallPurpose::RenewOnce { call, sessions: vec![session] },
+            CallWork::RenewAll(sessions) => CallPurpose::RenewOnce { call, sessions },
+            CallWork::Read(query, consistency) => CallPurpose::Read { call, query, consistency },
+            CallWork::HandOver { to, epoch } => CallPurpose::HandOver { call, to, epoch },
         };
-        let is_write = matches!(purpose, Purpose::Write { .. });
+        let is_write = matches!(purpose, CallPurpose::Write { .. });
         if self.asked.len() >= CALLS_MAX || self.numbers.contains_key(&call) {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
             return;
         }
         // A request that exceeds a limit would be lost in transit, without an answer.
         let checked = match &purpose {
-            Purpose::Write { operation, .. } => check_operation(operation),
-            Purpose::Read { query, .. } => check_query(query),
+            CallPurpose::Write { operation, .. } => check_operation(operation),
+            CallPurpose::Read { query, .. } => check_query(query),
             _ => Ok(()),
         };
         if let Err(why) = checked {
@@ -158,10 +158,10 @@ impl Client {
         }
     }
 
-    fn begin(&mut self, now: Nanos, purpose: Purpose, timeout: Duration) -> u64 {
+    fn begin(&mut self, now: Nanos, purpose: CallPurpose, timeout: Duration) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
-        let call = Box::new(Call::new(purpose, now, timeout));
+        let call = Box::new(PendingCall::new(purpose, now, timeout));
         self.wakes.insert((call.wake(), number));
         self.asked.insert(number, call);
         number
@@ -171,24 +171,24 @@ impl Client {
     fn ask(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.asked.get(&number) else { return };
         let Some(to) = self.target(call.avoid, call.silent.filter(|_| !call.is_pardoned)) else {
-            self.set_phase(number, Phase::Stranded);
+            self.set_phase(number, CallPhase::Stranded);
             return;
         };
         let body = match &call.purpose {
-            Purpose::Register => RequestBody::Register { ttl: self.config.ttl },
-            Purpose::Renew(sessions) => {
+            CallPurpose::Register => RequestBody::Register { ttl: self.config.ttl },
+            CallPurpose::Renew(sessions) => {
                 let own = sessions.iter().find_map(|session| self.open(*session));
                 RequestBody::Renew {
                     sessions: sessions.clone(),
                     heard: own.map(|own| (own.id, own.first_incomplete())),
                 }
             }
-            Purpose::RenewOnce { sessions, .. } => RequestBody::Renew { sessions: sessions.clone(), heard: None },
-            Purpose::Read { query, consistency, .. } => {
+            CallPurpose::RenewOnce { sessions, .. } => RequestBody::Renew { sessions: sessions.clone(), heard: None },
+            CallPurpose::Read { query, consistency, .. } => {
                 RequestBody::Read { query: query.clone(), consistency: *consistency }
             }
-            Purpose::HandOver { to, epoch, .. } => RequestBody::HandOver { to: *to, epoch: *epoch },
-            Purpose::Write { operation, place, .. } => {
+            CallPurpose::HandOver { to, epoch, .. } => RequestBody::HandOver { to: *to, epoch: *epoch },
+            CallPurpose::Write { operation, place, .. } => {
                 let (session, seq) = place.expect("a write is asked only with a place in a session");
                 // An ended session has no stored answers, so the number of this call will do.
                 let first_incomplete = self.open(session).map_or(seq, |open| open.first_incomplete());
@@ -196,8 +196,10 @@ impl Client {
             }
         };
         let timeout = match &call.purpose {
-            Purpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => self.config.timeout.max(WATCH_TIMEOUT),
-            Purpose::Read { query, .. } if query.waits() => self.config.timeout.max(AWAIT_TIMEOUT),
+            CallPurpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => {
+                self.config.timeout.max(WATCH_TIMEOUT)
+            }
+            CallPurpose::Read { query, .. } if query.waits() => self.config.timeout.max(AWAIT_TIMEOUT),
             // Early repetitions would add to the load of a slow master. The replica reports a change of the master.
             _ if self.crowd > 1 => self.config.timeout * 2,
             // A missing answer is rare, and most often means that the leader is frozen. By the end of this time,
@@ -250,21 +252,21 @@ impl Client {
                 self.give_up(now, number, effects);
                 continue;
             }
-            if call.purpose == Purpose::Register && self.queue.is_empty() {
+            if call.purpose == CallPurpose::Register && self.queue.is_empty() {
                 self.take(number);
-                self.session = Session::None;
+                self.session = ClientSession::None;
                 continue;
             }
             if self.put_off.remove(&number) {
                 self.queue(number);
                 continue;
             }
-            if let Phase::Asked(node, _) = call.phase {
-                if matches!(call.purpose, Purpose::Write { .. }) {
+            if let CallPhase::Asked(node, _) = call.phase {
+                if matches!(call.purpose, CallPurpose::Write { .. }) {
                     self.pace.on_silence();
                 }
                 let call = &self.asked[&number];
-                let is_patient = matches!(&call.purpose, Purpose::Read { query, .. } if query.waits());
+                let is_patient = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
                 let is_own = node == self.config.node;
                 self.change(number, |call| {
                     call.avoid = Some(node).filter(|_| !is_patient);
@@ -304,18 +306,18 @@ impl Client {
         let leader = self.leader;
         let Some(call) = self.take(number) else { return };
         // A write that has been in the queue all the time was delayed by earlier calls of this client.
-        let was_in_line = call.phase == Phase::Queued && matches!(self.session, Session::Open(_));
+        let was_in_line = call.phase == CallPhase::Queued && matches!(self.session, ClientSession::Open(_));
         let last = if was_in_line { Some(Denied::Busy) } else { call.last };
         let error = CallError::Deadline { maybe_applied: call.may_be_applied(), waited: call.timeout, leader, last };
         match call.purpose {
-            Purpose::Write { call, .. }
-            | Purpose::Read { call, .. }
-            | Purpose::RenewOnce { call, .. }
-            | Purpose::HandOver { call, .. } => {
+            CallPurpose::Write { call, .. }
+            | CallPurpose::Read { call, .. }
+            | CallPurpose::RenewOnce { call, .. }
+            | CallPurpose::HandOver { call, .. } => {
                 effects.publish.push(Event::Completed { call, result: Err(error) });
             }
-            Purpose::Register => self.session = Session::None,
-            Purpose::Renew(sessions) => {
+            CallPurpose::Register => self.session = ClientSession::None,
+            CallPurpose::Renew(sessions) => {
                 for session in sessions {
                     self.renew_next(session, now);
                     self.keepalive.renew_next(session, now);
@@ -332,7 +334,7 @@ impl Client {
         let Some(call) = self.asked.get(&number).filter(|_| response.origin.node == self.config.node) else { return };
         // A refusal is about its own try only. If it arrives twice, or after the next try was sent, it says nothing
         // about that next try, and the client no longer waits for its own.
-        let is_latest = response.origin.turn == call.turn && matches!(call.phase, Phase::Asked(..));
+        let is_latest = response.origin.turn == call.turn && matches!(call.phase, CallPhase::Asked(..));
         let is_refusal =
             matches!(response.result, Err(_) | Ok(Answer::Refused(Refused::SessionExpired | Refused::Busy)));
         if is_refusal && !is_latest && !is_on(Bug::RefusalSpeaksForAll) {
@@ -361,8 +363,9 @@ impl Client {
     /// Sends the calls that pause for lack of a leader to the new leader at once. The call that brought the news keeps
     /// its pause, so that two nodes that name each other are not asked without end.
     fn ask_the_new_leader(&mut self, now: Nanos, messenger: Option<u64>, effects: &mut Effects) {
-        let waits = |call: &Call| {
-            matches!(call.phase, Phase::Pausing(_)) && matches!(call.last, Some(Denied::NotMaster | Denied::Unknown))
+        let waits = |call: &PendingCall| {
+            matches!(call.phase, CallPhase::Pausing(_))
+                && matches!(call.last, Some(Denied::NotMaster | Denied::Unknown))
         };
         let waiting: Vec<u64> = self.asked.iter().filter(|(_, call)| waits(call)).map(|(&number, _)| number).collect();
         for number in waiting {
@@ -377,7 +380,7 @@ impl Client {
         let waited = call.waited(now);
         let asked = if is_on(Bug::CountsFromAnswer) { now } else { call.begun };
         match call.purpose {
-            Purpose::Write { call, operation, is_kept, .. } => {
+            CallPurpose::Write { call, operation, is_kept, .. } => {
                 self.pace.on_answer(waited);
                 if let (Operation::OpenSession(opening), &Answer::Registered(session), true) =
                     (&operation, &answer, is_kept)
@@ -387,17 +390,19 @@ impl Client {
                 }
                 effects.publish.push(Event::Completed { call, result: Ok(answer) });
             }
-            Purpose::Read { call, .. } | Purpose::RenewOnce { call, .. } | Purpose::HandOver { call, .. } => {
+            CallPurpose::Read { call, .. }
+            | CallPurpose::RenewOnce { call, .. }
+            | CallPurpose::HandOver { call, .. } => {
                 effects.publish.push(Event::Completed { call, result: Ok(answer) });
             }
-            Purpose::Renew(sessions) => self.on_renewed(now, asked, sessions, &answer, effects),
-            Purpose::Register => {
+            CallPurpose::Renew(sessions) => self.on_renewed(now, asked, sessions, &answer, effects),
+            CallPurpose::Register => {
                 self.session = match answer {
-                    Answer::Registered(id) => Session::Open(Open::new(id, now + self.config.ttl / 3)),
+                    Answer::Registered(id) => ClientSession::Open(ActiveSession::new(id, now + self.config.ttl / 3)),
                     // The session was refused: the writes that wait for it get this answer.
                     refused => {
                         self.refuse_queue(&refused, effects);
-                        Session::None
+                        ClientSession::None
                     }
                 };
             }
@@ -411,7 +416,7 @@ impl Client {
     }
 
     fn end_write(&mut self, number: u64, result: Result<Answer, CallError>, effects: &mut Effects) {
-        if let Some(Purpose::Write { call, .. }) = self.take(number).map(|call| call.purpose) {
+        if let Some(CallPurpose::Write { call, .. }) = self.take(number).map(|call| call.purpose) {
             effects.publish.push(Event::Completed { call, result });
         }
     }
@@ -431,12 +436,12 @@ impl Client {
             call.last = Some(denied);
             // If the nodes that answer do not lead, the silent one may do so by now.
             call.is_pardoned = denied == Denied::NotMaster && call.has_paused_often();
-            if let Phase::Asked(node, _) = call.phase {
+            if let CallPhase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
                 let is_loyal = has_own && node == own && !has_leader && !call.has_paused_often();
                 call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !is_loyal);
             }
-            call.phase = Phase::Pausing(now + call.pause(number) * factor);
+            call.phase = CallPhase::Pausing(now + call.pause(number) * factor);
         });
         if denied == Denied::Busy {
             self.put_off(number, effects);
@@ -447,7 +452,7 @@ impl Client {
     /// Otherwise it would block the window for all later calls. At most [`PUT_OFF_MAX`] writes do so. Beyond that, a
     /// task submission fails as busy; other writes keep their place, because there may still be room for them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
-        let Some(Call { purpose: Purpose::Write { operation, .. }, .. }) =
+        let Some(PendingCall { purpose: CallPurpose::Write { operation, .. }, .. }) =
             self.asked.get(&number).map(Box::as_ref).filter(|call| call.tries_in_doubt() == 0)
         else {
             return;
@@ -466,7 +471,7 @@ impl Client {
         let Some(call) = self.asked.get(&number) else { return };
         let doubts = call.tries_in_doubt();
         match call.purpose {
-            Purpose::Write { place: Some((session, _)), .. } => {
+            CallPurpose::Write { place: Some((session, _)), .. } => {
                 self.lose(session);
                 if doubts > 1 {
                     return self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
@@ -483,22 +488,22 @@ impl Client {
         for number in self.those(|_| true) {
             let call = &self.asked[&number];
             match call.purpose {
-                Purpose::Write { place: Some(_), .. } if call.may_be_applied() => {
+                CallPurpose::Write { place: Some(_), .. } if call.may_be_applied() => {
                     self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
                 }
-                Purpose::Write { place: Some(_), .. } => {
+                CallPurpose::Write { place: Some(_), .. } => {
                     self.give_up_place(number);
                     self.queue(number);
                 }
-                Purpose::Renew(_) => drop(self.take(number)),
+                CallPurpose::Renew(_) => drop(self.take(number)),
                 _ => {}
             }
         }
-        if let Session::Open(open) = &self.session {
+        if let ClientSession::Open(open) = &self.session {
             self.lose(open.id);
         }
         for session in self.keepalive.sessions() {
-            self.lose_kept(session, Loss::Gone, effects);
+            self.lose_kept(session, SessionLoss::Gone, effects);
         }
     }
 
@@ -506,8 +511,8 @@ impl Client {
     fn give_up_place(&mut self, number: u64) {
         let Some(call) = self.asked.get_mut(&number) else { return };
         call.start_over();
-        let Purpose::Write { place, .. } = &mut call.purpose else { return };
-        if let (Session::Open(open), Some((id, seq))) = (&mut self.session, place.take())
+        let CallPurpose::Write { place, .. } = &mut call.purpose else { return };
+        if let (ClientSession::Open(open), Some((id, seq))) = (&mut self.session, place.take())
             && open.id == id
         {
             open.complete(seq);
@@ -516,7 +521,7 @@ impl Client {
 
     /// Lets a write wait for a place in a session.
     fn queue(&mut self, number: u64) {
-        self.set_phase(number, Phase::Queued);
+        self.set_phase(number, CallPhase::Queued);
         self.queue.insert(number);
     }
 
@@ -524,7 +529,7 @@ impl Client {
 
     fn on_link_up(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         self.links.insert(node);
-        for number in self.those(|phase| phase == Phase::Stranded) {
+        for number in self.those(|phase| phase == CallPhase::Stranded) {
             self.ask(now, number, effects);
         }
     }
@@ -532,12 +537,12 @@ impl Client {
     fn on_link_down(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         self.links.remove(&node);
         self.leader = self.leader.filter(|&leader| leader != node);
-        for number in self.those(|phase| matches!(phase, Phase::Asked(asked, _) if asked == node)) {
+        for number in self.those(|phase| matches!(phase, CallPhase::Asked(asked, _) if asked == node)) {
             self.ask(now, number, effects);
         }
     }
 
-    fn those(&self, is_meant: impl Fn(Phase) -> bool) -> Vec<u64> {
+    fn those(&self, is_meant: impl Fn(CallPhase) -> bool) -> Vec<u64> {
         self.asked.iter().filter(|(_, call)| is_meant(call.phase)).map(|(&number, _)| number).collect()
     }
 
@@ -546,14 +551,14 @@ impl Client {
     /// Opens a session if a write waits for one, gives places to writes, renews the session and closes it.
     fn advance_session(&mut self, now: Nanos, effects: &mut Effects) {
         match &self.session {
-            Session::None if self.queue.is_empty() => self.is_closing = false,
-            Session::None => {
-                let number = self.begin(now, Purpose::Register, FOREVER);
-                self.session = Session::Opening(number);
+            ClientSession::None if self.queue.is_empty() => self.is_closing = false,
+            ClientSession::None => {
+                let number = self.begin(now, CallPurpose::Register, FOREVER);
+                self.session = ClientSession::Opening(number);
                 self.ask(now, number, effects);
             }
-            Session::Opening(_) => {}
-            Session::Open(_) => {
+            ClientSession::Opening(_) => {}
+            ClientSession::Open(_) => {
                 self.give_places(now, effects);
                 self.renew(now, effects);
                 self.close(effects);
@@ -564,7 +569,7 @@ impl Client {
     fn give_places(&mut self, now: Nanos, effects: &mut Effects) {
         while let Some(&number) = self.queue.first() {
             let is_too_late = self.is_too_late(now, number);
-            let Session::Open(open) = &mut self.session else { return };
+            let ClientSession::Open(open) = &mut self.session else { return };
             if open.in_flight() >= self.pace.limit() {
                 return;
             }
@@ -576,7 +581,7 @@ impl Client {
             let id = open.id;
             self.queue.remove(&number);
             self.change(number, |call| {
-                if let Purpose::Write { place, .. } = &mut call.purpose {
+                if let CallPurpose::Write { place, .. } = &mut call.purpose {
                     *place = Some((id, seq));
                 }
             });
@@ -591,12 +596,12 @@ impl Client {
         if self.queue.len() <= self.pace.limit() {
             return false;
         }
-        let is_late = |call: &Call| call.deadline < now + self.config.timeout.min(call.timeout / 4);
+        let is_late = |call: &PendingCall| call.deadline < now + self.config.timeout.min(call.timeout / 4);
         self.asked.get(&number).is_some_and(|call| !call.may_be_applied() && is_late(call))
     }
 
     fn renew(&mut self, now: Nanos, effects: &mut Effects) {
-        let Session::Open(open) = &mut self.session else { return };
+        let ClientSession::Open(open) = &mut self.session else { return };
         if open.renew_at > now {
             return;
         }
@@ -606,14 +611,14 @@ impl Client {
     }
 
     fn ask_to_renew(&mut self, now: Nanos, sessions: Vec<SessionId>, timeout: Duration, effects: &mut Effects) {
-        let number = self.begin(now, Purpose::Renew(sessions), timeout);
+        let number = self.begin(now, CallPurpose::Renew(sessions), timeout);
         self.ask(now, number, effects);
     }
 
     /// Closes the session if the application wants that and no write is left. The client does not wait for an answer:
     /// if the message is lost, the session expires.
     fn close(&mut self, effects: &mut Effects) {
-        let Session::Open(open) = &mut self.session else { return };
+        let ClientSession::Open(open) = &mut self.session else { return };
         if !self.is_closing || !open.is_idle() || !self.queue.is_empty() || !self.put_off.is_empty() {
             return;
         }
@@ -635,7 +640,7 @@ impl Client {
             return;
         }
         for session in self.keepalive.take_ended(now) {
-            effects.publish.push(Event::Ended { session, why: Loss::Silence });
+            effects.publish.push(Event::Ended { session, why: SessionLoss::Silence });
         }
         loop {
             let sessions = self.keepalive.take_due(now);
@@ -656,7 +661,7 @@ impl Client {
             match answer {
                 Answer::Renewed { ended } if ended.contains(&session) => {
                     self.lose(session);
-                    self.lose_kept(session, Loss::Gone, effects);
+                    self.lose_kept(session, SessionLoss::Gone, effects);
                 }
                 Answer::Renewed { .. } => {
                     self.renew_next(session, now + self.config.ttl / 3);
@@ -673,14 +678,14 @@ impl Client {
         }
     }
 
-    fn lose_kept(&mut self, session: SessionId, why: Loss, effects: &mut Effects) {
+    fn lose_kept(&mut self, session: SessionId, why: SessionLoss, effects: &mut Effects) {
         if self.keepalive.forget(session) {
             effects.publish.push(Event::Ended { session, why });
         }
     }
 
     fn renew_next(&mut self, session: SessionId, at: Nanos) {
-        if let Session::Open(open) = &mut self.session
+        if let ClientSession::Open(open) = &mut self.session
             && open.id == session
         {
             open.renew_at = at;
@@ -689,13 +694,13 @@ impl Client {
 
     fn lose(&mut self, session: SessionId) {
         if self.open(session).is_some() {
-            self.session = Session::None;
+            self.session = ClientSession::None;
         }
     }
 
-    fn open(&self, session: SessionId) -> Option<&Open> {
+    fn open(&self, session: SessionId) -> Option<&ActiveSession> {
         match &self.session {
-            Session::Open(open) if open.id == session => Some(open),
+            ClientSession::Open(open) if open.id == session => Some(open),
             _ => None,
         }
     }
@@ -703,7 +708,7 @@ impl Client {
     // ---- bookkeeping ----
 
     /// Changes a call and updates `wakes`.
-    fn change(&mut self, number: u64, change: impl FnOnce(&mut Call)) {
+    fn change(&mut self, number: u64, change: impl FnOnce(&mut PendingCall)) {
         let Some(call) = self.asked.get_mut(&number) else { return };
         let before = call.wake();
         change(call);
@@ -714,29 +719,31 @@ impl Client {
         }
     }
 
-    fn set_phase(&mut self, number: u64, phase: Phase) {
+    fn set_phase(&mut self, number: u64, phase: CallPhase) {
         self.change(number, |call| call.phase = phase);
     }
 
     /// Removes a call from all collections.
-    fn take(&mut self, number: u64) -> Option<Box<Call>> {
+    fn take(&mut self, number: u64) -> Option<Box<PendingCall>> {
         let call = self.asked.remove(&number)?;
         self.wakes.remove(&(call.wake(), number));
         self.queue.remove(&number);
         self.put_off.remove(&number);
         match &call.purpose {
-            Purpose::Write { call, place, .. } => {
+            CallPurpose::Write { call, place, .. } => {
                 self.numbers.remove(call);
-                if let (Session::Open(open), &Some((id, seq))) = (&mut self.session, place)
+                if let (ClientSession::Open(open), &Some((id, seq))) = (&mut self.session, place)
                     && open.id == id
                 {
                     open.complete(seq);
                 }
             }
-            Purpose::Read { call, .. } | Purpose::RenewOnce { call, .. } | Purpose::HandOver { call, .. } => {
+            CallPurpose::Read { call, .. }
+            | CallPurpose::RenewOnce { call, .. }
+            | CallPurpose::HandOver { call, .. } => {
                 self.numbers.remove(call);
             }
-            Purpose::Register | Purpose::Renew(_) => {}
+            CallPurpose::Register | CallPurpose::Renew(_) => {}
         }
         Some(call)
     }

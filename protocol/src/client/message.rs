@@ -21,7 +21,7 @@ pub enum Input {
         /// The number of the call, returned in [`crate::effects::Event::Completed`].
         call: u64,
         /// The work to do.
-        work: Work,
+        work: CallWork,
         /// The time after which the client gives up.
         timeout: Duration,
     },
@@ -56,7 +56,7 @@ pub enum Input {
 
 /// The work of a call.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum Work {
+pub enum CallWork {
     /// A write, executed once.
     Write(Operation),
     /// A read.
@@ -214,7 +214,7 @@ pub enum CallError {
 
 /// Reason why the application has lost a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum Loss {
+pub enum SessionLoss {
     /// The application closed the session.
     #[error("it was closed")]
     Closed,

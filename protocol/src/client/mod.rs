@@ -11,18 +11,20 @@
 //! * "Certainly not done" is reported only if every try was certainly refused (D9).
 //! * A write moves to another session only if it was certainly not done in the first one (F9).
 //! * At most [`WINDOW`](crate::state::bounds::WINDOW) writes of a session are in flight, so that none is refused for
-//!   lack of room (F9). The limit is lower while answers are slow (`pace.rs`).
+//!   lack of room (F9). The limit is lower while answers are slow (`in_flight_limit.rs`).
 
 mod call;
 mod guard;
+mod in_flight_limit;
 mod keepalive;
 mod machine;
 mod message;
-mod pace;
 mod probes;
 mod session;
 pub(crate) mod timeouts;
 
 pub use guard::{GuardPolicy, Validity};
 pub use machine::{CALLS_MAX, Client, PUT_OFF_MAX};
-pub use message::{CallError, Config, Consistency, Denied, Input, Loss, Origin, Request, RequestBody, Response, Work};
+pub use message::{
+    CallError, CallWork, Config, Consistency, Denied, Input, Origin, Request, RequestBody, Response, SessionLoss,
+};

@@ -12,19 +12,19 @@ use crate::types::{Nanos, Seq, SessionId};
 
 /// The state of the client's session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) enum Session {
+pub(super) enum ClientSession {
     /// There is no session.
     #[default]
     None,
     /// The session was requested, under this request number.
     Opening(u64),
     /// The session is open.
-    Open(Open),
+    Open(ActiveSession),
 }
 
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Open {
+pub(super) struct ActiveSession {
     pub(super) id: SessionId,
     /// The time of the next renewal; never while one is in flight.
     pub(super) renew_at: Nanos,
@@ -32,7 +32,7 @@ pub(super) struct Open {
     incomplete: BTreeSet<Seq>,
 }
 
-impl Open {
+impl ActiveSession {
     pub(super) fn new(id: SessionId, renew_at: Nanos) -> Self {
         Self { id, renew_at, next: Seq(1), incomplete: BTreeSet::new() }
     }
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_window_is_full_until_the_oldest_request_is_complete() {
-        let mut open = Open::new(SessionId(1), Nanos(0));
+        let mut open = ActiveSession::new(SessionId(1), Nanos(0));
         for expected in 1..=WINDOW {
             assert_eq!(open.take(), Some(Seq(expected)));
         }

@@ -30,7 +30,7 @@ use super::{Consensus, Drop, Effect, Message, quorum};
 
 /// The voters and learners after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Target {
+pub struct TargetConfig {
     /// The voters.
     pub voters: Vec<NodeId>,
     /// The nodes that hold the log without a vote.
@@ -39,7 +39,7 @@ pub struct Target {
 
 /// The reason why a change was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum Refusal {
+pub enum ChangeRefusal {
     /// Another change is in progress, or the leader is too new to know if there is one. Retry soon.
     #[error("another change is in progress, or may be")]
     UnderWay,
@@ -57,14 +57,14 @@ pub enum Refusal {
 
 /// Returns the joint configuration between `conf` and `target`. A voter that becomes a learner keeps its vote until the
 /// joint configuration is left.
-pub(super) fn enter(conf: &ConfState, target: &Target) -> Result<ConfState, Refusal> {
+pub(super) fn enter(conf: &ConfState, target: &TargetConfig) -> Result<ConfState, ChangeRefusal> {
     if is_joint(conf) {
-        return Err(Refusal::UnderWay);
+        return Err(ChangeRefusal::UnderWay);
     }
-    let target = Target { voters: sorted(&target.voters), learners: sorted(&target.learners) };
+    let target = TargetConfig { voters: sorted(&target.voters), learners: sorted(&target.learners) };
     let is_twice = target.learners.iter().any(|node| target.voters.contains(node));
     if conf.voters.is_empty() || is_twice || !(1..=VOTERS_MAX).contains(&target.voters.len()) {
-        return Err(Refusal::Malformed);
+        return Err(ChangeRefusal::Malformed);
     }
     let (learners_next, learners) = target.learners.into_iter().partition(|node| conf.voters.contains(node));
     Ok(ConfState { voters: target.voters, outgoing: conf.voters.clone(), learners, learners_next })
@@ -83,7 +83,7 @@ pub(super) fn is_joint(conf: &ConfState) -> bool {
 
 /// The state of one follower, as the leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Follower {
+pub struct FollowerStatus {
     /// The follower.
     pub node: NodeId,
     /// True if it has answered a message of the last election timeout.
@@ -100,7 +100,13 @@ pub struct Follower {
 impl Consensus {
     /// Begins a configuration change, if this node leads the epoch in which it was proposed and all conditions of C2
     /// hold.
-    pub(super) fn on_propose_conf(&mut self, context: u64, epoch: Epoch, target: &Target, effects: &mut Vec<Effect>) {
+    pub(super) fn on_propose_conf(
+        &mut self,
+        context: u64,
+        epoch: Epoch,
+        target: &TargetConfig,
+        effects: &mut Vec<Effect>,
+    ) {
         match self.may_change(epoch, target) {
             Ok(joint) => {
                 let id = self.write(Payload::Config(joint), effects);
@@ -112,19 +118,19 @@ impl Consensus {
     }
 
     /// Checks the conditions for a change and returns its joint configuration (C2).
-    fn may_change(&self, epoch: Epoch, target: &Target) -> Result<ConfState, Drop> {
+    fn may_change(&self, epoch: Epoch, target: &TargetConfig) -> Result<ConfState, Drop> {
         if let Some(why) = self.refuses_proposals(epoch) {
             return Err(why);
         }
         let knows_its_past = self.commit.index >= self.noop || is_on(Bug::ChangesTooEarly);
         let (since, conf) = self.confs.last().expect("a leader has a configuration");
         if *since > self.commit.index || !knows_its_past {
-            return Err(Drop::Change(Refusal::UnderWay));
+            return Err(Drop::Change(ChangeRefusal::UnderWay));
         }
         let joint = enter(conf, target).map_err(Drop::Change)?;
         let late = joint.voters.iter().find(|node| !conf.voters.contains(node) && !self.is_caught_up(conf, **node));
         if let Some(late) = late {
-            return Err(Drop::Change(Refusal::Behind(*late)));
+            return Err(Drop::Change(ChangeRefusal::Behind(*late)));
         }
         let new = ConfState { voters: joint.voters.clone(), ..ConfState::default() };
         // The leader's own disk may hang, because a quorum of others commits without it (R9a).
@@ -134,7 +140,7 @@ impl Consensus {
         };
         let of_quorum = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
         if quorum::reached(&new, of_quorum) == 0 && !is_on(Bug::ChangesTooEarly) {
-            return Err(Drop::Change(Refusal::Unheard));
+            return Err(Drop::Change(ChangeRefusal::Unheard));
         }
         // With one or two voters left, one dead node or dead disk would keep the cluster in the joint configuration
         // forever (D4). A voter that is far behind would delay it for long, and may die in the meantime.
@@ -142,7 +148,7 @@ impl Consensus {
         let lately = self.profile.heartbeat * 2;
         let is_sound = |node| keeps_up(node, lately) && (node == self.node || self.is_close(node));
         if shrinks && !new.voters.iter().all(|node| is_sound(*node)) && !is_on(Bug::ChangesTooEarly) {
-            return Err(Drop::Change(Refusal::Unheard));
+            return Err(Drop::Change(ChangeRefusal::Unheard));
         }
         #[cfg(feature = "mutants")]
         let joint = self.unjoined(joint);
@@ -157,9 +163,9 @@ impl Consensus {
     }
 
     /// Returns the state of all followers. Empty on a node that does not lead.
-    pub fn followers(&self, now: Nanos) -> impl Iterator<Item = Follower> {
+    pub fn followers(&self, now: Nanos) -> impl Iterator<Item = FollowerStatus> {
         let peers = if self.role == Role::Leader { self.peers.as_slice() } else { &[] };
-        peers.iter().map(move |peer| Follower {
+        peers.iter().map(move |peer| FollowerStatus {
             node: peer.node,
             is_heard: peer.was_heard(now, self.profile.election_timeout),
             keeps_up: peer.keeps_up(now, self.profile.election_timeout, self.log.durable()),
@@ -280,7 +286,7 @@ impl Consensus {
         self.peers.retain(|peer| members.binary_search(&peer.node).is_ok());
         for node in members.into_iter().filter(|node| *node != self.node) {
             if !self.peers.iter().any(|peer| peer.node == node) {
-                self.peers.push(super::progress::Progress::new(node, next, now));
+                self.peers.push(super::progress::FollowerProgress::new(node, next, now));
             }
         }
         self.peers.sort_unstable_by_key(|peer| peer.node);

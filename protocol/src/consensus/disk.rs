@@ -16,7 +16,7 @@ use super::{Consensus, Effect, Role};
 
 /// A batch that is not durable yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Pending {
+pub(super) struct PendingBatch {
     /// Its number.
     seq: u64,
     /// The time at which the batch was created.
@@ -40,7 +40,7 @@ impl Consensus {
     pub(super) fn batch<'a>(&mut self, effects: &'a mut Vec<Effect>) -> &'a mut Persist {
         let place = self.open.unwrap_or_else(|| {
             self.seq += 1;
-            self.pending.push_back(Pending { seq: self.seq, at: self.now, last: Index(0), bytes: 0 });
+            self.pending.push_back(PendingBatch { seq: self.seq, at: self.now, last: Index(0), bytes: 0 });
             effects.push(Effect::Persist(Persist { seq: self.seq, ..Persist::default() }));
             effects.len() - 1
         });

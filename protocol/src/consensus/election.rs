@@ -27,7 +27,7 @@ use crate::types::{Epoch, Index, LogId, Nanos, NodeId};
 
 use super::lease::Asker;
 use super::mutants::{Bug, is_on};
-use super::quorum::{self, Tally};
+use super::quorum::{self, VoteTally};
 use super::{Consensus, Drop, Effect, Message};
 
 impl Consensus {
@@ -196,9 +196,9 @@ impl Consensus {
         let is_bound = (self.is_sticky() && !is_on(Bug::BreaksOwnPromise)) || !self.is_electable(self.log.last());
         let own = (!is_bound).then_some(true);
         match self.tally(own) {
-            Tally::Won if !is_bound => self.campaign(false, effects),
-            Tally::Lost => self.role = Role::Follower,
-            Tally::Won | Tally::Pending => {}
+            VoteTally::Won if !is_bound => self.campaign(false, effects),
+            VoteTally::Lost => self.role = Role::Follower,
+            VoteTally::Won | VoteTally::Pending => {}
         }
     }
 
@@ -242,9 +242,9 @@ impl Consensus {
     pub(super) fn count_votes(&mut self, effects: &mut Vec<Effect>) {
         let own = self.hard_pending().is_none().then_some(true);
         match self.tally(own) {
-            Tally::Won => self.win(effects),
-            Tally::Lost => self.role = Role::Follower,
-            Tally::Pending => {}
+            VoteTally::Won => self.win(effects),
+            VoteTally::Lost => self.role = Role::Follower,
+            VoteTally::Pending => {}
         }
     }
 
@@ -428,14 +428,14 @@ impl Consensus {
         }
     }
 
-    fn tally(&self, own: Option<bool>) -> Tally {
+    fn tally(&self, own: Option<bool>) -> VoteTally {
         let vote = |voter: NodeId| {
             if voter == self.node {
                 return own;
             }
             self.votes.iter().find(|(node, _)| *node == voter).map(|(_, granted)| *granted)
         };
-        let Some(conf) = self.conf() else { return Tally::Lost };
+        let Some(conf) = self.conf() else { return VoteTally::Lost };
         #[cfg(feature = "mutants")]
         let conf = &self.bent(conf);
         quorum::tally(conf, vote)

@@ -13,14 +13,14 @@ use crate::effects::Role;
 use crate::types::{Epoch, Index, LogId, NodeId};
 
 use super::mutants::{Bug, is_on};
-use super::{Append, AppendReply, Consensus, Effect, Message, Verdict};
+use super::{Append, AppendReply, AppendVerdict, Consensus, Effect, Message};
 
 impl Consensus {
     /// Handles log entries or a heartbeat from a leader.
     pub(super) fn on_append(&mut self, from: NodeId, append: Append, effects: &mut Vec<Effect>) {
         if append.epoch < self.hard.epoch {
             // The answer carries this node's epoch, so that an outdated leader steps down (E2).
-            let verdict = Verdict::Rejected { at: append.prev.index, hint: self.log.last() };
+            let verdict = AppendVerdict::Rejected { at: append.prev.index, hint: self.log.last() };
             return self.answer(from, &append, verdict, None, effects);
         }
         if !is_well_formed(&append) {
@@ -72,7 +72,7 @@ impl Consensus {
         if !is_on(Bug::DeniesForgotten) && !self.skip_covered(&mut append) {
             // Acknowledges no more than what is on this node's disk (F18).
             let known = self.commit.index.min(self.log.durable());
-            return self.answer(from, &append, Verdict::Matched(known), None, effects);
+            return self.answer(from, &append, AppendVerdict::Matched(known), None, effects);
         }
         let held = self.log.epoch_at(append.prev.index);
         if held != Some(append.prev.epoch) && !(held.is_some() && is_on(Bug::TrustsPlaces)) {
@@ -84,7 +84,7 @@ impl Consensus {
         let confirmed = if is_on(Bug::CommitsUnverified) { self.log.last().index } else { end };
         self.commit_to(append.commit.min(confirmed));
         let after = if is_on(Bug::AcksUnsynced) { self.hard_pending() } else { self.log_pending(end) };
-        self.answer(from, &append, Verdict::Matched(end), after, effects);
+        self.answer(from, &append, AppendVerdict::Matched(end), after, effects);
     }
 
     /// Refuses an append that does not match, and tells the leader where the logs may still be equal (R2).
@@ -94,7 +94,7 @@ impl Consensus {
                 .fail(format!("the log of {from} conflicts with the committed entry {}", append.prev.index), effects);
         }
         let hint = self.log.agreement(append.prev.index, append.prev.epoch);
-        let verdict = Verdict::Rejected { at: append.prev.index, hint };
+        let verdict = AppendVerdict::Rejected { at: append.prev.index, hint };
         self.answer(from, append, verdict, None, effects);
     }
 
@@ -131,7 +131,14 @@ impl Consensus {
         }
     }
 
-    fn answer(&self, to: NodeId, append: &Append, verdict: Verdict, after: Option<u64>, effects: &mut Vec<Effect>) {
+    fn answer(
+        &self,
+        to: NodeId,
+        append: &Append,
+        verdict: AppendVerdict,
+        after: Option<u64>,
+        effects: &mut Vec<Effect>,
+    ) {
         let (sent, promise) = (append.sent, self.profile.promise);
         let reply = AppendReply { epoch: self.hard.epoch, verdict, sent, promise, is_eager: self.is_eager };
         let after = after.max(self.hard_pending());

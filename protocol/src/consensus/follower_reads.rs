@@ -32,7 +32,7 @@ pub(super) struct FollowerReads {
     /// Reads that wait for the next question.
     waiting: Vec<(u64, ReadMode)>,
     /// The pending question.
-    asked: Option<Question>,
+    asked: Option<ReadIndexRequest>,
     /// Confirmed reads that wait until their index is applied on this node.
     confirmed: VecDeque<Confirmed>,
     count: usize,
@@ -40,7 +40,7 @@ pub(super) struct FollowerReads {
 
 /// One question to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Question {
+struct ReadIndexRequest {
     number: u64,
     leader: NodeId,
     reads: Vec<u64>,
@@ -108,7 +108,7 @@ impl Consensus {
         let may_lease = self.follower_reads.waiting.iter().all(|(_, mode)| *mode == ReadMode::Lease);
         let reads = self.follower_reads.waiting.drain(..).map(|(context, _)| context).collect();
         let (first_sent, last_sent) = (self.now, self.now);
-        self.follower_reads.asked = Some(Question { number, leader, reads, may_lease, first_sent, last_sent });
+        self.follower_reads.asked = Some(ReadIndexRequest { number, leader, reads, may_lease, first_sent, last_sent });
         self.send_question(effects);
     }
 

@@ -26,12 +26,12 @@ use crate::mutants;
 use crate::profile::Profile;
 use crate::types::Nanos;
 
-use super::progress::Progress;
+use super::progress::FollowerProgress;
 use super::{Consensus, Effect, HandOverCause, Symptom};
 
 /// The recent health of a leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Health {
+pub(super) struct LeaderHealth {
     /// The time since which the worst sign is bad.
     bad_since: Option<Nanos>,
     /// The time of the last transfer because of bad health.
@@ -44,7 +44,7 @@ pub(super) struct Health {
     pub(super) last_commit_time: Duration,
 }
 
-impl Health {
+impl LeaderHealth {
     /// Forgets the measurements, but not the time of the last transfer.
     pub(super) fn reset(&mut self) {
         (self.bad_since, self.lag) = (None, None);
@@ -92,7 +92,7 @@ impl Consensus {
         let can_elect = self.health.commit_time <= profile.election_timeout / 2
             || self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUT
             || mutants::is_on(mutants::Bug::LeavesSlowQuorum);
-        let (is_fit, span): (&dyn Fn(&Progress) -> bool, _) = match symptom {
+        let (is_fit, span): (&dyn Fn(&FollowerProgress) -> bool, _) = match symptom {
             // The target needs a disk that works, and so do its voters: they hold entries that this disk lacks.
             Symptom::Disk => (&|peer| can_elect && commit > durable && peer.matched > durable, self.pending_for()),
             Symptom::Links | Symptom::Timer => (&|peer| peer.matched == last, worst),
@@ -127,7 +127,7 @@ mod tests {
 
     /// Judges the signs in order, 50 ms apart. Returns the position of the first one that causes a transfer.
     fn judged(signs: &[Duration]) -> Option<usize> {
-        let mut health = Health::default();
+        let mut health = LeaderHealth::default();
         signs.iter().enumerate().position(|(place, sign)| health.judge(at(place as u64 * 50), *sign, &Profile::LAN))
     }
 
@@ -145,14 +145,14 @@ mod tests {
 
     #[test]
     fn the_next_try_waits() {
-        let mut health = Health { tried_at: Some(at(0)), ..Health::default() };
+        let mut health = LeaderHealth { tried_at: Some(at(0)), ..LeaderHealth::default() };
         let tries: Vec<u64> = (1..200).filter(|beat| health.judge(at(beat * 50), BAD, &Profile::LAN)).collect();
         assert_eq!(tries[0], 100);
     }
 
     #[test]
     fn old_lateness_does_not_count() {
-        let mut health = Health::default();
+        let mut health = LeaderHealth::default();
         health.note_lag(at(100), BAD);
         assert_eq!(health.recent_lag(at(224), &Profile::LAN), BAD);
         assert_eq!(health.recent_lag(at(225), &Profile::LAN), Duration::ZERO);

@@ -11,10 +11,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::durable::{Persist, SnapMeta};
-use crate::effects::{Authority, Role};
+use crate::effects::{MasterAuthority, Role};
 use crate::types::{Epoch, Incarnation, Index, LogId, NodeId};
 
-use super::{Message, Refusal, Target};
+use super::{ChangeRefusal, Message, TargetConfig};
 
 /// An input for the consensus core.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -45,7 +45,7 @@ pub enum Input {
         /// The epoch in which the change was proposed (F7).
         epoch: Epoch,
         /// The voters and learners after the change.
-        target: Target,
+        target: TargetConfig,
     },
     /// Transfer leadership to this voter.
     Transfer {
@@ -190,7 +190,7 @@ pub enum Effect {
         leader: Option<NodeId>,
     },
     /// The lease that may be shown to the application has begun, was extended or has ended.
-    Authority(Option<Authority>),
+    Authority(Option<MasterAuthority>),
     /// A leadership transfer has begun. The master of this epoch must stop, and the caller then sends
     /// [`Input::Surrendered`].
     Surrender {
@@ -262,5 +262,5 @@ pub enum Drop {
     /// The transfer target is not another voter.
     NoVoter,
     /// The configuration change is not allowed, or not now.
-    Change(Refusal),
+    Change(ChangeRefusal),
 }

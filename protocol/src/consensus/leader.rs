@@ -17,8 +17,8 @@ use crate::effects::Role;
 use crate::types::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
 
 use super::mutants::{Bug, is_on};
-use super::progress::{BYTES_MAX, Pace, Progress};
-use super::{Append, AppendReply, Consensus, Drop, Effect, Message, Verdict, quorum};
+use super::progress::{BYTES_MAX, FollowerProgress, ReplicationMode};
+use super::{Append, AppendReply, AppendVerdict, Consensus, Drop, Effect, Message, quorum};
 
 impl Consensus {
     /// Appends one entry, if this node leads the epoch in which it was proposed (F7), and not too much is uncommitted
@@ -87,7 +87,7 @@ impl Consensus {
         self.heartbeat_due = self.now + self.profile.heartbeat;
         for at in 0..self.peers.len() {
             let is_late = self.peers[at].oldest().is_some_and(|sent| sent + self.profile.heartbeat <= self.now);
-            let is_probe = self.peers[at].pace == Pace::Probe;
+            let is_probe = self.peers[at].pace == ReplicationMode::Probe;
             if is_late && is_probe && self.may_resend(at, self.peers[at].next) {
                 self.peers[at].lose_flight();
             }
@@ -113,7 +113,9 @@ impl Consensus {
     /// true if it sent an append.
     fn send_entries(&mut self, at: usize, effects: &mut Vec<Effect>) -> bool {
         let mut is_any = false;
-        if matches!(self.peers[at].pace, Pace::Snapshot { .. }) || self.peers[at].next <= self.log.base().index {
+        if matches!(self.peers[at].pace, ReplicationMode::Snapshot { .. })
+            || self.peers[at].next <= self.log.base().index
+        {
             self.announce(at, effects);
             return false;
         }
@@ -132,7 +134,7 @@ impl Consensus {
     fn next_entries(&self, at: usize) -> Option<(LogId, Vec<Entry>)> {
         let peer = &self.peers[at];
         let waiting = self.log.from(peer.next);
-        let is_probe = peer.pace == Pace::Probe;
+        let is_probe = peer.pace == ReplicationMode::Probe;
         if waiting.is_empty() && !is_probe {
             return None;
         }
@@ -177,9 +179,9 @@ impl Consensus {
         let Some(at) = self.peers.iter().position(|peer| peer.node == from) else { return };
         self.note_ack(at, reply);
         match reply.verdict {
-            Verdict::Matched(index) if index > self.log.last().index => {}
-            Verdict::Matched(index) => self.on_matched(at, index, reply.sent, effects),
-            Verdict::Rejected { at: place, hint } => self.on_rejected(at, place, hint, reply.sent, effects),
+            AppendVerdict::Matched(index) if index > self.log.last().index => {}
+            AppendVerdict::Matched(index) => self.on_matched(at, index, reply.sent, effects),
+            AppendVerdict::Rejected { at: place, hint } => self.on_rejected(at, place, hint, reply.sent, effects),
         }
     }
 
@@ -206,7 +208,7 @@ impl Consensus {
         // long time, it was lost.
         let is_lost = peer.oldest().is_some_and(|oldest| sent >= oldest && oldest + timeout < self.now);
         let (node, first) = (peer.node, peer.matched.next());
-        if is_lost && peer.pace == Pace::Replicate && self.may_resend(at, first) {
+        if is_lost && peer.pace == ReplicationMode::Replicate && self.may_resend(at, first) {
             self.peers[at].lose_flight();
         }
         if is_news {
@@ -224,9 +226,9 @@ impl Consensus {
         let peer = &mut self.peers[at];
         let has_lost = peer.has_lost(place, sent);
         let is_stale = match peer.pace {
-            Pace::Replicate => place <= peer.matched,
-            Pace::Probe => place.0 != peer.next.0 - 1,
-            Pace::Snapshot { .. } => false,
+            ReplicationMode::Replicate => place <= peer.matched,
+            ReplicationMode::Probe => place.0 != peer.next.0 - 1,
+            ReplicationMode::Snapshot { .. } => false,
         };
         if has_lost {
             peer.forget_matched();
@@ -265,7 +267,7 @@ impl Consensus {
     /// Tells a follower that `index` is committed, if it holds that entry and does not know it yet. The follower is
     /// about to wait for it (R9).
     pub(super) fn tell_commit_to(&mut self, node: NodeId, index: Index, effects: &mut Vec<Effect>) {
-        let awaits = |peer: &Progress| peer.node == node && peer.told < index.min(peer.matched);
+        let awaits = |peer: &FollowerProgress| peer.node == node && peer.told < index.min(peer.matched);
         if let Some(at) = self.peers.iter().position(awaits) {
             self.send_heartbeat(at, effects);
         }
@@ -289,7 +291,7 @@ impl Consensus {
 
     fn owes_commit(&self, at: usize) -> bool {
         let peer = &self.peers[at];
-        peer.pace == Pace::Replicate && peer.is_idle() && peer.told < self.commit.index.min(peer.matched)
+        peer.pace == ReplicationMode::Replicate && peer.is_idle() && peer.told < self.commit.index.min(peer.matched)
     }
 
     /// Commits the entries that are durable on a quorum, if the last of them is of this epoch (R7).
@@ -347,7 +349,7 @@ impl Consensus {
     }
 
     /// Returns the greatest value that a quorum has reached. `own` is the value of this node.
-    pub(super) fn reached(&self, own: u64, value: impl Fn(&Progress) -> u64) -> u64 {
+    pub(super) fn reached(&self, own: u64, value: impl Fn(&FollowerProgress) -> u64) -> u64 {
         let of = |node: NodeId| {
             if node == self.node {
                 return own;

@@ -139,7 +139,7 @@ pub struct AppendReply {
     /// The follower's epoch.
     pub epoch: Epoch,
     /// The result of comparing the logs at `prev`.
-    pub verdict: Verdict,
+    pub verdict: AppendVerdict,
     /// The field `sent` of the message that this answers.
     pub sent: Nanos,
     /// The promise P of the follower: the time after that message in which it helps no other node to be elected.
@@ -150,7 +150,7 @@ pub struct AppendReply {
 
 /// The result of comparing a follower's log with the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Verdict {
+pub enum AppendVerdict {
     /// The logs are equal up to this index, and the follower's part is durable.
     Matched(Index),
     /// The logs differ at `prev`, or the follower refuses the message because of its epoch.

@@ -52,26 +52,26 @@ mod transfer;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-pub use change::{Follower, Refusal, Target};
+pub use change::{ChangeRefusal, FollowerStatus, TargetConfig};
 pub(crate) use election::EPOCH_MAX;
 pub(crate) use follower::INDEX_MAX;
 pub use input::{Drop, Effect, HandOverCause, Input, ReadMode, Symptom};
-pub use message::{Append, AppendReply, Message, Snapshot, SnapshotReply, Verdict};
+pub use message::{Append, AppendReply, AppendVerdict, Message, Snapshot, SnapshotReply};
 
 use crate::durable::{ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, SnapMeta};
-use crate::effects::{Authority, Role};
+use crate::effects::{MasterAuthority, Role};
 use crate::profile::Profile;
 use crate::types::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
 
-use disk::Pending;
+use disk::PendingBatch;
 use follower_reads::FollowerReads;
-use health::Health;
+use health::LeaderHealth;
 use lease::PendingRead;
 use log::Log;
 use mutants::{Bug, is_on, is_on_for_votes};
-use progress::Progress;
+use progress::FollowerProgress;
 use snapshot::Installing;
-use transfer::Transfer;
+use transfer::LeadershipTransfer;
 
 /// The configuration of a consensus core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -102,7 +102,7 @@ pub struct Consensus {
     durable_seq: u64,
     /// The number of the last batch that changed the epoch or the vote.
     hard_seq: u64,
-    pending: VecDeque<Pending>,
+    pending: VecDeque<PendingBatch>,
     /// The size of the commands in these batches, in bytes.
     unsaved: usize,
     /// The position of this step's batch in the caller's effects. `None` between steps.
@@ -151,13 +151,13 @@ pub struct Consensus {
     elected_at: Nanos,
     time_base: ClusterTime,
     noop: Index,
-    peers: Vec<Progress>,
+    peers: Vec<FollowerProgress>,
     heartbeat_due: Nanos,
     /// The time at which the leader reports the commit index to followers that have not received it with an append.
     tell_at: Nanos,
     uncommitted: usize,
-    health: Health,
-    transfer: Option<Transfer>,
+    health: LeaderHealth,
+    transfer: Option<LeadershipTransfer>,
     /// This node is about to stop.
     is_leaving: bool,
     /// The last transfer target that did not become leader, and the epoch of that transfer.
@@ -173,7 +173,7 @@ pub struct Consensus {
     read_round: Nanos,
 
     told_role: (Role, Epoch, Option<NodeId>),
-    told_authority: Option<Authority>,
+    told_authority: Option<MasterAuthority>,
 }
 
 impl Consensus {
@@ -237,7 +237,7 @@ impl Consensus {
             heartbeat_due: Nanos::NEVER,
             tell_at: Nanos::NEVER,
             uncommitted: 0,
-            health: Health::default(),
+            health: LeaderHealth::default(),
             transfer: None,
             is_leaving: false,
             unwilling: None,
@@ -501,7 +501,7 @@ impl Consensus {
             self.told_role = role;
             effects.push(Effect::Role { role: self.role, epoch: self.hard.epoch, leader: self.leader });
         }
-        let lease = self.lease_until(self.now).map(|until| Authority { epoch: self.hard.epoch, until });
+        let lease = self.lease_until(self.now).map(|until| MasterAuthority { epoch: self.hard.epoch, until });
         let is_news = match (self.told_authority, lease) {
             (None, None) => false,
             (Some(old), Some(new)) => {

@@ -14,7 +14,7 @@ use crate::types::{Index, Nanos, NodeId};
 
 /// The replication state of one follower, as the leader knows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Progress {
+pub(super) struct FollowerProgress {
     /// The follower.
     pub(super) node: NodeId,
     /// The follower's durable log equals the leader's up to here.
@@ -24,7 +24,7 @@ pub(super) struct Progress {
     /// The next entry to send.
     pub(super) next: Index,
     /// The way in which entries are sent to it.
-    pub(super) pace: Pace,
+    pub(super) pace: ReplicationMode,
     /// The latest send time of a message that it has answered in this epoch. Zero if there is none.
     pub(super) acked: Nanos,
     /// The promise in that answer, at most the leader's own election timeout.
@@ -43,7 +43,7 @@ pub(super) struct Progress {
 
 /// The way in which entries are sent to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Pace {
+pub(super) enum ReplicationMode {
     /// One append at a time, until the leader knows where the logs are equal.
     Probe,
     /// Many appends, without waiting for answers.
@@ -63,7 +63,7 @@ struct InFlight {
     bytes: usize,
 }
 
-impl Progress {
+impl FollowerProgress {
     /// Creates the state of a follower about which nothing is known.
     pub(super) fn new(node: NodeId, next: Index, now: Nanos) -> Self {
         Self {
@@ -71,7 +71,7 @@ impl Progress {
             matched: Index(0),
             acknowledged: Index(0),
             next,
-            pace: Pace::Probe,
+            pace: ReplicationMode::Probe,
             acked: Nanos(0),
             promise: Duration::ZERO,
             took: now,
@@ -86,8 +86,8 @@ impl Progress {
     /// continues at its position.
     pub(super) fn lose_flight(&mut self) {
         let next = match self.pace {
-            Pace::Probe => self.next,
-            Pace::Replicate | Pace::Snapshot { .. } => self.matched.next(),
+            ReplicationMode::Probe => self.next,
+            ReplicationMode::Replicate | ReplicationMode::Snapshot { .. } => self.matched.next(),
         };
         self.probe_from(next);
     }
@@ -98,7 +98,7 @@ impl Progress {
     pub(super) fn lose_link(&mut self, commit: Index) {
         self.matched = self.acknowledged.min(commit);
         if self.matched > Index(0) {
-            self.pace = Pace::Replicate; // The probe then starts right after the committed part.
+            self.pace = ReplicationMode::Replicate; // The probe then starts right after the committed part.
         }
         self.lose_flight();
     }
@@ -116,7 +116,7 @@ impl Progress {
 
     /// Starts a probe at `next`, and forgets the appends in flight.
     pub(super) fn probe_from(&mut self, next: Index) {
-        self.pace = Pace::Probe;
+        self.pace = ReplicationMode::Probe;
         self.next = next.max(self.matched.next());
         self.flight.clear();
         self.bytes = 0;
@@ -124,7 +124,7 @@ impl Progress {
 
     /// Notes that the follower was told to fetch the snapshot that ends with `last`.
     pub(super) fn begin_snapshot(&mut self, last: Index, now: Nanos) {
-        self.pace = Pace::Snapshot { since: now };
+        self.pace = ReplicationMode::Snapshot { since: now };
         self.next = last.next();
         self.flight.clear();
         self.bytes = 0;
@@ -149,10 +149,10 @@ impl Progress {
             self.bytes -= oldest.bytes;
             self.flight.pop_front();
         }
-        if matches!(self.pace, Pace::Snapshot { .. }) && self.matched >= base {
+        if matches!(self.pace, ReplicationMode::Snapshot { .. }) && self.matched >= base {
             self.probe_from(self.matched.next());
-        } else if self.pace == Pace::Probe && (is_taken || (is_verified && self.flight.is_empty())) {
-            self.pace = Pace::Replicate;
+        } else if self.pace == ReplicationMode::Probe && (is_taken || (is_verified && self.flight.is_empty())) {
+            self.pace = ReplicationMode::Replicate;
             self.flight.clear();
             self.bytes = 0;
         }
@@ -162,7 +162,7 @@ impl Progress {
     pub(super) fn note_sent(&mut self, last: Index, bytes: usize, sent: Nanos) {
         self.flight.push_back(InFlight { last, sent, bytes });
         self.bytes += bytes;
-        if self.pace == Pace::Replicate {
+        if self.pace == ReplicationMode::Replicate {
             self.next = last.next();
         }
     }
@@ -170,10 +170,10 @@ impl Progress {
     /// Returns true if one more append of `bytes` may be sent.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         match self.pace {
-            Pace::Probe => self.flight.is_empty(),
-            Pace::Snapshot { .. } => false,
-            Pace::Replicate if self.flight.is_empty() => true,
-            Pace::Replicate => self.flight.len() < APPENDS_MAX && self.bytes + bytes <= BYTES_MAX,
+            ReplicationMode::Probe => self.flight.is_empty(),
+            ReplicationMode::Snapshot { .. } => false,
+            ReplicationMode::Replicate if self.flight.is_empty() => true,
+            ReplicationMode::Replicate => self.flight.len() < APPENDS_MAX && self.bytes + bytes <= BYTES_MAX,
         }
     }
 
@@ -184,7 +184,7 @@ impl Progress {
 
     /// Returns true if so few appends are in flight that a new proposal should be sent at once.
     pub(super) fn is_eager(&self) -> bool {
-        self.pace == Pace::Replicate && self.flight.len() < EAGER_MAX
+        self.pace == ReplicationMode::Replicate && self.flight.len() < EAGER_MAX
     }
 
     /// Resets the time since which the follower lacks entries, so that it counts as keeping up.
@@ -198,7 +198,7 @@ impl Progress {
     pub(super) fn forget_time(&mut self) {
         self.acked = self.acked.min(Nanos(1));
         self.flight.iter_mut().for_each(|append| append.sent = Nanos(1));
-        if let Pace::Snapshot { since, .. } = &mut self.pace {
+        if let ReplicationMode::Snapshot { since, .. } = &mut self.pace {
             *since = Nanos(1);
         }
     }
@@ -234,10 +234,10 @@ const EAGER_MAX: usize = 4;
 mod tests {
     use super::*;
 
-    fn replicating() -> Progress {
-        let mut peer = Progress::new(NodeId(2), Index(2), Nanos(1));
+    fn replicating() -> FollowerProgress {
+        let mut peer = FollowerProgress::new(NodeId(2), Index(2), Nanos(1));
         peer.note_matched(Index(1), Index(0), Nanos(2));
-        assert_eq!(peer.pace, Pace::Replicate);
+        assert_eq!(peer.pace, ReplicationMode::Replicate);
         peer
     }
 
@@ -266,25 +266,25 @@ mod tests {
 
     #[test]
     fn a_probe_that_is_answered_late_has_done_its_work_although_a_longer_one_repeats_it() {
-        let mut peer = Progress::new(NodeId(2), Index(2), Nanos(1));
+        let mut peer = FollowerProgress::new(NodeId(2), Index(2), Nanos(1));
         peer.note_sent(Index(2), 1, Nanos(1));
         peer.lose_flight();
         peer.note_sent(Index(5), 4, Nanos(2));
         peer.note_matched(Index(1), Index(0), Nanos(3));
-        assert_eq!(peer.pace, Pace::Probe, "a heartbeat was answered");
+        assert_eq!(peer.pace, ReplicationMode::Probe, "a heartbeat was answered");
         peer.note_matched(Index(2), Index(0), Nanos(4));
-        assert_eq!((peer.pace, peer.next, peer.bytes), (Pace::Replicate, Index(3), 0));
+        assert_eq!((peer.pace, peer.next, peer.bytes), (ReplicationMode::Replicate, Index(3), 0));
     }
 
     #[test]
     fn a_probe_is_alone_until_its_own_place_matches() {
-        let mut peer = Progress::new(NodeId(2), Index(9), Nanos(1));
+        let mut peer = FollowerProgress::new(NodeId(2), Index(9), Nanos(1));
         peer.note_sent(Index(9), 1, Nanos(1));
         assert!(!peer.has_room(1));
         peer.note_matched(Index(3), Index(0), Nanos(2));
-        assert_eq!((peer.pace, peer.matched, peer.next), (Pace::Probe, Index(3), Index(9)));
+        assert_eq!((peer.pace, peer.matched, peer.next), (ReplicationMode::Probe, Index(3), Index(9)));
         peer.note_matched(Index(9), Index(0), Nanos(2));
-        assert_eq!((peer.pace, peer.matched, peer.next), (Pace::Replicate, Index(9), Index(10)));
+        assert_eq!((peer.pace, peer.matched, peer.next), (ReplicationMode::Replicate, Index(9), Index(10)));
     }
 
     #[test]
@@ -293,6 +293,6 @@ mod tests {
         peer.note_sent(Index(5), 1, Nanos(1));
         assert_eq!(peer.next, Index(6));
         peer.lose_flight();
-        assert_eq!((peer.pace, peer.next, peer.is_idle()), (Pace::Probe, Index(2), true));
+        assert_eq!((peer.pace, peer.next, peer.is_idle()), (ReplicationMode::Probe, Index(2), true));
     }
 }

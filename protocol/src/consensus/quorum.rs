@@ -13,7 +13,7 @@ use crate::types::NodeId;
 
 /// The state of an election or pre-vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tally {
+pub(super) enum VoteTally {
     /// A quorum has granted its votes.
     Won,
     /// A quorum can no longer be reached.
@@ -29,13 +29,13 @@ pub(super) fn reached(conf: &ConfState, value: impl Fn(NodeId) -> u64) -> u64 {
 }
 
 /// Returns the state of an election or pre-vote. `vote` returns the answer of a voter, if there is one.
-pub(super) fn tally(conf: &ConfState, vote: impl Fn(NodeId) -> Option<bool>) -> Tally {
+pub(super) fn tally(conf: &ConfState, vote: impl Fn(NodeId) -> Option<bool>) -> VoteTally {
     let granted = reached(conf, |node| u64::from(vote(node) == Some(true)));
     let possible = reached(conf, |node| u64::from(vote(node) != Some(false)));
     match (granted, possible) {
-        (1, _) => Tally::Won,
-        (_, 0) => Tally::Lost,
-        _ => Tally::Pending,
+        (1, _) => VoteTally::Won,
+        (_, 0) => VoteTally::Lost,
+        _ => VoteTally::Pending,
     }
 }
 
@@ -119,9 +119,9 @@ mod tests {
     #[test]
     fn a_joint_ballot_needs_both_halves() {
         let conf = conf(&[1, 2, 3], &[3, 4, 5]);
-        assert_eq!(tally(&conf, |node| (node.0 <= 3).then_some(true)), Tally::Pending);
-        assert_eq!(tally(&conf, |node| Some(node.0 <= 4)), Tally::Won);
-        assert_eq!(tally(&conf, |node| (node.0 > 3).then_some(false)), Tally::Lost);
-        assert_eq!(tally(&ConfState::default(), |_| Some(true)), Tally::Lost);
+        assert_eq!(tally(&conf, |node| (node.0 <= 3).then_some(true)), VoteTally::Pending);
+        assert_eq!(tally(&conf, |node| Some(node.0 <= 4)), VoteTally::Won);
+        assert_eq!(tally(&conf, |node| (node.0 > 3).then_some(false)), VoteTally::Lost);
+        assert_eq!(tally(&ConfState::default(), |_| Some(true)), VoteTally::Lost);
     }
 }

@@ -18,8 +18,8 @@ use crate::types::{Index, LogId, Nanos, NodeId};
 
 use super::follower::INDEX_MAX;
 use super::mutants::{Bug, is_on};
-use super::progress::Pace;
-use super::{Append, AppendReply, Consensus, Effect, Message, Snapshot, SnapshotReply, Verdict};
+use super::progress::ReplicationMode;
+use super::{Append, AppendReply, AppendVerdict, Consensus, Effect, Message, Snapshot, SnapshotReply};
 
 /// The installation of a snapshot, until it is durable.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -85,7 +85,7 @@ impl Consensus {
     pub(super) fn announce(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(meta) = self.snapshot.clone() else { return };
         let peer = &mut self.peers[at];
-        if let Pace::Snapshot { since, .. } = peer.pace
+        if let ReplicationMode::Snapshot { since, .. } = peer.pace
             && self.now < since + self.profile.election_timeout
         {
             return;
@@ -101,7 +101,7 @@ impl Consensus {
     pub(super) fn on_snapshot(&mut self, from: NodeId, snapshot: Snapshot, effects: &mut Vec<Effect>) {
         let Snapshot { epoch, meta, sent } = snapshot;
         if epoch < self.hard.epoch {
-            let verdict = Verdict::Rejected { at: Index(0), hint: self.log.last() };
+            let verdict = AppendVerdict::Rejected { at: Index(0), hint: self.log.last() };
             let (epoch, promise, is_eager) = (self.hard.epoch, self.profile.promise, self.is_eager);
             let message = Message::AppendReply(AppendReply { epoch, verdict, sent, promise, is_eager });
             return effects.push(Effect::Send { to: from, message, after: self.hard_pending() });
@@ -183,7 +183,7 @@ impl Consensus {
     /// Handles the answer of a follower to the announcement of a snapshot.
     pub(super) fn on_snapshot_reply(&mut self, from: NodeId, reply: &SnapshotReply, effects: &mut Vec<Effect>) {
         let SnapshotReply { epoch, index, sent, promise } = *reply;
-        let verdict = Verdict::Matched(index);
+        let verdict = AppendVerdict::Matched(index);
         self.on_append_reply(from, &AppendReply { epoch, verdict, sent, promise, is_eager: false }, effects);
     }
 

@@ -3,7 +3,7 @@
 use crate::types::Nanos;
 
 use super::Consensus;
-use super::progress::Progress;
+use super::progress::FollowerProgress;
 
 impl Consensus {
     /// Removes all times, so that a model checker recognises equal states. All promises count as expired, no disk is
@@ -14,7 +14,7 @@ impl Consensus {
         (self.contact, self.boot, self.waived, self.told_authority) = (None, None, false, None);
         self.election_grace = std::time::Duration::ZERO;
         self.follower_reads = super::FollowerReads::default();
-        self.peers.iter_mut().for_each(Progress::forget_time);
+        self.peers.iter_mut().for_each(FollowerProgress::forget_time);
         self.forget_batch_times();
         self.forget_steps(Nanos(2))
     }
@@ -28,7 +28,7 @@ impl Consensus {
     pub fn forget_steps(&mut self, now: Nanos) -> u64 {
         assert!(self.reads.is_empty(), "reads tell steps apart");
         (self.now, self.deadline, self.heartbeat_due) = (Nanos(now.0 - 1), Nanos::NEVER, Nanos(0));
-        (self.tell_at, self.random, self.health) = (Nanos::NEVER, 0, super::Health::default());
+        (self.tell_at, self.random, self.health) = (Nanos::NEVER, 0, super::LeaderHealth::default());
         self.votes.sort_unstable();
         self.peers.iter_mut().for_each(|peer| peer.forget_lateness(now));
         self.forget_batch_numbers()

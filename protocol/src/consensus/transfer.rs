@@ -23,12 +23,12 @@ use crate::effects::Role;
 use crate::types::{Epoch, Nanos, NodeId};
 
 use super::mutants::{Bug, is_on};
-use super::progress::Progress;
+use super::progress::FollowerProgress;
 use super::{Consensus, Drop, Effect, HandOverCause, Message};
 
 /// A leadership transfer in progress.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Transfer {
+pub(super) struct LeadershipTransfer {
     /// The transfer target.
     to: NodeId,
     /// The time at which the transfer is given up.
@@ -61,7 +61,7 @@ impl Consensus {
     /// Starts a leadership transfer: ends the lease and asks the master to stop.
     pub(super) fn begin_transfer(&mut self, to: NodeId, why: HandOverCause, effects: &mut Vec<Effect>) {
         let until = self.now + self.transfer_timeout();
-        self.transfer = Some(Transfer { to, until, is_surrendered: false, told_at: None });
+        self.transfer = Some(LeadershipTransfer { to, until, is_surrendered: false, told_at: None });
         self.owes_surrender = true;
         self.is_lease_off = !is_on(Bug::TransferKeepsLease);
         self.tell(effects);
@@ -131,7 +131,7 @@ impl Consensus {
     }
 
     /// Returns the best transfer target among the followers for which `is_fit` returns true.
-    pub(super) fn transfer_target_among(&self, is_fit: impl Fn(&Progress) -> bool) -> Option<NodeId> {
+    pub(super) fn transfer_target_among(&self, is_fit: impl Fn(&FollowerProgress) -> bool) -> Option<NodeId> {
         let conf = self.conf().filter(|_| self.role == Role::Leader)?;
         let is_heard = |node: NodeId| self.was_heard(node, self.profile.election_timeout / 2);
         let is_voter = |node: NodeId| conf.voters.contains(&node) && is_heard(node);

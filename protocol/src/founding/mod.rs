@@ -32,7 +32,7 @@ mod never_vote;
 mod wait;
 
 pub use message::{FoundAnswer, Message};
-pub use wait::Wait;
+pub use wait::BootstrapWait;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -12,7 +12,7 @@
 //! A message stays in the network. If it is never delivered, it was lost. If it is delivered twice, it was repeated.
 //! Three reductions make the search finite:
 //!
-//! * A message is removed when it can have no effect any more, whatever else happens ([`World::is_spent`]).
+//! * A message is removed when it can have no effect any more, whatever else happens ([`SearchState::is_spent`]).
 //! * A node that has a genesis to pass on sends it at once. The message may still arrive at any time, or never.
 //! * The second and the third address differ only in their names. Of two states that differ only in these names, one is
 //!   searched.
@@ -34,7 +34,7 @@ use crate::types::Incarnation;
 
 /// The limits of a search.
 #[derive(Clone, Debug)]
-struct Bounds {
+struct SearchBounds {
     /// The number of nodes that are replaced at their address.
     replacements: u8,
     /// The number of attempts of a founder.
@@ -48,7 +48,7 @@ struct Bounds {
 
 /// A state of the search: the nodes at the addresses, the replaced nodes, and the messages in the network.
 #[derive(Clone, Debug)]
-struct World {
+struct SearchState {
     /// The nodes at the addresses, in order, and then the replaced nodes.
     nodes: Vec<Founding>,
     /// The messages in the network, by their encoding.
@@ -65,25 +65,25 @@ struct Wire {
 
 /// A possible next event.
 #[derive(Clone, Debug, PartialEq)]
-enum Action {
+enum SearchAction {
     Bids(NodeId),
     Arrives(Arc<Wire>),
     IsReplaced(NodeId),
 }
 
-impl Model for Bounds {
-    type State = World;
-    type Action = Action;
+impl Model for SearchBounds {
+    type State = SearchState;
+    type Action = SearchAction;
 
-    fn init_states(&self) -> Vec<World> {
-        vec![World::new(self)]
+    fn init_states(&self) -> Vec<SearchState> {
+        vec![SearchState::new(self)]
     }
 
-    fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+    fn actions(&self, world: &SearchState, actions: &mut Vec<SearchAction>) {
         world.actions(self, actions);
     }
 
-    fn next_state(&self, last: &World, action: Action) -> Option<World> {
+    fn next_state(&self, last: &SearchState, action: SearchAction) -> Option<SearchState> {
         self.break_machines();
         let mut world = last.clone();
         world.take(&action);
@@ -93,8 +93,8 @@ impl Model for Bounds {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("no two clusters", |_, world: &World| !world.is_split()),
-            Property::always("a cluster begins and nobody is left out", |bounds: &Self, world: &World| {
+            Property::always("no two clusters", |_, world: &SearchState| !world.is_split()),
+            Property::always("a cluster begins and nobody is left out", |bounds: &Self, world: &SearchState| {
                 bounds.break_machines();
                 !bounds.asks_for_the_end || world.ends_well()
             }),
@@ -102,7 +102,7 @@ impl Model for Bounds {
     }
 }
 
-impl Bounds {
+impl SearchBounds {
     fn new(replacements: u8) -> Self {
         Self { replacements, rounds: 2, asks_for_the_end: true, bug: None }
     }
@@ -127,8 +127,8 @@ impl Bounds {
     }
 }
 
-impl World {
-    fn new(bounds: &Bounds) -> Self {
+impl SearchState {
+    fn new(bounds: &SearchBounds) -> Self {
         let nodes = (1..=PLACES as u64).map(fresh).collect();
         let mut world = Self { nodes, wires: BTreeMap::new(), replacements_left: bounds.replacements };
         world.resolve();
@@ -144,25 +144,25 @@ impl World {
         }
     }
 
-    fn actions(&self, bounds: &Bounds, actions: &mut Vec<Action>) {
+    fn actions(&self, bounds: &SearchBounds, actions: &mut Vec<SearchAction>) {
         let may_bid = |node: &&Founding| {
             let is_free = node.is_founder() && node.bid.is_none() && node.proposal.is_none();
             is_free && node.promised.round < bounds.rounds
         };
-        actions.extend(self.nodes.iter().filter(may_bid).map(|node| Action::Bids(node.config.node)));
-        actions.extend(self.wires.values().cloned().map(Action::Arrives));
+        actions.extend(self.nodes.iter().filter(may_bid).map(|node| SearchAction::Bids(node.config.node)));
+        actions.extend(self.wires.values().cloned().map(SearchAction::Arrives));
         let living = self.nodes[..PLACES].iter().filter(|_| self.replacements_left > 0);
-        actions.extend(living.map(|node| Action::IsReplaced(node.config.node)));
+        actions.extend(living.map(|node| SearchAction::IsReplaced(node.config.node)));
     }
 
-    fn take(&mut self, action: &Action) {
+    fn take(&mut self, action: &SearchAction) {
         match action {
-            Action::Bids(node) => self.run(*node, |node, effects| node.tick(Nanos(0), false, effects)),
-            Action::Arrives(wire) => {
+            SearchAction::Bids(node) => self.run(*node, |node, effects| node.tick(Nanos(0), false, effects)),
+            SearchAction::Arrives(wire) => {
                 let Wire { from, to, message } = &**wire;
                 self.run(*to, |node, effects| node.message(Nanos(0), *from, message.clone(), effects));
             }
-            Action::IsReplaced(node) => {
+            SearchAction::IsReplaced(node) => {
                 self.replacements_left -= 1;
                 let place = self.place(*node);
                 let before = std::mem::replace(&mut self.nodes[place], fresh(node.0 + LIVES));
@@ -182,7 +182,7 @@ impl World {
         machine.deadline = Nanos(0);
         for (to, message) in sent(&effects) {
             let wire = Wire { from: node, to, message };
-            self.wires.insert(Names::PLAIN.wire(&wire), Arc::new(wire));
+            self.wires.insert(AddressNames::PLAIN.wire(&wire), Arc::new(wire));
         }
     }
 
@@ -284,7 +284,7 @@ impl World {
     }
 
     /// Encodes everything in this state that may have an effect later.
-    fn spelled(&self, names: &Names) -> Vec<u8> {
+    fn spelled(&self, names: &AddressNames) -> Vec<u8> {
         let mut nodes: Vec<Vec<u8>> = self.nodes.iter().map(|node| names.machine(node)).collect();
         nodes.sort_unstable();
         let mut wires: Vec<Vec<u8>> = self.wires.values().map(|wire| names.wire(wire)).collect();
@@ -299,26 +299,26 @@ impl World {
 
     /// Returns the same bytes for two states that differ only in the names of the second and the third address.
     fn print(&self) -> Vec<u8> {
-        self.spelled(&Names::PLAIN).min(self.spelled(&Names::EXCHANGED))
+        self.spelled(&AddressNames::PLAIN).min(self.spelled(&AddressNames::EXCHANGED))
     }
 }
 
-impl Hash for World {
+impl Hash for SearchState {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.print().hash(hasher);
     }
 }
 
-impl PartialEq for World {
+impl PartialEq for SearchState {
     fn eq(&self, other: &Self) -> bool {
         self.print() == other.print()
     }
 }
 
 /// The names of the addresses in an encoding.
-struct Names([u8; PLACES]);
+struct AddressNames([u8; PLACES]);
 
-impl Names {
+impl AddressNames {
     const PLAIN: Self = Self([0, 1, 2]);
     const EXCHANGED: Self = Self([0, 2, 1]);
 
@@ -395,7 +395,7 @@ fn fresh(node: u64) -> Founding {
 
 #[test]
 fn one_replaced_node_makes_no_two_clusters_and_keeps_none_from_beginning() {
-    println!("{}", Bounds::new(1).explore().unwrap_or_else(|why| panic!("{why}")));
+    println!("{}", SearchBounds::new(1).explore().unwrap_or_else(|why| panic!("{why}")));
 }
 
 #[test]
@@ -403,7 +403,7 @@ fn two_replaced_nodes_may_make_two_clusters_as_documented() {
     if !is_long() {
         return skipped("the search with two replaced nodes runs only with TENURE_LONG=1");
     }
-    let found = Bounds { asks_for_the_end: false, ..Bounds::new(2) }.explore();
+    let found = SearchBounds { asks_for_the_end: false, ..SearchBounds::new(2) }.explore();
     println!("{}", found.expect_err("the bound of the claim is sharp"));
 }
 
@@ -411,12 +411,12 @@ fn two_replaced_nodes_may_make_two_clusters_as_documented() {
 /// have no effect.
 #[test]
 fn what_the_search_forgets_does_nothing_now_or_later() {
-    let bounds = Bounds { rounds: 3, ..Bounds::new(1) };
+    let bounds = SearchBounds { rounds: 3, ..SearchBounds::new(1) };
     let mut random = Dice(1);
     let mut pick = |count: usize| random.below(count as u64) as usize;
     let mut compared = 0;
     for _ in 0..WALKS {
-        let (mut world, mut spent) = (World::new(&bounds), BTreeSet::new());
+        let (mut world, mut spent) = (SearchState::new(&bounds), BTreeSet::new());
         for _ in 0..STEPS {
             for (spelled, wire) in &world.wires {
                 let is_spent = world.is_spent(wire);
@@ -425,20 +425,20 @@ fn what_the_search_forgets_does_nothing_now_or_later() {
                     spent.insert(spelled.clone());
                 }
             }
-            let print = |world: &World| {
+            let print = |world: &SearchState| {
                 let mut world = world.clone();
                 world.forget();
                 world.print()
             };
             if let Some(spelled) = spent.iter().nth(pick(spent.len().max(1))) {
                 let mut after = world.clone();
-                after.take(&Action::Arrives(Arc::clone(&world.wires[spelled])));
+                after.take(&SearchAction::Arrives(Arc::clone(&world.wires[spelled])));
                 assert_eq!(print(&after), print(&world), "{:?} changes {world:?}", world.wires[spelled]);
                 compared += 1;
             }
             let mut actions = Vec::new();
             world.actions(&bounds, &mut actions);
-            actions.retain(|action| !matches!(action, Action::Arrives(wire) if world.is_spent(wire)));
+            actions.retain(|action| !matches!(action, SearchAction::Arrives(wire) if world.is_spent(wire)));
             if actions.is_empty() {
                 break;
             }
@@ -455,7 +455,7 @@ fn every_deliberate_bug_of_the_founding_is_found_by_the_search() {
     let makes_none = [Bug::AcceptsAlone, Bug::StaysOutbid];
     for bug in makes_two.into_iter().chain(makes_none) {
         let asks_for_the_end = makes_none.contains(&bug);
-        let found = Bounds { bug: Some(bug), asks_for_the_end, ..Bounds::new(1) }.explore();
+        let found = SearchBounds { bug: Some(bug), asks_for_the_end, ..SearchBounds::new(1) }.explore();
         println!("{}", found.expect_err("the search finds it"));
     }
 }

@@ -475,37 +475,37 @@ fn what_counts_are_the_voters_and_not_the_length_of_the_list() {
 fn whoever_waits_says_for_what() {
     let host = |place: usize| format!("host{place}:7400");
     let mut founder = founding(1, 3);
-    assert_eq!(founder.waits_for(), Some(Wait::Founder(host(1))), "it does not know yet that this is itself");
+    assert_eq!(founder.waits_for(), Some(BootstrapWait::Founder(host(1))), "it does not know yet that this is itself");
     founder.resolved(Nanos(1), 0, NodeId(1));
     founder.resolved(Nanos(1), 2, NodeId(3));
     founder.tick(Nanos(2), false, &mut Vec::new());
-    assert_eq!(founder.waits_for(), Some(Wait::Answers(vec![host(2)])), "nobody is there");
+    assert_eq!(founder.waits_for(), Some(BootstrapWait::Answers(vec![host(2)])), "nobody is there");
     founder.resolved(Nanos(3), 1, NodeId(2));
     founder.tick(Nanos(3), false, &mut Vec::new());
-    assert_eq!(founder.waits_for(), Some(Wait::Answers(vec![host(2), host(3)])), "both were asked");
+    assert_eq!(founder.waits_for(), Some(BootstrapWait::Answers(vec![host(2), host(3)])), "both were asked");
 
     // First, no node receives the genesis that the founder proposes. Then one node does, but its answer is lost.
     let mut nodes: Vec<Founding> = (1..=3).map(|node| founding(node, 3)).collect();
     settle(&mut nodes, |_, message| !matches!(message, Message::Genesis(_)));
-    assert_eq!(nodes[0].waits_for(), Some(Wait::Answers(vec![host(2), host(3)])));
-    assert_eq!(nodes[1].waits_for(), Some(Wait::Founder(host(1))));
+    assert_eq!(nodes[0].waits_for(), Some(BootstrapWait::Answers(vec![host(2), host(3)])));
+    assert_eq!(nodes[1].waits_for(), Some(BootstrapWait::Founder(host(1))));
     nodes[0].withdraw();
     settle(&mut nodes, |to, message| {
         to == NodeId(2) || !matches!(message, Message::Genesis(_) | Message::GenesisReply { .. })
     });
-    assert_eq!(nodes[1].waits_for(), Some(Wait::Majority { founder: Some(host(1)) }));
+    assert_eq!(nodes[1].waits_for(), Some(BootstrapWait::Majority { founder: Some(host(1)) }));
     // That node loses its disk. The founder knows that a cluster exists, but not which one, so it creates no other.
     nodes[0].cluster_exists();
     nodes[1] = founding(12, 3);
     settle(&mut nodes, |_, _| true);
-    assert_eq!(nodes[0].waits_for(), Some(Wait::Master));
+    assert_eq!(nodes[0].waits_for(), Some(BootstrapWait::Master));
     assert!(nodes.iter().all(|node| node.genesis().is_none()));
     // The founder restarts and forgets what it learned from gossip.
     let durable = Durable { promised: nodes[0].promised, ..Durable::fresh(NodeId(1), Incarnation(2)) };
     nodes[0] = Founding::new(config(1, 3), &durable, Nanos(4));
     settle(&mut nodes, |_, _| true);
     assert!(nodes.iter().all(|node| node.genesis().is_some()), "that is the way out");
-    assert_eq!(nodes[0].waits_for(), Some(Wait::Majority { founder: None }));
+    assert_eq!(nodes[0].waits_for(), Some(BootstrapWait::Majority { founder: None }));
 }
 
 #[test]
@@ -523,7 +523,7 @@ fn a_genesis_whose_founder_is_gone_waits_for_another_node_at_its_address() {
     let mut effects = Vec::new();
     nodes[1].found_without(Nanos(5), &BTreeSet::from([0]), &mut effects);
     assert!(matches!(&effects[..], [Effect::Note(_)]), "it holds a genesis and founds none: {effects:?}");
-    assert_eq!(nodes[1].waits_for(), Some(Wait::Majority { founder: Some("host1:7400".into()) }));
+    assert_eq!(nodes[1].waits_for(), Some(BootstrapWait::Majority { founder: Some("host1:7400".into()) }));
 
     nodes[0] = founding(11, 3);
     settle(&mut nodes, |_, _| true);

@@ -7,7 +7,7 @@ use super::Founding;
 
 /// The event that a node waits for, while it is in no cluster or has never heard from a master.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Wait {
+pub enum BootstrapWait {
     /// This node creates the cluster. These addresses of the join list must answer first.
     Answers(Vec<String>),
     /// The node at this address creates the cluster, because it is the first of the join list.
@@ -27,22 +27,22 @@ impl Founding {
     /// Returns the event that this node waits for. `None` if it can continue by itself. Call it only while the node has
     /// not seen a working cluster.
     #[must_use]
-    pub fn waits_for(&self) -> Option<Wait> {
+    pub fn waits_for(&self) -> Option<BootstrapWait> {
         let address = |place: usize| self.config.list[place].clone();
         let first = self.remaining().next();
         if let Some(genesis) = &self.genesis {
             let founder = first.filter(|_| !self.is_founder()).map(address);
-            return genesis.voters.contains(&self.config.node).then_some(Wait::Majority { founder });
+            return genesis.voters.contains(&self.config.node).then_some(BootstrapWait::Majority { founder });
         }
         if self.exists {
-            return Some(Wait::Master);
+            return Some(BootstrapWait::Master);
         }
         let first = first?;
         if !self.is_founder() {
-            return Some(Wait::Founder(address(first)));
+            return Some(BootstrapWait::Founder(address(first)));
         }
         let silent: Vec<String> = self.remaining().filter(|place| !self.has_answered(*place)).map(address).collect();
-        (!silent.is_empty()).then_some(Wait::Answers(silent))
+        (!silent.is_empty()).then_some(BootstrapWait::Answers(silent))
     }
 
     /// Returns true if the node at this position of the join list has done what this founder currently asks of it.

@@ -37,11 +37,11 @@ pub struct ActorHost {
     version: u32,
     /// The version that the cluster has at least.
     cluster: Version,
-    membership: Membership,
+    membership: HostMembership,
     seen: Grants,
-    grants: BTreeMap<Fence, Grant>,
+    grants: BTreeMap<Fence, HostedGrant>,
     /// The batches in progress.
-    batches: BTreeMap<BatchId, Batch>,
+    batches: BTreeMap<BatchId, HostedBatch>,
     /// The suspect ones among them. Only the first has begun, so that the end of this process blames no other.
     suspects: VecDeque<BatchId>,
     /// The durable actors with a batch that is announced or runs, each with the batch that must wait for it.
@@ -64,7 +64,7 @@ pub struct ActorHost {
 type BatchId = (Fence, Revision);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Batch {
+enum HostedBatch {
     /// The batch runs when the log has accepted its announcement.
     Announced(MessageBatch),
     /// The handler of the actor with this key runs.
@@ -73,14 +73,14 @@ enum Batch {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Grant {
+struct HostedGrant {
     /// The stamp of the newest batch.
     newest: Revision,
-    stage: Stage,
+    stage: BatchStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Stage {
+enum BatchStage {
     Working,
     /// The last batches are in progress.
     Revoked,
@@ -92,7 +92,7 @@ enum Stage {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Membership {
+enum HostMembership {
     Member,
     Draining,
     Left,
@@ -107,7 +107,7 @@ impl ActorHost {
             session,
             version,
             cluster: Version::V6,
-            membership: Membership::Member,
+            membership: HostMembership::Member,
             seen: Grants::default(),
             grants: BTreeMap::new(),
             batches: BTreeMap::new(),
@@ -132,9 +132,9 @@ impl ActorHost {
                 self.seen.update(&holding).into_iter().for_each(|event| self.on_grant(event));
                 batches.into_iter().for_each(|batch| self.on_batch(batch));
             }
-            HostInput::Left => self.membership = Membership::Left,
-            HostInput::Draining if self.membership == Membership::Left => {}
-            HostInput::Draining => self.membership = Membership::Draining,
+            HostInput::Left => self.membership = HostMembership::Left,
+            HostInput::Draining if self.membership == HostMembership::Left => {}
+            HostInput::Draining => self.membership = HostMembership::Draining,
             HostInput::Version(version) => self.cluster = version,
             HostInput::Started(fence) => {
                 self.starting.take_if(|starting| *starting == fence);
@@ -153,8 +153,8 @@ impl ActorHost {
                     self.on_verdict(id, is_accepted);
                 }
             }
-            HostInput::Ending(fence) => self.on_end(fence, Stage::Stopping),
-            HostInput::Stopped(fence) => self.on_end(fence, Stage::Stopped),
+            HostInput::Ending(fence) => self.on_end(fence, BatchStage::Stopping),
+            HostInput::Stopped(fence) => self.on_end(fence, BatchStage::Stopped),
         }
     }
 
@@ -178,8 +178,8 @@ impl ActorHost {
     /// Returns true if the session is no member any more, and has no holdovers to complete.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        let was_removed = || self.grants.values().any(|grant| grant.stage != Stage::Released);
-        self.membership == Membership::Left && (self.batches.is_empty() || was_removed())
+        let was_removed = || self.grants.values().any(|grant| grant.stage != BatchStage::Released);
+        self.membership == HostMembership::Left && (self.batches.is_empty() || was_removed())
     }
 
     fn is_singleton(&self) -> bool {
@@ -189,30 +189,31 @@ impl ActorHost {
     fn on_grant(&mut self, event: GrantEvent) {
         match event {
             GrantEvent::Granted(grant) => {
-                let stage = if grant.is_revoked { Stage::Stopped } else { Stage::Working };
-                self.grants.insert(grant.fence, Grant { newest: Revision(0), stage });
-                if self.is_singleton() && stage == Stage::Working {
+                let stage = if grant.is_revoked { BatchStage::Stopped } else { BatchStage::Working };
+                self.grants.insert(grant.fence, HostedGrant { newest: Revision(0), stage });
+                if self.is_singleton() && stage == BatchStage::Working {
                     self.starting = Some(grant.fence);
                     self.orders.push_back(HostOrder::Start(grant.fence));
                 }
             }
             GrantEvent::Revoked(grant) => {
-                if let Some(Grant { stage: stage @ Stage::Working, .. }) = self.grants.get_mut(&grant.fence) {
-                    *stage = Stage::Revoked;
+                if let Some(HostedGrant { stage: stage @ BatchStage::Working, .. }) = self.grants.get_mut(&grant.fence)
+                {
+                    *stage = BatchStage::Revoked;
                 }
                 self.drop_waiting_suspects(grant.fence);
             }
             GrantEvent::Ended(grant) => {
                 let stage = self.grants.remove(&grant.fence).map(|grant| grant.stage);
                 // Another client has released the grant in the name of this session.
-                if self.is_singleton() && matches!(stage, Some(Stage::Working | Stage::Revoked)) {
+                if self.is_singleton() && matches!(stage, Some(BatchStage::Working | BatchStage::Revoked)) {
                     self.orders.push_back(HostOrder::Stop(grant.fence));
                 }
             }
         }
     }
 
-    fn on_end(&mut self, fence: Fence, stage: Stage) {
+    fn on_end(&mut self, fence: Fence, stage: BatchStage) {
         self.batches.retain(|(of, _), _| *of != fence);
         self.grants.entry(fence).and_modify(|grant| grant.stage = stage);
     }
@@ -228,7 +229,7 @@ impl ActorHost {
 
     fn begin(&mut self, batch: MessageBatch) {
         let id @ (fence, stamp) = (batch.fence, batch.stamp);
-        if self.grants.get(&fence).is_none_or(|grant| grant.stage != Stage::Working) || self.must_leave(&batch) {
+        if self.grants.get(&fence).is_none_or(|grant| grant.stage != BatchStage::Working) || self.must_leave(&batch) {
             return;
         }
         if !self.is_singleton() {
@@ -240,7 +241,7 @@ impl ActorHost {
         }
         let must_wait = self.starting == Some(fence) || (batch.is_suspect && !self.suspects.is_empty());
         self.suspects.extend(batch.is_suspect.then_some(id));
-        self.batches.insert(id, Batch::Announced(batch));
+        self.batches.insert(id, HostedBatch::Announced(batch));
         if !must_wait {
             self.announce(id);
         }
@@ -254,7 +255,7 @@ impl ActorHost {
 
     fn announce(&mut self, id @ (fence, stamp): BatchId) {
         let is_singleton = self.is_singleton();
-        let Some(Batch::Announced(batch)) = self.batches.get_mut(&id) else { return };
+        let Some(HostedBatch::Announced(batch)) = self.batches.get_mut(&id) else { return };
         batch.messages.truncate(self.capacity);
         let last = batch.messages.last().filter(|_| is_singleton);
         let work = last.map_or(HostWork::Begin, |last| HostWork::Take(last.id));
@@ -266,13 +267,13 @@ impl ActorHost {
     }
 
     fn run(&mut self, batch: MessageBatch) {
-        self.batches.insert((batch.fence, batch.stamp), Batch::Running(batch.key.clone()));
+        self.batches.insert((batch.fence, batch.stamp), HostedBatch::Running(batch.key.clone()));
         self.orders.push_back(HostOrder::Run(batch));
     }
 
     fn on_ran(&mut self, id @ (fence, stamp): BatchId, turns: Option<HostWork>) {
-        if let (Some(Batch::Running(key)), Some(turns)) = (self.batches.remove(&id), turns) {
-            self.batches.insert(id, Batch::Reported);
+        if let (Some(HostedBatch::Running(key)), Some(turns)) = (self.batches.remove(&id), turns) {
+            self.batches.insert(id, HostedBatch::Reported);
             let report = HostReport { key: key.clone(), fence, stamp, work: turns };
             match self.releasing.get_mut(&fence) {
                 Some(waiting) => waiting.push(report),
@@ -294,7 +295,7 @@ impl ActorHost {
         for id in self.suspects.split_off(self.suspects.len().min(1)) {
             if id.0 != fence {
                 self.suspects.push_back(id);
-            } else if let Some(Batch::Announced(batch)) = self.batches.remove(&id) {
+            } else if let Some(HostedBatch::Announced(batch)) = self.batches.remove(&id) {
                 self.busy.remove(&batch.key);
             }
         }
@@ -302,8 +303,8 @@ impl ActorHost {
 
     fn on_verdict(&mut self, id @ (fence, stamp): BatchId, is_accepted: bool) {
         match self.batches.remove(&id) {
-            Some(Batch::Announced(batch)) if is_accepted => return self.run(batch),
-            Some(Batch::Announced(batch)) => self.on_idle(&batch.key),
+            Some(HostedBatch::Announced(batch)) if is_accepted => return self.run(batch),
+            Some(HostedBatch::Announced(batch)) => self.on_idle(&batch.key),
             None if stamp == NO_STAMP => self.unsent.extend(self.releasing.remove(&fence).into_iter().flatten()),
             _ => {}
         }
@@ -333,15 +334,15 @@ impl ActorHost {
         if self.is_singleton() || self.cluster < Version::V8 {
             return;
         }
-        for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == Stage::Revoked) {
+        for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == BatchStage::Revoked) {
             let running = self.batches.range(under(fence)).map(|(&(_, stamp), batch)| match batch {
-                Batch::Running(key) => Some((key.clone(), stamp)),
-                Batch::Announced(_) | Batch::Reported => None,
+                HostedBatch::Running(key) => Some((key.clone(), stamp)),
+                HostedBatch::Announced(_) | HostedBatch::Reported => None,
             });
             if let Some(running) = running.collect::<Option<Vec<_>>>()
                 && (1..=HOLDOVERS_MAX).contains(&running.len())
             {
-                grant.stage = Stage::Released;
+                grant.stage = BatchStage::Released;
                 self.releasing.insert(fence, Vec::new());
                 let key = running[0].0.clone();
                 self.unsent.push_back(HostReport { key, fence, stamp: NO_STAMP, work: HostWork::Release(running) });
@@ -353,15 +354,18 @@ impl ActorHost {
     fn wind_down(&mut self) {
         let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
         let has_replies = is_singleton && !self.sent.is_empty();
-        for (&fence, Grant { stage, .. }) in &mut self.grants {
+        for (&fence, HostedGrant { stage, .. }) in &mut self.grants {
             let is_idle = || self.batches.range(under(fence)).next().is_none();
-            if *stage == Stage::Revoked && is_idle() {
+            if *stage == BatchStage::Revoked && is_idle() {
                 self.orders.extend(is_singleton.then_some(HostOrder::Stop(fence)));
-                *stage =
-                    if is_singleton && !is_on(Bug::ReleasesBeforeTheStop) { Stage::Stopping } else { Stage::Stopped };
+                *stage = if is_singleton && !is_on(Bug::ReleasesBeforeTheStop) {
+                    BatchStage::Stopping
+                } else {
+                    BatchStage::Stopped
+                };
             }
-            if *stage == Stage::Stopped && !has_replies {
-                *stage = Stage::Released;
+            if *stage == BatchStage::Stopped && !has_replies {
+                *stage = BatchStage::Released;
                 released.push(fence);
             }
         }
@@ -375,7 +379,7 @@ impl ActorHost {
     fn fetch(&mut self) {
         let room = if self.is_singleton() { 1 } else { BATCHES_MAX }.saturating_sub(self.batches.len());
         // A member that drains gets no batches, and must hear of its revocations.
-        let room = room.max(usize::from(self.membership == Membership::Draining));
+        let room = room.max(usize::from(self.membership == HostMembership::Draining));
         if self.is_fetching || room == 0 {
             return;
         }

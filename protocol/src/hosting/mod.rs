@@ -12,5 +12,5 @@ mod spread;
 pub use grants::{GrantEvent, Grants};
 pub use host::ActorHost;
 pub use message::{HostInput, HostOrder};
-pub use run::{Handled, Run, check_readable};
+pub use run::{BatchRun, Handled, check_readable};
 pub use spread::singleton_to_yield;

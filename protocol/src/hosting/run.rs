@@ -19,7 +19,7 @@ use crate::version::Version;
 
 /// A batch in progress. The host may finish it after any turn, and gets the other messages again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Run {
+pub struct BatchRun {
     messages: VecDeque<ActorMessage>,
     /// The state after the last successful turn, with its version.
     state: Option<(Bytes, u32)>,
@@ -43,7 +43,7 @@ pub struct Handled {
     pub effects: Vec<TurnEffect>,
 }
 
-impl Run {
+impl BatchRun {
     /// Begins to run a batch with code of this version and policy, in a cluster that has at least the version `cluster`.
     #[must_use]
     pub fn new(batch: MessageBatch, version: u32, retry: ActorRetry, cluster: Version) -> Self {

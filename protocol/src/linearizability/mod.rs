@@ -27,9 +27,9 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 
 pub use lock::{Lock, LockAct, LockState};
-pub use register::{Held, Register, RegisterAct, RegisterState, Since, WriteAnswer};
-pub use search::{Fault, TRIES_MAX, check};
-pub use task::{CancelAnswer, Ending, Stage, Standing, Task, TaskAct, TaskState};
+pub use register::{KnownRevision, ModelValue, RegisterAct, RegisterModel, RegisterState, WriteAnswer};
+pub use search::{CheckFailure, TRIES_MAX, check};
+pub use task::{CancelAnswer, ModelEnd, ModelStage, ModelState, ObservedStage, TaskAct, TaskModel};
 
 /// The sequential behaviour of an object, which one client after the other uses.
 pub trait Model {
@@ -72,11 +72,11 @@ pub struct Timed<A> {
 
 /// The observed histories of many objects of one kind.
 #[derive(Clone, Debug)]
-pub struct History<K, A> {
+pub struct ObservedHistory<K, A> {
     acts: BTreeMap<K, Vec<Timed<A>>>,
 }
 
-impl<K: Ord + Clone + Debug, A: PartialEq + Debug> History<K, A> {
+impl<K: Ord + Clone + Debug, A: PartialEq + Debug> ObservedHistory<K, A> {
     /// Adds an act to the history of an object.
     pub fn add(&mut self, key: K, act: Timed<A>) {
         self.acts.entry(key).or_default().push(act);
@@ -106,15 +106,15 @@ impl<K: Ord + Clone + Debug, A: PartialEq + Debug> History<K, A> {
         for (key, acts) in &self.acts {
             match check(&model(acts), acts) {
                 Ok(()) => {}
-                Err(Fault::TooHard) => too_hard += 1,
-                Err(Fault::NoOrder { placed, stuck }) => return Err(no_order(key, acts, placed, stuck)),
+                Err(CheckFailure::TooHard) => too_hard += 1,
+                Err(CheckFailure::NoOrder { placed, stuck }) => return Err(no_order(key, acts, placed, stuck)),
             }
         }
         Ok(too_hard)
     }
 }
 
-impl<K, A> Default for History<K, A> {
+impl<K, A> Default for ObservedHistory<K, A> {
     fn default() -> Self {
         Self { acts: BTreeMap::new() }
     }

@@ -12,7 +12,7 @@ use crate::types::Revision;
 
 /// The model of a key that has no value at the beginning.
 #[derive(Clone, Debug, Default)]
-pub struct Register {
+pub struct RegisterModel {
     /// The revisions of values that only one act has written and that a read has seen. So the revision of a write with
     /// an unknown outcome is known from the start of the search.
     seen: BTreeMap<u64, Revision>,
@@ -53,14 +53,14 @@ pub enum WriteAnswer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RegisterState {
     /// The value, if there is one.
-    pub value: Option<Held>,
+    pub value: Option<ModelValue>,
     /// The revision at which it was written or removed.
-    pub since: Since,
+    pub since: KnownRevision,
 }
 
 /// A value, as far as the search must distinguish it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Held {
+pub enum ModelValue {
     /// This value.
     Value(u64),
     /// A value that no read has seen. All such values are treated as equal.
@@ -69,14 +69,14 @@ pub enum Held {
 
 /// A revision, as far as answers have revealed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Since {
+pub enum KnownRevision {
     /// This revision.
     At(Revision),
     /// A revision later than this one.
     After(Revision),
 }
 
-impl Register {
+impl RegisterModel {
     /// Creates the model for these acts.
     #[must_use]
     pub fn of(acts: &[Timed<RegisterAct>]) -> Self {
@@ -96,8 +96,8 @@ impl Register {
         Self { seen, read }
     }
 
-    fn held(&self, value: u64) -> Held {
-        if self.read.contains(&value) { Held::Value(value) } else { Held::Unseen }
+    fn held(&self, value: u64) -> ModelValue {
+        if self.read.contains(&value) { ModelValue::Value(value) } else { ModelValue::Unseen }
     }
 
     /// Returns the answer to a write. If the outcome was unknown, a read may have revealed it.
@@ -109,12 +109,12 @@ impl Register {
     }
 }
 
-impl Model for Register {
+impl Model for RegisterModel {
     type State = RegisterState;
     type Act = RegisterAct;
 
     fn initial(&self) -> RegisterState {
-        RegisterState { value: None, since: Since::At(Revision(0)) }
+        RegisterState { value: None, since: KnownRevision::At(Revision(0)) }
     }
 
     fn after(&self, state: &RegisterState, act: &RegisterAct) -> Option<RegisterState> {
@@ -152,17 +152,17 @@ impl Model for Register {
 }
 
 impl RegisterState {
-    fn write(self, value: Option<Held>, expect: Expect, answer: WriteAnswer) -> Option<Self> {
+    fn write(self, value: Option<ModelValue>, expect: Expect, answer: WriteAnswer) -> Option<Self> {
         match answer {
             WriteAnswer::Done(revision) => {
                 let before = self.as_expected(expect)?;
                 let is_done = before.may_be_written(value) && before.since.may_precede(revision);
-                is_done.then_some(Self { value, since: Since::At(revision) })
+                is_done.then_some(Self { value, since: KnownRevision::At(revision) })
             }
             WriteAnswer::Unknown => {
                 let before = self.as_expected(expect)?;
-                let (Since::At(last) | Since::After(last)) = before.since;
-                before.may_be_written(value).then_some(Self { value, since: Since::After(last) })
+                let (KnownRevision::At(last) | KnownRevision::After(last)) = before.since;
+                before.may_be_written(value).then_some(Self { value, since: KnownRevision::After(last) })
             }
             WriteAnswer::Conflict(None) => self.may_differ(expect).then_some(self),
             WriteAnswer::Conflict(Some(current)) => {
@@ -189,7 +189,7 @@ impl RegisterState {
     /// Returns true if the key may differ from the expectation.
     fn may_differ(self, expect: Expect) -> bool {
         match (expect, self.since) {
-            (Expect::Revision(_), Since::After(_)) if self.value.is_some() => true,
+            (Expect::Revision(_), KnownRevision::After(_)) if self.value.is_some() => true,
             _ => self.as_expected(expect).is_none(),
         }
     }
@@ -201,19 +201,19 @@ impl RegisterState {
             return (revision == Revision(0) && self.value.is_none()).then_some(self);
         }
         let is_so = match self.since {
-            Since::At(known) => known == revision,
-            Since::After(last) => last < revision,
+            KnownRevision::At(known) => known == revision,
+            KnownRevision::After(last) => last < revision,
         };
-        is_so.then_some(Self { since: Since::At(revision), ..self })
+        is_so.then_some(Self { since: KnownRevision::At(revision), ..self })
     }
 
     /// Returns true if this write is possible. A key without a value cannot be removed.
-    fn may_be_written(self, value: Option<Held>) -> bool {
+    fn may_be_written(self, value: Option<ModelValue>) -> bool {
         value.is_some() || self.value.is_some()
     }
 }
 
-impl Since {
+impl KnownRevision {
     fn may_precede(self, revision: Revision) -> bool {
         let (Self::At(last) | Self::After(last)) = self;
         last < revision

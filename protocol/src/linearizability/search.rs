@@ -14,7 +14,7 @@ use super::{Model, Timed};
 
 /// The reason why a history was not found to be linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum CheckFailure {
     /// There is no valid order.
     NoOrder {
         /// The number of acts of known outcome in the longest order that was found.
@@ -27,11 +27,11 @@ pub enum Fault {
 }
 
 /// Searches for an order of `acts` that is valid for `model`.
-pub fn check<M: Model>(model: &M, acts: &[Timed<M::Act>]) -> Result<(), Fault> {
-    Search::new(model, acts).run()
+pub fn check<M: Model>(model: &M, acts: &[Timed<M::Act>]) -> Result<(), CheckFailure> {
+    OrderSearch::new(model, acts).run()
 }
 
-struct Search<'a, M: Model> {
+struct OrderSearch<'a, M: Model> {
     model: &'a M,
     acts: &'a [Timed<M::Act>],
     /// The positions of the acts of known outcome, sorted by their begin.
@@ -41,16 +41,16 @@ struct Search<'a, M: Model> {
     /// The acts in `known` that have a rank, sorted by rank.
     ranked: Vec<(u64, usize)>,
     /// The acts in the current order.
-    done: Done,
+    done: OrderedActs,
     /// The states that were searched already. The key is the set of acts of known outcome with the state that they led
     /// to. The value lists the sets of acts of unknown outcome that were used with it.
     seen: BTreeMap<(Bits, M::State), Vec<Bits>>,
-    path: Vec<Step<M::State>>,
+    path: Vec<SearchStep<M::State>>,
     tries: usize,
 }
 
 /// The acts in the current order, by their positions in the history.
-struct Done {
+struct OrderedActs {
     known: Bits,
     doubtful: Bits,
 }
@@ -60,7 +60,7 @@ struct Done {
 struct Bits(Vec<u64>);
 
 /// One step of the current order: the state after an act, and the acts that may follow.
-struct Step<S> {
+struct SearchStep<S> {
     state: S,
     /// The act of this step. `None` at the beginning.
     via: Option<usize>,
@@ -78,7 +78,7 @@ struct Step<S> {
     has_doubts: bool,
 }
 
-impl<'a, M: Model> Search<'a, M> {
+impl<'a, M: Model> OrderSearch<'a, M> {
     fn new(model: &'a M, acts: &'a [Timed<M::Act>]) -> Self {
         let mut places: Vec<usize> = (0..acts.len()).collect();
         places.sort_by_key(|place| acts[*place].begin);
@@ -88,12 +88,12 @@ impl<'a, M: Model> Search<'a, M> {
         let mut ranked: Vec<(u64, usize)> = known.iter().filter_map(rank).collect();
         ranked.sort_unstable();
         let none = Bits(vec![0; acts.len().div_ceil(64)]);
-        let done = Done { known: none.clone(), doubtful: none };
+        let done = OrderedActs { known: none.clone(), doubtful: none };
         Self { model, acts, known, doubtful, ranked, done, seen: BTreeMap::new(), path: Vec::new(), tries: 0 }
     }
 
-    fn run(mut self) -> Result<(), Fault> {
-        let mut longest = Fault::TooHard;
+    fn run(mut self) -> Result<(), CheckFailure> {
+        let mut longest = CheckFailure::TooHard;
         let mut most = None;
         self.enter(self.model.initial(), None, None);
         while let Some(step) = self.path.last() {
@@ -102,7 +102,7 @@ impl<'a, M: Model> Search<'a, M> {
             }
             if most < Some(step.placed) {
                 most = Some(step.placed);
-                longest = Fault::NoOrder { placed: step.placed, stuck: self.stuck(step.first, step.lowest) };
+                longest = CheckFailure::NoOrder { placed: step.placed, stuck: self.stuck(step.first, step.lowest) };
             }
             match self.try_next() {
                 Some((place, state)) => {
@@ -110,7 +110,7 @@ impl<'a, M: Model> Search<'a, M> {
                     let without = self.acts[place].end.is_none().then(|| step.state.clone());
                     self.enter(state, Some(place), without);
                 }
-                None if self.tries > TRIES_MAX => return Err(Fault::TooHard),
+                None if self.tries > TRIES_MAX => return Err(CheckFailure::TooHard),
                 None => self.leave(),
             }
         }
@@ -182,7 +182,7 @@ impl<'a, M: Model> Search<'a, M> {
         let mut next = self.candidates(first);
         // In most cases the act that ended first is the next one.
         next.sort_by_key(|place| std::cmp::Reverse(self.acts[*place].end));
-        self.path.push(Step { state, via, without, placed, first, lowest, next, has_doubts: false });
+        self.path.push(SearchStep { state, via, without, placed, first, lowest, next, has_doubts: false });
     }
 
     fn leave(&mut self) {

@@ -17,7 +17,7 @@ use crate::types::Fence;
 
 /// The model of a task that is not submitted yet at the beginning.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Task;
+pub struct TaskModel;
 
 /// An act on a task, with its answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ pub enum TaskAct {
     /// A client tried to cancel the task.
     Cancel(CancelAnswer),
     /// A client saw the task in this state. `None` if the cluster does not know the task.
-    Look(Option<Standing>),
+    Look(Option<ObservedStage>),
 }
 
 /// The answer to a cancellation.
@@ -52,16 +52,16 @@ pub enum CancelAnswer {
 
 /// The state of a task as a client saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Standing {
+pub enum ObservedStage {
     /// The task had not ended. Contains the number of attempts that were granted.
     Live(u32),
     /// The task had ended.
-    Ended(Ending),
+    Ended(ModelEnd),
 }
 
 /// The end of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Ending {
+pub enum ModelEnd {
     /// With the result of the attempt with this fence.
     Done(Fence),
     /// Without a result.
@@ -74,9 +74,9 @@ pub enum Ending {
 
 /// The state of a task, as far as the answers have revealed it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TaskState {
+pub struct ModelState {
     /// The stage of the task.
-    pub stage: Stage,
+    pub stage: ModelStage,
     /// True if the task may be started only once.
     pub is_once: bool,
     /// The fences of the attempts that were started, by number.
@@ -85,7 +85,7 @@ pub struct TaskState {
 
 /// The stage of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Stage {
+pub enum ModelStage {
     /// Not submitted.
     Absent,
     /// Submitted and not ended. Contains the least number of attempts that were granted.
@@ -93,51 +93,51 @@ pub enum Stage {
     /// Ended, but no answer has revealed in which way.
     Over,
     /// Ended in this way.
-    Ended(Ending),
+    Ended(ModelEnd),
 }
 
-impl Model for Task {
-    type State = TaskState;
+impl Model for TaskModel {
+    type State = ModelState;
     type Act = TaskAct;
 
-    fn initial(&self) -> TaskState {
-        TaskState { stage: Stage::Absent, is_once: false, starts: BTreeMap::new() }
+    fn initial(&self) -> ModelState {
+        ModelState { stage: ModelStage::Absent, is_once: false, starts: BTreeMap::new() }
     }
 
-    fn after(&self, state: &TaskState, act: &TaskAct) -> Option<TaskState> {
+    fn after(&self, state: &ModelState, act: &TaskAct) -> Option<ModelState> {
         match act {
             TaskAct::Submit(delivery) => {
                 let is_once = *delivery == Delivery::AtMostOnce;
-                (state.stage == Stage::Absent).then(|| TaskState { is_once, ..state.at(Stage::Live(0)) })
+                (state.stage == ModelStage::Absent).then(|| ModelState { is_once, ..state.at(ModelStage::Live(0)) })
             }
-            TaskAct::Name => (state.stage != Stage::Absent).then(|| state.clone()),
+            TaskAct::Name => (state.stage != ModelStage::Absent).then(|| state.clone()),
             TaskAct::Start { number, fence } => state.start(*number, *fence),
             TaskAct::Cancel(CancelAnswer::Done | CancelAnswer::Unknown) => {
-                matches!(state.stage, Stage::Live(_)).then(|| state.at(Stage::Ended(Ending::Cancelled)))
+                matches!(state.stage, ModelStage::Live(_)).then(|| state.at(ModelStage::Ended(ModelEnd::Cancelled)))
             }
             TaskAct::Cancel(CancelAnswer::Ended) => match state.stage {
-                Stage::Live(_) => Some(state.at(Stage::Over)),
-                Stage::Over | Stage::Ended(_) => Some(state.clone()),
-                Stage::Absent => None,
+                ModelStage::Live(_) => Some(state.at(ModelStage::Over)),
+                ModelStage::Over | ModelStage::Ended(_) => Some(state.clone()),
+                ModelStage::Absent => None,
             },
-            TaskAct::Look(Some(Standing::Live(attempts))) => match state.stage {
-                Stage::Live(known) if known <= *attempts => Some(state.at(Stage::Live(*attempts))),
+            TaskAct::Look(Some(ObservedStage::Live(attempts))) => match state.stage {
+                ModelStage::Live(known) if known <= *attempts => Some(state.at(ModelStage::Live(*attempts))),
                 _ => None,
             },
-            TaskAct::Look(Some(Standing::Ended(ending))) => state.end(*ending),
-            TaskAct::Look(None) => (state.stage == Stage::Absent).then(|| state.clone()),
+            TaskAct::Look(Some(ObservedStage::Ended(ending))) => state.end(*ending),
+            TaskAct::Look(None) => (state.stage == ModelStage::Absent).then(|| state.clone()),
         }
     }
 }
 
-impl TaskState {
+impl ModelState {
     /// Starts an attempt. This is possible even after the end of the task, because a worker may not know yet that its
     /// grant was revoked.
     fn start(&self, number: u32, fence: Fence) -> Option<Self> {
         let is_fresh = !self.starts.contains_key(&number) && (!self.is_once || self.starts.is_empty());
         let is_above = self.starts.range(..number).all(|(_, earlier)| *earlier < fence);
         let is_below = self.starts.range(number..).all(|(_, later)| fence < *later);
-        if self.stage == Stage::Absent || !is_fresh || !is_above || !is_below {
+        if self.stage == ModelStage::Absent || !is_fresh || !is_above || !is_below {
             return None;
         }
         let mut next = self.clone();
@@ -145,21 +145,21 @@ impl TaskState {
         Some(next)
     }
 
-    fn end(&self, ending: Ending) -> Option<Self> {
+    fn end(&self, ending: ModelEnd) -> Option<Self> {
         let is_possible = match self.stage {
-            Stage::Live(_) | Stage::Over => true,
-            Stage::Ended(known) => known == ending,
-            Stage::Absent => false,
+            ModelStage::Live(_) | ModelStage::Over => true,
+            ModelStage::Ended(known) => known == ending,
+            ModelStage::Absent => false,
         };
         let is_founded = match ending {
-            Ending::Done(fence) => self.starts.values().any(|started| *started == fence),
-            Ending::Lost => self.is_once,
-            Ending::Failed | Ending::Cancelled => true,
+            ModelEnd::Done(fence) => self.starts.values().any(|started| *started == fence),
+            ModelEnd::Lost => self.is_once,
+            ModelEnd::Failed | ModelEnd::Cancelled => true,
         };
-        (is_possible && is_founded).then(|| self.at(Stage::Ended(ending)))
+        (is_possible && is_founded).then(|| self.at(ModelStage::Ended(ending)))
     }
 
-    fn at(&self, stage: Stage) -> Self {
+    fn at(&self, stage: ModelStage) -> Self {
         Self { stage, ..self.clone() }
     }
 }

@@ -10,11 +10,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::decisions::UNDER_WAY_MAX;
-use super::ledger::{Holder, Holding, Stage};
+use super::ledger::{LedgerEntry, LedgerKey, LedgerStage};
 use super::live_tasks::{DispatchState, is_suspect, trial};
 use super::machine::Master;
 use super::message::{Grant, ToWorker};
-use super::worker_state::Report;
+use super::worker_state::WorkerReport;
 use crate::effects::Effects;
 use crate::message::DATA_WINDOW;
 use crate::mutants::{Bug, is_on};
@@ -118,7 +118,7 @@ impl Master {
     /// Compares the attempts that a worker holds with its grants (F11). A missing attempt is dispatched again. Either
     /// the dispatch was lost, or the worker recognises the fence and hands the attempt back. After a hello, which has
     /// no `seen`, the dispatch waits for the welcome.
-    pub(super) fn reconcile(&mut self, report: &Report, seen: Option<Fence>, effects: &mut Effects) {
+    pub(super) fn reconcile(&mut self, report: &WorkerReport, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
         self.repeat_stops(node, effects);
         let held: BTreeMap<Fence, Attempt> = report.held.iter().map(|held| (held.fence, held.attempt)).collect_tree();
@@ -242,12 +242,12 @@ impl Master {
             self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
         }
         if let Some(worker) = self.workers.get_mut(&grant.node) {
-            let may_run =
-                self.stopping.contains_key(&grant.fence) && worker.ledger.stage(grant.fence) != Some(Stage::Finishing);
+            let may_run = self.stopping.contains_key(&grant.fence)
+                && worker.ledger.stage(grant.fence) != Some(LedgerStage::Finishing);
             if may_run && !state::mutants::is_on(state::mutants::Bug::GrantsWhileStopping) {
-                worker.ledger.advance(grant.fence, Stage::Stopping);
+                worker.ledger.advance(grant.fence, LedgerStage::Stopping);
             } else {
-                worker.ledger.remove(Holder::Attempt(grant.fence));
+                worker.ledger.remove(LedgerKey::Attempt(grant.fence));
             }
         }
         let cause = self.releases.remove(&(task, grant.fence));
@@ -259,10 +259,10 @@ impl Master {
     }
 
     /// Records the grant of a worker, and the time at which the attempt has run for too long.
-    pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned, reserved: Option<Box<Holding>>) {
+    pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned, reserved: Option<Box<LedgerEntry>>) {
         let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
-        worker.ledger.insert(Holder::Attempt(grant.fence), Holding::running(granted, grant.since, reserved));
+        worker.ledger.insert(LedgerKey::Attempt(grant.fence), LedgerEntry::running(granted, grant.since, reserved));
         if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
@@ -356,10 +356,10 @@ impl Master {
     }
 
     /// Cancels the grant in flight of a task, and returns it.
-    fn unreserve(&mut self, task: TaskId) -> Option<Box<Holding>> {
+    fn unreserve(&mut self, task: TaskId) -> Option<Box<LedgerEntry>> {
         self.live_tasks.members.starting.remove(&task);
         let node = self.live_tasks.reserved_for(task)?;
-        self.workers.get_mut(&node)?.ledger.remove(Holder::Reserved(task))
+        self.workers.get_mut(&node)?.ledger.remove(LedgerKey::Reserved(task))
     }
 }
 

@@ -17,14 +17,14 @@ use super::faults::Faults;
 use super::filter::{DepthRoom, Isolation, ResourceHolders, Spare, Trial};
 use super::jobs::JobRoom;
 use super::live_tasks::{LiveTasks, SETTLED};
-use super::offer_index::{Group, LoadRank};
+use super::offer_index::{LoadRank, OfferGroup};
 use super::resources::LargestGaps;
 use super::worker_table::WorkerTable;
 use crate::state::{GpuOffer, GpuSet, Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, SessionId, TaskId};
 use crate::version::Version;
 use crate::waits::Unfit;
-use crate::worker::Room;
+use crate::worker::FreeSlots;
 
 /// The facts on which a placement is based.
 #[derive(Clone, Copy)]
@@ -60,7 +60,7 @@ pub(super) struct Candidates<'a> {
     /// The number of workers with room.
     free: usize,
     /// The largest gaps in the groups for which they were needed since the last grant or earmark.
-    gaps: Vec<(&'a Group, LargestGaps)>,
+    gaps: Vec<(&'a OfferGroup, LargestGaps)>,
     /// True if workers with shares get nothing.
     pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists.
@@ -76,7 +76,7 @@ pub(super) struct Candidate<'a> {
     load: usize,
     offer: &'a WorkerOffer,
     /// The free slots of each kind.
-    room: Room<'a>,
+    room: FreeSlots<'a>,
     depths: Option<Box<DepthRoom>>,
     pub(super) resource_holders: ResourceHolders<'a>,
     /// The resources that no attempt holds.
@@ -110,7 +110,7 @@ impl<'a> Candidates<'a> {
                 && offers.narrowest(requirements).is_some_and(|group| self.gaps(group).may_cover(asked)))
     }
 
-    fn gaps(&mut self, group: &'a Group) -> &LargestGaps {
+    fn gaps(&mut self, group: &'a OfferGroup) -> &LargestGaps {
         let known = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
             let gaps = group.spare.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare.amounts));
             self.gaps.push((group, gaps));
@@ -220,7 +220,7 @@ impl<'a> Candidate<'a> {
     fn new(cluster: ClusterView<'a>, node: NodeId) -> Self {
         let worker = cluster.workers.get(&node).expect("the index has only known workers");
         let session = worker.session.as_ref().expect("the index has only workers with a session");
-        let mut room = Room::of(&session.offer);
+        let mut room = FreeSlots::of(&session.offer);
         if room.is_shared() {
             worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| room.take(&it.requirements.kind));
         }

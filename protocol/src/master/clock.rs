@@ -13,12 +13,12 @@ use crate::types::{ClusterTime, Nanos};
 
 /// The cluster time at one point of the local clock, from which all later times follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Clock {
+pub(super) struct ClusterClock {
     time: ClusterTime,
     at: Nanos,
 }
 
-impl Clock {
+impl ClusterClock {
     /// Creates a clock from the fact that cluster time was at least `time` at `now`.
     pub(super) fn new(now: Nanos, time: ClusterTime) -> Self {
         Self { time, at: now }
@@ -54,7 +54,7 @@ mod tests {
     #[test]
     fn it_runs_on_between_entries_and_never_goes_back() {
         let start = Nanos(5_000_000_000);
-        let mut clock = Clock::new(start, ClusterTime(100));
+        let mut clock = ClusterClock::new(start, ClusterTime(100));
         assert_eq!(clock.time(start + SECOND), ClusterTime(1100));
         clock.observe(start + SECOND, ClusterTime(1050));
         assert_eq!(clock.time(start + SECOND), ClusterTime(1100));
@@ -64,7 +64,7 @@ mod tests {
 
     #[test]
     fn what_is_due_at_a_time_is_due_when_the_clock_shows_it() {
-        let clock = Clock::new(Nanos(7), ClusterTime(100));
+        let clock = ClusterClock::new(Nanos(7), ClusterTime(100));
         assert_eq!(clock.time(clock.local(ClusterTime(350))), ClusterTime(350));
         assert_eq!(clock.local(ClusterTime(50)), Nanos(7));
         assert_eq!(clock.local(ClusterTime::NEVER), Nanos::NEVER);

@@ -5,8 +5,8 @@ use std::cell::LazyCell;
 
 use super::candidates::{Candidates, ClusterView};
 use super::decisions::UNDER_WAY_MAX;
-use super::filter::{Blame, PlacementRequest, Purpose};
-use super::ledger::Holding;
+use super::filter::{Blame, GrantPurpose, PlacementRequest};
+use super::ledger::LedgerEntry;
 use super::live_tasks::TaskClassRef;
 use super::machine::Master;
 use super::placement;
@@ -49,7 +49,7 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
     let unserved = PlacementRequest {
         class,
         blame: Blame::unserved(class, candidates.cluster_view()),
-        purpose: Purpose::Ordinary,
+        purpose: GrantPurpose::Ordinary,
     };
     let (ordinary, collecting) = (
         PlacementRequest::new(class, None, candidates).unwrap_or(unserved),
@@ -96,7 +96,7 @@ fn with_own_holds(
     if is_job_full {
         let all = workers.values().flat_map(|worker| worker.ledger.iter());
         let members = all.filter(|holding| class.requirements.job.is_some_and(|job| holding.is_member_of(job)));
-        holds.push(TaskHold::until(HoldCode::JOB, WaitEnd::after(members.filter_map(Holding::blocker))));
+        holds.push(TaskHold::until(HoldCode::JOB, WaitEnd::after(members.filter_map(LedgerEntry::blocker))));
     }
     if due > Some(now) {
         holds.push(TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(due)));

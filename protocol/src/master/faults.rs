@@ -25,15 +25,15 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 /// The faults of all works.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Faults {
-    /// Ordered by [`Work::key`], so that a search copies no names.
-    by_work: Vec<(Work, WorkFaults)>,
+    /// Ordered by [`BlameGroup::key`], so that a search copies no names.
+    by_work: Vec<(BlameGroup, WorkFaults)>,
     /// True if a work was recalled, and its running attempts are not known.
     needs_survey: bool,
 }
 
 /// The tasks that share their blame.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Work {
+pub(super) struct BlameGroup {
     kind: String,
     job: Option<JobId>,
     /// Empty for a job.
@@ -42,7 +42,7 @@ pub(super) struct Work {
     tenant: String,
 }
 
-/// The kind, job, submitter and tenant of a [`Work`].
+/// The kind, job, submitter and tenant of a [`BlameGroup`].
 type WorkKey<'a> = (&'a str, Option<JobId>, &'a str, &'a str);
 
 /// The parts of a worker's offer that name a failing work.
@@ -58,7 +58,7 @@ pub(super) struct FaultReport {
 pub(super) struct WorkFaults {
     /// The name of its job or tenant.
     name: String,
-    pub(super) places: BTreeMap<Site, Fault>,
+    pub(super) places: BTreeMap<Site, FaultRecord>,
     /// A task for each site at which the work ran at the last survey, or has begun since. So the moment between two
     /// attempts does not look like the end of the work.
     pub(super) running: BTreeMap<Site, Option<TaskId>>,
@@ -70,7 +70,7 @@ pub(super) struct WorkFaults {
 
 /// The failures of one work at one place.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Fault {
+pub(super) struct FaultRecord {
     /// The tasks that have failed here, and may run again.
     retries: BTreeSet<TaskId>,
     /// The last task that has failed here for its first time, with that time.
@@ -101,7 +101,7 @@ impl Faults {
     }
 
     /// Returns the work of a task if it has faults. Similar tasks with equal results can share a worker search.
-    pub(super) fn blamed(&self, requirements: &Requirements) -> Option<&Work> {
+    pub(super) fn blamed(&self, requirements: &Requirements) -> Option<&BlameGroup> {
         self.find(requirements).map(|(work, _)| work)
     }
 
@@ -117,7 +117,7 @@ impl Faults {
             faults.places.entry(earlier).and_modify(|fault| _ = fault.victims.remove(&task.id));
         }
         for place in site.places() {
-            let fault = faults.places.entry(place).or_insert_with(|| Fault::new(now));
+            let fault = faults.places.entry(place).or_insert_with(|| FaultRecord::new(now));
             (fault.last, fault.why) = (now, why[..why.floor_char_boundary(WHY_MAX)].to_owned());
             fault.lacks_retries |= task.options.defaults().is_some_and(|defaults| defaults.retries == Some(0));
             fault.add_retry(task.id, now);
@@ -170,7 +170,7 @@ impl Faults {
     pub(super) fn recall(&mut self, task: &LiveTask, now: ClusterTime) {
         let known = self.by_work.len();
         for place in failed_places(task) {
-            self.entry(task).places.entry(place).or_insert_with(|| Fault::new(now)).add_retry(task.id, now);
+            self.entry(task).places.entry(place).or_insert_with(|| FaultRecord::new(now)).add_retry(task.id, now);
         }
         self.needs_survey |= self.by_work.len() > known;
     }
@@ -181,7 +181,7 @@ impl Faults {
         let work = key(&failing.kind, scope.job, submitter.as_deref().unwrap_or_default(), &scope.name);
         let faults = self.find_or_add(work, &scope.name);
         for place in (Site { worker, gpus: scope.gpus }).places() {
-            let fault = faults.places.entry(place).or_insert_with(|| Fault::new(failing.since));
+            let fault = faults.places.entry(place).or_insert_with(|| FaultRecord::new(failing.since));
             (fault.is_inherited, fault.since, fault.last) = (true, failing.since, now);
             fault.why.clone_from(&failing.why);
         }
@@ -217,7 +217,7 @@ impl Faults {
         self.by_work.binary_search_by(|(work, _)| work.key().cmp(&key))
     }
 
-    fn find(&self, requirements: &Requirements) -> Option<&(Work, WorkFaults)> {
+    fn find(&self, requirements: &Requirements) -> Option<&(BlameGroup, WorkFaults)> {
         self.search(key_of(requirements)).ok().map(|index| &self.by_work[index])
     }
 
@@ -227,7 +227,8 @@ impl Faults {
 
     fn find_or_add(&mut self, key @ (kind, job, submitter, tenant): WorkKey<'_>, name: &str) -> &mut WorkFaults {
         let index = self.search(key).unwrap_or_else(|index| {
-            let work = Work { kind: kind.to_owned(), job, submitter: submitter.to_owned(), tenant: tenant.to_owned() };
+            let work =
+                BlameGroup { kind: kind.to_owned(), job, submitter: submitter.to_owned(), tenant: tenant.to_owned() };
             let name = short(name).to_owned();
             self.by_work.insert(index, (work, WorkFaults { name, ..WorkFaults::default() }));
             index
@@ -241,13 +242,13 @@ impl Faults {
     }
 }
 
-impl Work {
+impl BlameGroup {
     fn key(&self) -> WorkKey<'_> {
         (&self.kind, self.job, &self.submitter, &self.tenant)
     }
 }
 
-impl Fault {
+impl FaultRecord {
     fn new(now: ClusterTime) -> Self {
         Self {
             retries: BTreeSet::new(),

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::ledger::Stage;
+use super::ledger::LedgerStage;
 use super::machine::Master;
 use super::shortcuts::Shortcut;
 use crate::state::{Command, MasterCommand, WaitingTasks};
@@ -64,7 +64,7 @@ impl Master {
                 && self
                     .workers
                     .get(&grant.node)
-                    .is_some_and(|worker| worker.ledger.stage(grant.fence) == Some(Stage::Finishing))
+                    .is_some_and(|worker| worker.ledger.stage(grant.fence) == Some(LedgerStage::Finishing))
         })
     }
 
@@ -81,7 +81,7 @@ impl Master {
                 && let Some(worker) = self.workers.get_mut(&grant.node)
             {
                 let member = granted.options.job().map(|job| (*task, job.id));
-                worker.ledger.advance(*fence, Stage::Finishing);
+                worker.ledger.advance(*fence, LedgerStage::Finishing);
                 self.live_tasks.members.finishing.extend(member);
                 self.has_news |= self.live_tasks.has_any_ready();
             }

@@ -22,8 +22,8 @@ use crate::waits::{Blocker, WaitEnd};
 
 /// The holdings of one worker, and their sums.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Ledger {
-    entries: BTreeMap<Holder, Box<Holding>>,
+pub(super) struct WorkerLedger {
+    entries: BTreeMap<LedgerKey, Box<LedgerEntry>>,
     sums: Sums,
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Ledger {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Sums {
     /// The number of entries in each stage.
-    stages: [usize; Stage::Stopping as usize + 1],
+    stages: [usize; LedgerStage::Stopping as usize + 1],
     slots: SlotsByDepth,
     /// The changes that the shares of the tenants still lack. `None` until they are asked for.
     unreported: Option<Vec<ShareChange>>,
@@ -50,7 +50,7 @@ impl Default for SlotsByDepth {
 
 /// The key of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Holder {
+pub(super) enum LedgerKey {
     Attempt(Fence),
     Reserved(TaskId),
     Ticket(Ticket),
@@ -58,8 +58,8 @@ pub(super) enum Holder {
 
 /// One entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Holding {
-    pub(super) stage: Stage,
+pub(super) struct LedgerEntry {
+    pub(super) stage: LedgerStage,
     /// `None` for a ticket.
     pub(super) task: Option<TaskId>,
     /// The kind, tenant, job, depth and resources. Only the resources are known of an attempt that began to stop under
@@ -75,7 +75,7 @@ pub(super) struct Holding {
 
 /// The stage of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Stage {
+pub(super) enum LedgerStage {
     /// An early grant is in flight through the log, and the task has no id yet.
     Expected,
     /// A grant is in flight through the log.
@@ -87,9 +87,9 @@ pub(super) enum Stage {
     Stopping,
 }
 
-impl Ledger {
+impl WorkerLedger {
     /// Adds an entry, or replaces it.
-    pub(super) fn insert(&mut self, holder: Holder, holding: impl Into<Box<Holding>>) {
+    pub(super) fn insert(&mut self, holder: LedgerKey, holding: impl Into<Box<LedgerEntry>>) {
         let holding = holding.into();
         self.sums.add(&holding);
         if let Some(replaced) = self.entries.insert(holder, holding) {
@@ -97,13 +97,13 @@ impl Ledger {
         }
     }
 
-    pub(super) fn remove(&mut self, holder: Holder) -> Option<Box<Holding>> {
+    pub(super) fn remove(&mut self, holder: LedgerKey) -> Option<Box<LedgerEntry>> {
         self.entries.remove(&holder).inspect(|holding| self.sums.subtract(holding))
     }
 
     /// Moves an attempt to another stage.
-    pub(super) fn advance(&mut self, fence: Fence, stage: Stage) {
-        if let Some(holding) = self.entries.get_mut(&Holder::Attempt(fence)) {
+    pub(super) fn advance(&mut self, fence: Fence, stage: LedgerStage) {
+        if let Some(holding) = self.entries.get_mut(&LedgerKey::Attempt(fence)) {
             self.sums.subtract(holding);
             holding.stage = stage;
             self.sums.add(holding);
@@ -112,48 +112,48 @@ impl Ledger {
 
     /// Removes the grants in flight, and returns those of their tasks that have ids.
     pub(super) fn drop_in_flight(&mut self) -> Vec<TaskId> {
-        let holders: Vec<_> = self.entries.keys().copied().filter(|it| !matches!(it, Holder::Attempt(_))).collect();
+        let holders: Vec<_> = self.entries.keys().copied().filter(|it| !matches!(it, LedgerKey::Attempt(_))).collect();
         holders.into_iter().filter_map(|holder| self.remove(holder)?.task).collect()
     }
 
     /// Returns all entries, the oldest attempt first.
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Holding> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &LedgerEntry> {
         self.entries.values().map(Box::as_ref)
     }
 
-    pub(super) fn stage(&self, fence: Fence) -> Option<Stage> {
-        self.entries.get(&Holder::Attempt(fence)).map(|holding| holding.stage)
+    pub(super) fn stage(&self, fence: Fence) -> Option<LedgerStage> {
+        self.entries.get(&LedgerKey::Attempt(fence)).map(|holding| holding.stage)
     }
 
     /// Returns the task that is granted with this fence.
     pub(super) fn granted(&self, fence: Fence) -> Option<TaskId> {
-        self.entries.get(&Holder::Attempt(fence)).filter(|holding| holding.is_granted())?.task
+        self.entries.get(&LedgerKey::Attempt(fence)).filter(|holding| holding.is_granted())?.task
     }
 
     /// Returns the grants, in the order of their fences.
     pub(super) fn grants(&self) -> impl Iterator<Item = (Fence, TaskId)> {
         self.entries.iter().filter_map(|(holder, holding)| match *holder {
-            Holder::Attempt(fence) if holding.is_granted() => Some((fence, holding.task?)),
+            LedgerKey::Attempt(fence) if holding.is_granted() => Some((fence, holding.task?)),
             _ => None,
         })
     }
 
-    pub(super) fn count(&self, stage: Stage) -> usize {
+    pub(super) fn count(&self, stage: LedgerStage) -> usize {
         self.sums.stages[stage as usize]
     }
 
     /// Returns the number of grants in flight.
     pub(super) fn in_flight(&self) -> usize {
-        self.count(Stage::Expected) + self.count(Stage::Reserved)
+        self.count(LedgerStage::Expected) + self.count(LedgerStage::Reserved)
     }
 
     /// Returns the number of grants that the worker has or will have.
     pub(super) fn load(&self) -> usize {
-        self.busy_slots() + self.count(Stage::Finishing)
+        self.busy_slots() + self.count(LedgerStage::Finishing)
     }
 
     pub(super) fn busy_slots(&self) -> usize {
-        self.in_flight() + self.count(Stage::Running)
+        self.in_flight() + self.count(LedgerStage::Running)
     }
 
     pub(super) fn slots_by_depth(&self) -> &SlotsByDepth {
@@ -170,8 +170,8 @@ impl Ledger {
     }
 
     /// Names the entries for whose end a task waits.
-    pub(super) fn end_of(&self, is_in_the_way: impl Fn(&Holding) -> bool) -> WaitEnd {
-        WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(Holding::blocker))
+    pub(super) fn end_of(&self, is_in_the_way: impl Fn(&LedgerEntry) -> bool) -> WaitEnd {
+        WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(LedgerEntry::blocker))
     }
 
     /// Returns the changes since the last call. The first call returns all entries.
@@ -182,13 +182,13 @@ impl Ledger {
 }
 
 impl Sums {
-    fn note(&mut self, holding: &Holding, is_added: bool) {
+    fn note(&mut self, holding: &LedgerEntry, is_added: bool) {
         if let Some(unreported) = &mut self.unreported {
             unreported.extend(ShareChange::of(holding, is_added));
         }
     }
 
-    fn add(&mut self, holding: &Holding) {
+    fn add(&mut self, holding: &LedgerEntry) {
         self.note(holding, true);
         self.stages[holding.stage as usize] += 1;
         self.slots.0[holding.requirements.depth.index()] += usize::from(holding.takes_slot());
@@ -197,7 +197,7 @@ impl Sums {
         }
     }
 
-    fn subtract(&mut self, holding: &Holding) {
+    fn subtract(&mut self, holding: &LedgerEntry) {
         self.note(holding, false);
         self.stages[holding.stage as usize] -= 1;
         self.slots.0[holding.requirements.depth.index()] -= usize::from(holding.takes_slot());
@@ -207,9 +207,14 @@ impl Sums {
     }
 }
 
-impl Holding {
+impl LedgerEntry {
     /// Returns an entry whose time limit is not known.
-    pub(super) fn new(stage: Stage, task: Option<TaskId>, requirements: Requirements, since: ClusterTime) -> Self {
+    pub(super) fn new(
+        stage: LedgerStage,
+        task: Option<TaskId>,
+        requirements: Requirements,
+        since: ClusterTime,
+    ) -> Self {
         Self { stage, task, requirements, gpus: GpuSet::NONE, since, limit: None }
     }
 
@@ -218,9 +223,9 @@ impl Holding {
     pub(super) fn running(task: &LiveTask, since: ClusterTime, reserved: Option<Box<Self>>) -> Box<Self> {
         let mut holding = reserved.filter(|_| task.attempts == 1).unwrap_or_else(|| {
             let requirements = Requirements::of(&task.spec).with_options(&task.options);
-            Box::new(Self::new(Stage::Running, Some(task.id), requirements, since))
+            Box::new(Self::new(LedgerStage::Running, Some(task.id), requirements, since))
         });
-        (holding.stage, holding.since) = (Stage::Running, since);
+        (holding.stage, holding.since) = (LedgerStage::Running, since);
         holding.gpus = task.options.gpus_of(task.attempts);
         holding.limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
         // Only the depth can change while a grant is in flight.
@@ -229,15 +234,15 @@ impl Holding {
     }
 
     pub(super) fn is_granted(&self) -> bool {
-        matches!(self.stage, Stage::Running | Stage::Finishing)
+        matches!(self.stage, LedgerStage::Running | LedgerStage::Finishing)
     }
 
     pub(super) fn takes_slot(&self) -> bool {
-        matches!(self.stage, Stage::Expected | Stage::Reserved | Stage::Running)
+        matches!(self.stage, LedgerStage::Expected | LedgerStage::Reserved | LedgerStage::Running)
     }
 
     pub(super) fn has_resources(&self) -> bool {
-        self.stage != Stage::Finishing && !self.requirements.resources.is_empty()
+        self.stage != LedgerStage::Finishing && !self.requirements.resources.is_empty()
     }
 
     pub(super) fn is_member_of(&self, job: JobId) -> bool {
@@ -263,18 +268,19 @@ mod tests {
     #[test]
     fn the_sums_follow_the_stage_of_an_attempt() {
         let requirements = Requirements { resources: Resources::from_iter([("gpus", 2)]), ..Requirements::default() };
-        let (mut ledger, fence) = (Ledger::default(), Fence(1));
+        let (mut ledger, fence) = (WorkerLedger::default(), Fence(1));
         ledger.insert(
-            Holder::Attempt(fence),
-            Holding::new(Stage::Running, Some(TaskId(1)), requirements, ClusterTime(0)),
+            LedgerKey::Attempt(fence),
+            LedgerEntry::new(LedgerStage::Running, Some(TaskId(1)), requirements, ClusterTime(0)),
         );
-        for (stage, sums) in [(Stage::Running, (1, 1, 2)), (Stage::Finishing, (1, 0, 0)), (Stage::Stopping, (0, 0, 2))]
+        for (stage, sums) in
+            [(LedgerStage::Running, (1, 1, 2)), (LedgerStage::Finishing, (1, 0, 0)), (LedgerStage::Stopping, (0, 0, 2))]
         {
             ledger.advance(fence, stage);
             assert_eq!((ledger.load(), ledger.busy_slots(), ledger.resources().gpus), sums, "{stage:?}");
             assert_eq!((ledger.grants().count(), ledger.slots_by_depth().0[0]), (sums.0, sums.1), "{stage:?}");
         }
-        ledger.remove(Holder::Attempt(fence));
-        assert_eq!(ledger, Ledger::default());
+        ledger.remove(LedgerKey::Attempt(fence));
+        assert_eq!(ledger, WorkerLedger::default());
     }
 }

@@ -39,7 +39,7 @@ use crate::version::Version;
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LiveTasks {
-    items: BTreeMap<TaskId, Box<Item>>,
+    items: BTreeMap<TaskId, Box<AttemptedTask>>,
     ready: BTreeMap<TaskClass, BTreeSet<TaskRank>>,
     /// The task classes of the ready hooks.
     hooks: BTreeSet<TaskClass>,
@@ -51,7 +51,7 @@ pub(super) struct LiveTasks {
     /// Tasks without an attempt.
     fresh: WaitingTasks,
     /// Those of them that must not be placed now.
-    taken: BTreeMap<TaskId, Taken>,
+    taken: BTreeMap<TaskId, UnplaceableReason>,
     /// Pending tasks that have had an attempt under an earlier master, and that this one has not read.
     unread: ReturnedTasks,
     /// The time for which a task waits after the loss of an attempt.
@@ -66,7 +66,7 @@ pub(super) struct LiveTasks {
 
 /// The reason why a task without an attempt must not be placed now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Taken {
+pub(super) enum UnplaceableReason {
     /// A grant to this node is in flight through the log.
     For(NodeId),
     /// The log has refused a grant. The next one is made at this time or later.
@@ -75,14 +75,14 @@ pub(super) enum Taken {
 
 /// A task that has had an attempt and has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Item {
+pub(super) struct AttemptedTask {
     pub(super) task: LiveTask,
-    pub(super) stage: Stage,
+    pub(super) stage: LiveStage,
 }
 
 /// The stage of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Stage {
+pub(super) enum LiveStage {
     /// Pending, but not before this time.
     Waiting(ClusterTime),
     /// Pending. Any suitable worker may get the task.
@@ -168,7 +168,7 @@ impl LiveTasks {
 
     fn is_queued(&self, &WaitingTask { id, priority, ref requirements }: &WaitingTask) -> bool {
         match self.items.get(&id) {
-            Some(item) => matches!(item.stage, Stage::Ready(_)),
+            Some(item) => matches!(item.stage, LiveStage::Ready(_)),
             None => self.fresh.queue(requirements).is_some_and(|queue| queue.contains(&(Reverse(priority), id))),
         }
     }
@@ -231,9 +231,10 @@ impl LiveTasks {
             self.suspects.insert(id);
         }
         if let Some(grant) = task.assigned {
-            self.items.insert(id, Box::new(Item { task, stage: Stage::Granted(grant, DispatchState::Earlier) }));
+            self.items
+                .insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Earlier) }));
         } else {
-            self.items.insert(id, Box::new(Item { task, stage: Stage::Ready(Avoidance::Off) }));
+            self.items.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Ready(Avoidance::Off) }));
             self.queue(id, not_before, now);
         }
     }
@@ -250,16 +251,16 @@ impl LiveTasks {
     /// Records that a grant to this node is in flight.
     pub(super) fn reserve(&mut self, id: TaskId, node: NodeId) {
         if self.items.contains_key(&id) {
-            self.move_to(id, Stage::Reserved(node));
+            self.move_to(id, LiveStage::Reserved(node));
         } else {
-            self.taken.insert(id, Taken::For(node));
+            self.taken.insert(id, UnplaceableReason::For(node));
         }
     }
 
     /// Returns the node to which a grant of this task is in flight.
     pub(super) fn reserved_for(&self, id: TaskId) -> Option<NodeId> {
         match (self.items.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
-            (Some(Stage::Reserved(node)), _) | (None, Some(Taken::For(node))) => Some(node),
+            (Some(LiveStage::Reserved(node)), _) | (None, Some(UnplaceableReason::For(node))) => Some(node),
             _ => None,
         }
     }
@@ -271,7 +272,7 @@ impl LiveTasks {
         }
         self.free(id);
         if not_before > now {
-            self.taken.insert(id, Taken::Until(not_before));
+            self.taken.insert(id, UnplaceableReason::Until(not_before));
             self.waiting.insert((not_before, id));
         }
     }
@@ -282,19 +283,21 @@ impl LiveTasks {
         self.unread.forget(id);
         self.free(id);
         self.unqueue(id);
-        self.items.insert(id, Box::new(Item { task, stage: Stage::Granted(grant, DispatchState::Never) }));
+        self.items.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Never) }));
     }
 
     /// Removes the reason why a task without an attempt must not be placed.
     fn free(&mut self, id: TaskId) {
-        if let Some(Taken::Until(time)) = self.taken.remove(&id) {
+        if let Some(UnplaceableReason::Until(time)) = self.taken.remove(&id) {
             self.waiting.remove(&(time, id));
         }
     }
 
     /// Records what the worker can know of a grant.
     pub(super) fn set_dispatch(&mut self, id: TaskId, dispatch: DispatchState) {
-        if let Some(Item { stage: Stage::Granted(_, known), .. }) = self.items.get_mut(&id).map(Box::as_mut) {
+        if let Some(AttemptedTask { stage: LiveStage::Granted(_, known), .. }) =
+            self.items.get_mut(&id).map(Box::as_mut)
+        {
             *known = dispatch;
         }
     }
@@ -311,7 +314,7 @@ impl LiveTasks {
             Arc::make_mut(&mut item.task.spec).payload = Bytes::new();
         }
         if not_before > now {
-            item.stage = Stage::Waiting(not_before);
+            item.stage = LiveStage::Waiting(not_before);
             self.waiting.insert((not_before, id));
             return;
         }
@@ -324,7 +327,7 @@ impl LiveTasks {
         if let Avoidance::Required(until) | Avoidance::Isolated(until) = avoidance {
             self.avoidance_ends.insert((until, id));
         }
-        item.stage = Stage::Ready(avoidance);
+        item.stage = LiveStage::Ready(avoidance);
         self.had_resources |= !class.requirements.resources.is_empty();
         self.had_time_limits |= class.requirements.time_limit(&item.task.spec).is_some();
         self.had_tenants |= class.requirements.has_share();
@@ -341,7 +344,7 @@ impl LiveTasks {
             return self.insert(task, now);
         }
         let Some(item) = self.items.get_mut(&task.id) else { return };
-        if let Stage::Ready(avoidance) = item.stage
+        if let LiveStage::Ready(avoidance) = item.stage
             && let Some(ranks) = self.ready.get_mut(&TaskClass::of(&item.task, avoidance))
         {
             let old @ (_, ran_ms, id) = rank(&item.task, avoidance);
@@ -357,19 +360,19 @@ impl LiveTasks {
             faults.recall(&task, now);
             return self.insert(task, now);
         }
-        let ready = self.item(task.id).filter(|item| matches!(item.stage, Stage::Ready(_)));
+        let ready = self.item(task.id).filter(|item| matches!(item.stage, LiveStage::Ready(_)));
         let Some(since) = ready.map(|item| item.task.not_before) else {
             return self.note_failure_history(task.id, task.failure_history);
         };
         // The task class of a ready task depends on its failure history.
-        self.move_to(task.id, Stage::Waiting(since));
+        self.move_to(task.id, LiveStage::Waiting(since));
         self.note_failure_history(task.id, task.failure_history);
         self.queue(task.id, since, now);
     }
 
     /// Records the failure history of a task that is not ready.
     pub(super) fn note_failure_history(&mut self, id: TaskId, failure_history: Option<Box<FailureHistory>>) {
-        if let Some(item) = self.items.get_mut(&id).filter(|item| !matches!(item.stage, Stage::Ready(_))) {
+        if let Some(item) = self.items.get_mut(&id).filter(|item| !matches!(item.stage, LiveStage::Ready(_))) {
             if failure_history.as_deref().is_some_and(is_suspect) {
                 self.suspects.insert(id);
             } else {
@@ -412,7 +415,7 @@ impl LiveTasks {
     }
 
     /// Returns a task, if it has had an attempt and has not ended.
-    pub(super) fn item(&self, id: TaskId) -> Option<&Item> {
+    pub(super) fn item(&self, id: TaskId) -> Option<&AttemptedTask> {
         self.items.get(&id).map(Box::as_ref)
     }
 
@@ -425,7 +428,7 @@ impl LiveTasks {
 
     /// Returns the task class of a ready task with these requirements.
     pub(super) fn class_ref_of<'a>(&'a self, id: TaskId, requirements: &'a Requirements) -> TaskClassRef<'a> {
-        let Some(Item { task, stage: Stage::Ready(avoidance) }) = self.item(id) else {
+        let Some(AttemptedTask { task, stage: LiveStage::Ready(avoidance) }) = self.item(id) else {
             return TaskClassRef::plain(requirements);
         };
         self.ready
@@ -443,8 +446,8 @@ impl LiveTasks {
 
     fn avoidance(&self, id: TaskId, now: ClusterTime) -> Option<Avoidance> {
         match self.item(id)? {
-            Item { stage: Stage::Ready(avoidance), .. } => Some(*avoidance),
-            Item { task, .. } => {
+            AttemptedTask { stage: LiveStage::Ready(avoidance), .. } => Some(*avoidance),
+            AttemptedTask { task, .. } => {
                 self.due_at(id).map(|due| Avoidance::of(task.failure_history.as_deref(), due, due.max(now)))
             }
         }
@@ -453,7 +456,9 @@ impl LiveTasks {
     /// Returns the time at which a waiting task becomes ready, if it has one.
     pub(super) fn due_at(&self, id: TaskId) -> Option<ClusterTime> {
         match (self.items.get(&id).map(|item| item.stage), self.taken.get(&id).copied()) {
-            (Some(Stage::Waiting(time)), _) | (None, Some(Taken::Until(time))) if time != ClusterTime::NEVER => {
+            (Some(LiveStage::Waiting(time)), _) | (None, Some(UnplaceableReason::Until(time)))
+                if time != ClusterTime::NEVER =>
+            {
                 Some(time)
             }
             _ => None,
@@ -463,12 +468,12 @@ impl LiveTasks {
     /// Returns a task and its grant, if it has one.
     pub(super) fn granted(&self, id: TaskId) -> Option<(&LiveTask, Assigned, DispatchState)> {
         match self.item(id)? {
-            Item { task, stage: Stage::Granted(grant, dispatch) } => Some((task, *grant, *dispatch)),
+            AttemptedTask { task, stage: LiveStage::Granted(grant, dispatch) } => Some((task, *grant, *dispatch)),
             _ => None,
         }
     }
 
-    fn move_to(&mut self, id: TaskId, stage: Stage) {
+    fn move_to(&mut self, id: TaskId, stage: LiveStage) {
         self.unqueue(id);
         if let Some(item) = self.items.get_mut(&id) {
             item.stage = stage;
@@ -478,10 +483,10 @@ impl LiveTasks {
     fn unqueue(&mut self, id: TaskId) {
         let Some(item) = self.items.get(&id) else { return };
         match item.stage {
-            Stage::Waiting(time) => {
+            LiveStage::Waiting(time) => {
                 self.waiting.remove(&(time, id));
             }
-            Stage::Ready(avoidance) => {
+            LiveStage::Ready(avoidance) => {
                 if let Avoidance::Required(until) | Avoidance::Isolated(until) = avoidance {
                     self.avoidance_ends.remove(&(until, id));
                 }
@@ -494,7 +499,7 @@ impl LiveTasks {
                     }
                 }
             }
-            Stage::Reserved(_) | Stage::Granted(..) => {}
+            LiveStage::Reserved(_) | LiveStage::Granted(..) => {}
         }
     }
 }

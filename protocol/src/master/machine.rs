@@ -15,19 +15,19 @@ use std::time::Duration;
 
 use super::adoption::Adoption;
 use super::candidates::ClusterView;
-use super::clock::Clock;
+use super::clock::ClusterClock;
 use super::decisions::{Decisions, UNDER_WAY_MAX};
 use super::faults::{FaultReport, Faults};
-use super::ledger::{Holder, Holding, Stage};
+use super::ledger::{LedgerEntry, LedgerKey, LedgerStage};
 use super::live_tasks::{DispatchState, LiveTasks, is_suspect};
 use super::message::{IncomingTask, ToWorker};
 use super::placement::hooks::{self, HookSlot};
-use super::placement::{self, Placement, Plan};
+use super::placement::{self, PlacementPlan, TaskPlacement};
 use super::resources::PassedOver;
-use super::turns::Turns;
-use super::worker_state::{Opening, Report};
+use super::turns::FairTurns;
+use super::worker_state::{SessionChange, WorkerReport};
 use super::worker_table::WorkerTable;
-use crate::effects::{Effects, Event, Local};
+use crate::effects::{Effects, Event, LocalInput};
 use crate::profile::{Profile, stretch};
 use crate::replica;
 use crate::state::bounds::COMMAND_BYTES;
@@ -45,14 +45,14 @@ pub(super) struct Master {
     pub(super) node: NodeId,
     pub(super) profile: Profile,
     pub(super) epoch: Epoch,
-    pub(super) clock: Clock,
+    pub(super) clock: ClusterClock,
     pub(super) adoption: Adoption,
     pub(super) live_tasks: LiveTasks,
     pub(super) workers: WorkerTable,
     pub(super) faults: Faults,
     pub(super) sessions: BTreeMap<SessionId, NodeId>,
     /// Sessions to open or to change.
-    pub(super) openings: Decisions<NodeId, Opening>,
+    pub(super) openings: Decisions<NodeId, SessionChange>,
     /// Attempts to take back.
     pub(super) releases: Decisions<(TaskId, Fence), ReleaseCause>,
     /// Lost attempts whose workers have proved to be alive. They are proposed only once.
@@ -86,7 +86,7 @@ pub(super) struct Master {
     /// Nothing is proposed before this time.
     pub(super) hold_until: Nanos,
     /// The turns of submitters, of tenants and of old tasks.
-    pub(super) turns: Turns,
+    pub(super) turns: FairTurns,
     /// True if a task or a slot has become free since the last placement.
     pub(super) has_news: bool,
     /// True if the last placements were as many as may be under way. More may follow when one of them is applied.
@@ -107,7 +107,7 @@ impl Master {
             node,
             profile,
             epoch: view.epoch,
-            clock: Clock::new(now, view.time),
+            clock: ClusterClock::new(now, view.time),
             adoption: Adoption::new(now, &profile, view.nodes.len()),
             live_tasks: LiveTasks::default(),
             workers: WorkerTable::new(node),
@@ -131,7 +131,7 @@ impl Master {
             here_at: now + profile.renewal * stretch(view.nodes.len()),
             upkeep_at: now + profile.renewal,
             hold_until: now,
-            turns: Turns::default(),
+            turns: FairTurns::default(),
             has_news: true,
             had_no_room: false,
             has_faults_to_note: true,
@@ -183,10 +183,10 @@ impl Master {
     ) {
         match message {
             ToMaster::Hello { epoch, offer, held, sent } if epoch == self.epoch => {
-                self.on_hello(now, &Report { node, incarnation, held, sent }, *offer, effects);
+                self.on_hello(now, &WorkerReport { node, incarnation, held, sent }, *offer, effects);
             }
             ToMaster::Renew { epoch, session, held, seen, sent } if epoch == self.epoch => {
-                self.on_renew(now, &Report { node, incarnation, held, sent }, session, seen, effects);
+                self.on_renew(now, &WorkerReport { node, incarnation, held, sent }, session, seen, effects);
             }
             ToMaster::Hello { .. } | ToMaster::Renew { .. } => {}
             ToMaster::Finish { task, fence, outcome } => {
@@ -245,12 +245,12 @@ impl Master {
                     (incoming[index].ticket, std::mem::take(&mut incoming[index].requirements));
                 self.faults.on_placed(&requirements, None, node.into(), &[], time);
                 self.tickets.insert(ticket, node);
-                let holding = Holding::new(Stage::Expected, None, requirements, time);
-                self.workers.entry(node).or_default().ledger.insert(Holder::Ticket(ticket), holding);
+                let holding = LedgerEntry::new(LedgerStage::Expected, None, requirements, time);
+                self.workers.entry(node).or_default().ledger.insert(LedgerKey::Ticket(ticket), holding);
                 commands.push(Command::Master(MasterCommand::AssignSubmitted { ticket, session }));
             }
         }
-        effects.local.push(Local::Replica(replica::Input::Placed { epoch: self.epoch, commands }));
+        effects.local.push(LocalInput::Replica(replica::Input::Placed { epoch: self.epoch, commands }));
     }
 
     /// Handles dropped proposals: all pending decisions are proposed again, a little later.
@@ -303,7 +303,7 @@ impl Master {
             self.propose_passing_over(&mut commands);
         }
         if !commands.is_empty() {
-            effects.local.push(Local::Replica(replica::Input::Propose { epoch: self.epoch, commands }));
+            effects.local.push(LocalInput::Replica(replica::Input::Propose { epoch: self.epoch, commands }));
         }
     }
 
@@ -402,7 +402,7 @@ impl Master {
                 if let Some(node) = self.tickets.remove(&ticket)
                     && let Some(worker) = self.workers.get_mut(&node)
                 {
-                    worker.ledger.remove(Holder::Ticket(ticket));
+                    worker.ledger.remove(LedgerKey::Ticket(ticket));
                     self.has_news = true;
                     self.forget_if_nothing(node);
                 }
@@ -471,7 +471,7 @@ impl Master {
             .extend(self.releasing.take_fresh().map(|(host, ())| Command::Master(MasterCommand::EndReleased(host))));
         let ttl = self.node_ttl(self.workers.nodes());
         commands.extend(self.openings.take_fresh().map(|(node, opening)| {
-            let Opening { incarnation, offer, outside, .. } = opening.clone();
+            let SessionChange { incarnation, offer, outside, .. } = opening.clone();
             let offer = Box::new(offer);
             Command::Master(match outside.map(Box::new) {
                 None => MasterCommand::OpenNode { node, incarnation, offer, ttl },
@@ -544,7 +544,7 @@ impl Master {
         // The next placement sees what the ended earmarks have freed. Only a further complete one is news.
         self.has_news &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
-        let Plan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
+        let PlacementPlan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
         self.turns = turns;
         self.had_no_room = placements.len() == limit;
         earmarks.into_iter().for_each(|(node, task, kept)| self.workers.earmark(node, task, kept));
@@ -571,8 +571,8 @@ impl Master {
     }
 
     /// Proposes a grant, and counts it until the log has judged it.
-    fn reserve(&mut self, placement: Placement, time: ClusterTime, commands: &mut Vec<Command>) {
-        let Placement { node: worker, session, gpus, .. } = placement;
+    fn reserve(&mut self, placement: TaskPlacement, time: ClusterTime, commands: &mut Vec<Command>) {
+        let TaskPlacement { node: worker, session, gpus, .. } = placement;
         let item = self.live_tasks.item(placement.task);
         let (attempts, before) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
         self.faults.on_placed(&placement.requirements, Some(placement.task), Site { worker, gpus }, before, time);
@@ -582,10 +582,10 @@ impl Master {
         self.has_news |= self.workers.end_earmarks(placement.task);
         let worker = self.workers.entry(placement.node).or_default();
         worker.count_grant(&placement.requirements);
-        let holding = Holding::new(Stage::Reserved, Some(placement.task), placement.requirements, time);
+        let holding = LedgerEntry::new(LedgerStage::Reserved, Some(placement.task), placement.requirements, time);
         worker
             .ledger
-            .insert(Holder::Reserved(placement.task), Holding { gpus, limit: placement.time_limit, ..holding });
+            .insert(LedgerKey::Reserved(placement.task), LedgerEntry { gpus, limit: placement.time_limit, ..holding });
         commands.push(Command::Master(match gpus {
             GpuSet::NONE => MasterCommand::Assign { attempt, session },
             _ => MasterCommand::AssignGpus { attempt, session, gpus },

@@ -82,7 +82,7 @@ use std::collections::BTreeMap;
 
 use machine::Master;
 
-use crate::effects::{Effects, Local};
+use crate::effects::{Effects, LocalInput};
 use crate::profile::Profile;
 use crate::replica;
 use crate::state::MasterView;
@@ -127,7 +127,7 @@ impl Mastership {
             Input::End { epoch } => self.on_end(epoch, effects),
             Input::Surrender { epoch } => {
                 self.on_end(epoch, effects);
-                effects.local.push(Local::Replica(replica::Input::Surrendered { epoch }));
+                effects.local.push(LocalInput::Replica(replica::Input::Surrendered { epoch }));
             }
             Input::LinkUp { node, incarnation } => self.on_link_up(node, incarnation, effects),
             Input::LinkDown { node, incarnation } => self.on_link_down(node, incarnation),
@@ -185,7 +185,7 @@ impl Mastership {
             }
             Input::Explain { context, tasks } => {
                 let waits = self.explain(now, tasks);
-                effects.local.push(Local::Replica(replica::Input::Explained { context, waits }));
+                effects.local.push(LocalInput::Replica(replica::Input::Explained { context, waits }));
             }
             Input::Tick => {}
         }

@@ -22,7 +22,7 @@ use crate::types::NodeId;
 /// The workers that may get tasks, with or without room.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct OfferIndex {
-    listed: BTreeMap<NodeId, (WorkerOffer, Listing)>,
+    listed: BTreeMap<NodeId, (WorkerOffer, OfferEntry)>,
     groups: AllGroups,
     custom: ByAmount,
     /// The sum of the offers with each kind.
@@ -34,22 +34,22 @@ type ByAmount = BTreeMap<String, BTreeSet<(u64, NodeId)>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct AllGroups {
-    all: Group,
+    all: OfferGroup,
     named: NamedGroups,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct NamedGroups {
-    kinds: Groups,
+    kinds: OfferGroups,
     /// The groups by the name of the label, and then by its value.
-    labels: BTreeMap<String, Groups>,
+    labels: BTreeMap<String, OfferGroups>,
 }
 
-type Groups = BTreeMap<String, Group>;
+type OfferGroups = BTreeMap<String, OfferGroup>;
 
 /// The workers with one kind or one label.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Group {
+pub(super) struct OfferGroup {
     members: BTreeSet<NodeId>,
     /// The workers with room, the least loaded one first.
     pub(super) free: BTreeSet<LoadRank>,
@@ -59,7 +59,7 @@ pub(super) struct Group {
 
 /// The entry of a worker in its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Listing {
+pub(super) struct OfferEntry {
     /// `None` if it has no room.
     pub(super) load_rank: Option<LoadRank>,
     /// Its spare resources, if it has room and has any.
@@ -82,7 +82,7 @@ pub(super) struct LoadRank {
 
 impl OfferIndex {
     /// Records the offer and the load of a worker, or that it gets no tasks.
-    pub(super) fn set(&mut self, node: NodeId, new: Option<(&WorkerOffer, Listing)>) {
+    pub(super) fn set(&mut self, node: NodeId, new: Option<(&WorkerOffer, OfferEntry)>) {
         if let (Some((known, old)), Some((offer, new))) = (self.listed.get_mut(&node), &new)
             && known == *offer
         {
@@ -134,13 +134,13 @@ impl OfferIndex {
     }
 
     /// Returns the group of all workers.
-    pub(super) fn all(&self) -> &Group {
+    pub(super) fn all(&self) -> &OfferGroup {
         &self.groups.all
     }
 
     /// Returns the smallest group that contains all workers that meet these requirements. `None` if there is certainly
     /// no such worker.
-    pub(super) fn narrowest(&self, requirements: &Requirements) -> Option<&Group> {
+    pub(super) fn narrowest(&self, requirements: &Requirements) -> Option<&OfferGroup> {
         requirements.searched_labels().try_fold(self.with_kind(&requirements.kind)?, |narrowest, label| {
             Some(std::cmp::min_by_key(narrowest, self.with_label(label)?, |group| group.size()))
         })
@@ -156,22 +156,22 @@ impl OfferIndex {
         Some(of_kind.free.intersection(&of_label.free).map(|load_rank| load_rank.node))
     }
 
-    fn with_kind(&self, kind: &str) -> Option<&Group> {
+    fn with_kind(&self, kind: &str) -> Option<&OfferGroup> {
         self.groups.named.kinds.get(kind).map(|group| self.or_all(group))
     }
 
-    fn with_label(&self, (name, value): (&str, &str)) -> Option<&Group> {
+    fn with_label(&self, (name, value): (&str, &str)) -> Option<&OfferGroup> {
         self.groups.named.labels.get(name)?.get(value).map(|group| self.or_all(group))
     }
 
-    fn or_all<'a>(&'a self, group: &'a Group) -> &'a Group {
+    fn or_all<'a>(&'a self, group: &'a OfferGroup) -> &'a OfferGroup {
         if group.size() == self.all().size() { self.all() } else { group }
     }
 }
 
 impl AllGroups {
     /// Adds a worker. `other` is the offer of any other one, so it names each group that has contained all workers.
-    fn insert(&mut self, node: NodeId, offer: &WorkerOffer, listing: &Listing, other: Option<&WorkerOffer>) {
+    fn insert(&mut self, node: NodeId, offer: &WorkerOffer, listing: &OfferEntry, other: Option<&WorkerOffer>) {
         let Self { all, named } = self;
         named.change(offer, |group| _ = group.members.insert(node));
         if let Some(other) = other {
@@ -186,7 +186,7 @@ impl AllGroups {
     }
 
     /// Removes a worker. `other` is the offer of any other one.
-    fn remove(&mut self, node: NodeId, offer: &WorkerOffer, listing: &Listing, other: Option<&WorkerOffer>) {
+    fn remove(&mut self, node: NodeId, offer: &WorkerOffer, listing: &OfferEntry, other: Option<&WorkerOffer>) {
         self.reorder(node, offer, Some(listing), None);
         let Self { all, named } = self;
         all.members.remove(&node);
@@ -200,7 +200,7 @@ impl AllGroups {
         }
     }
 
-    fn reorder(&mut self, node: NodeId, offer: &WorkerOffer, old: Option<&Listing>, new: Option<&Listing>) {
+    fn reorder(&mut self, node: NodeId, offer: &WorkerOffer, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {
         self.all.reorder(node, old, new);
         // The groups of a single worker contain all workers.
         if self.all.size() == 1 {
@@ -216,7 +216,7 @@ impl AllGroups {
 
 impl NamedGroups {
     /// Does the same as [`Self::change`], but neither adds nor removes a group.
-    fn visit(&mut self, offer: &WorkerOffer, visit: impl Fn(&mut Group)) {
+    fn visit(&mut self, offer: &WorkerOffer, visit: impl Fn(&mut OfferGroup)) {
         for kind in &offer.kinds {
             if let Some(group) = self.kinds.get_mut(kind) {
                 visit(group);
@@ -230,7 +230,7 @@ impl NamedGroups {
     }
 
     /// Changes each group of an offer. It may change a group twice.
-    fn change(&mut self, offer: &WorkerOffer, change: impl Fn(&mut Group)) {
+    fn change(&mut self, offer: &WorkerOffer, change: impl Fn(&mut OfferGroup)) {
         for kind in &offer.kinds {
             change_entry(&mut self.kinds, kind, &change);
         }
@@ -240,7 +240,7 @@ impl NamedGroups {
     }
 }
 
-impl Group {
+impl OfferGroup {
     /// Returns the number of workers.
     pub(super) fn size(&self) -> usize {
         self.members.len()
@@ -251,7 +251,7 @@ impl Group {
         self.members.iter().copied()
     }
 
-    fn reorder(&mut self, node: NodeId, old: Option<&Listing>, new: Option<&Listing>) {
+    fn reorder(&mut self, node: NodeId, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {
         if let Some(load_rank) = old.and_then(|old| old.load_rank) {
             self.free.remove(&load_rank);
         }
@@ -287,11 +287,11 @@ fn sum_up(offered: &mut BTreeMap<String, Amounts>, offer: &WorkerOffer, change: 
     }
 }
 
-fn spare_of(listing: Option<&Listing>) -> Option<&Resources> {
+fn spare_of(listing: Option<&OfferEntry>) -> Option<&Resources> {
     listing?.spare.as_ref()
 }
 
-fn reorder_custom(custom: &mut ByAmount, node: NodeId, old: Option<&Listing>, new: Option<&Listing>) {
+fn reorder_custom(custom: &mut ByAmount, node: NodeId, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {
     for (name, amount) in spare_of(old).into_iter().flat_map(Resources::custom) {
         change_entry(custom, name, |workers| _ = workers.remove(&(amount, node)));
     }

@@ -14,7 +14,7 @@
 use std::time::Duration;
 
 use super::machine::Master;
-use super::worker_state::Opening;
+use super::worker_state::SessionChange;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::profile::stretch;
@@ -38,7 +38,7 @@ impl Master {
             return;
         }
         let (offer, outside, at) = (worker.offer.clone(), worker.outside(), self.clock.time(now));
-        self.decide_opening(node, Opening { incarnation, offer, outside, sent, at });
+        self.decide_opening(node, SessionChange { incarnation, offer, outside, sent, at });
     }
 
     /// Corrects the offer and the time to live of a session. It opens no session, and revives none that is about to
@@ -66,7 +66,7 @@ impl Master {
         let suits = (factor(nodes)..=factor(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
         if !suits && session.outside.is_none() && self.openings.get(&node).is_none() {
             let (incarnation, offer, at) = (session.incarnation, session.offer.clone(), self.clock.time(now));
-            self.decide_opening(node, Opening { incarnation, offer, outside: None, sent: None, at });
+            self.decide_opening(node, SessionChange { incarnation, offer, outside: None, sent: None, at });
         }
     }
 
@@ -104,7 +104,7 @@ impl Master {
                 let (incarnation, outside) = (session.incarnation, worker.outside());
                 changed.push((
                     node,
-                    Opening { incarnation, offer, outside, sent: None, at },
+                    SessionChange { incarnation, offer, outside, sent: None, at },
                     format!("{node}: {line}"),
                 ));
             }
@@ -121,7 +121,7 @@ impl Master {
         self.live_tasks.version() >= Version::V9
     }
 
-    fn decide_opening(&mut self, node: NodeId, opening: Opening) {
+    fn decide_opening(&mut self, node: NodeId, opening: SessionChange) {
         if let Some(known) = self.openings.get(&node) {
             let is_same = known.incarnation == opening.incarnation && known.offer == opening.offer;
             let is_recent = opening.at < known.at + self.profile.session;

@@ -16,20 +16,20 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
-use self::shares::Share;
-pub(super) use self::shares::{Amounts, ShareChange, Shares, TenantSums};
-use super::live_tasks::{LiveTasks, Taken, TaskClassRef, TaskRank};
-use super::turns::{Level, Turns};
+use self::shares::ShareFraction;
+pub(super) use self::shares::{Amounts, FairShares, ShareChange, TenantSums};
+use super::live_tasks::{LiveTasks, TaskClassRef, TaskRank, UnplaceableReason};
+use super::turns::{FairTurns, ShareLevel};
 use crate::mutants::{Bug, is_on};
 use crate::state::bounds::PRIORITIES_MAX;
-use crate::state::{Place, Queue, Requirements};
+use crate::state::{QueuePosition, Requirements, TaskQueue};
 use crate::types::TaskId;
 
 /// The ready tasks of one task class.
 #[derive(Clone, Copy)]
 pub(super) enum ReadyTasks<'a> {
     /// Tasks without an attempt. Those that are taken must be left out.
-    Fresh(&'a Queue, &'a BTreeMap<TaskId, Taken>),
+    Fresh(&'a TaskQueue, &'a BTreeMap<TaskId, UnplaceableReason>),
     /// Tasks that have had an attempt.
     Returned(&'a BTreeSet<TaskRank>),
 }
@@ -37,17 +37,17 @@ pub(super) enum ReadyTasks<'a> {
 /// An iterator over ready tasks in their order.
 type Ranks<'a> = Box<dyn Iterator<Item = TaskRank> + 'a>;
 
-type TimeLimits<'a> = Box<dyn Iterator<Item = (Place, Option<Duration>)> + 'a>;
+type TimeLimits<'a> = Box<dyn Iterator<Item = (QueuePosition, Option<Duration>)> + 'a>;
 
 /// The ready tasks of several task classes, in the order in which they are placed.
 #[derive(Default)]
-pub(super) struct Order<'a> {
+pub(super) struct PlacementOrder<'a> {
     queues: Vec<ClassQueue<'a>>,
     /// The next task of each task class.
-    heads: BinaryHeap<Reverse<(Head, usize)>>,
+    heads: BinaryHeap<Reverse<(QueueHead, usize)>>,
     /// The task class of the last task, with the claim of its tenant. Its next task is read only if its search stays
     /// open.
-    unread: Option<(usize, Claim)>,
+    unread: Option<(usize, ShareRank)>,
     /// True for each worker search that has no room left.
     closed: Vec<bool>,
     /// The searches in which a task was skipped.
@@ -67,10 +67,10 @@ pub(super) struct Order<'a> {
 }
 
 /// The place of the next task of a task class: its priority, the claim of its tenant, and its age.
-type Head = (Reverse<i32>, Claim, TaskId);
+type QueueHead = (Reverse<i32>, ShareRank, TaskId);
 
-/// The share and the last turn of a submitter, and then those of its tenant. In a [`Head`], it is a lower bound.
-type Claim = [(Share, u64); 2];
+/// The share and the last turn of a submitter, and then those of its tenant. In a [`QueueHead`], it is a lower bound.
+type ShareRank = [(ShareFraction, u64); 2];
 
 struct ClassQueue<'a> {
     class: TaskClassRef<'a>,
@@ -85,7 +85,7 @@ struct ClassQueue<'a> {
 
 /// The next task to place.
 #[derive(Clone, Copy)]
-pub(super) struct Next<'a> {
+pub(super) struct NextTask<'a> {
     pub(super) task: TaskId,
     pub(super) priority: i32,
     pub(super) class: TaskClassRef<'a>,
@@ -124,7 +124,7 @@ impl<'a> ReadyTasks<'a> {
     fn visit_firsts(self, visit: impl FnMut(TaskRank)) {
         match self {
             Self::Fresh(queue, taken) => {
-                let first = |place: Place| free(place, taken).or_else(|| self.with(place.0.0).next());
+                let first = |place: QueuePosition| free(place, taken).or_else(|| self.with(place.0.0).next());
                 queue.firsts().take(PRIORITIES_MAX).filter_map(first).for_each(visit);
             }
             Self::Returned(ranks) => {
@@ -150,7 +150,7 @@ impl<'a> ReadyTasks<'a> {
     }
 
     /// Returns tasks after this one with their time limits. Those with the limit of the task before may be left out.
-    fn time_limits_after(self, next: Next<'a>, live_tasks: &'a LiveTasks) -> TimeLimits<'a> {
+    fn time_limits_after(self, next: NextTask<'a>, live_tasks: &'a LiveTasks) -> TimeLimits<'a> {
         match self {
             Self::Fresh(queue, _) => Box::new(queue.time_limits_after((Reverse(next.priority), next.task))),
             Self::Returned(_) => {
@@ -169,7 +169,7 @@ impl<'a> ReadyTasks<'a> {
     }
 }
 
-impl<'a> Order<'a> {
+impl<'a> PlacementOrder<'a> {
     /// Creates the order for so many task classes.
     pub(super) fn with_capacity(queues: usize) -> Self {
         let (heads, closed) = (BinaryHeap::with_capacity(queues), Vec::with_capacity(queues));
@@ -177,7 +177,7 @@ impl<'a> Order<'a> {
     }
 
     /// Adds the tasks of a task class, with the number of their worker search.
-    pub(super) fn add(&mut self, class: TaskClassRef<'a>, search: usize, tasks: ReadyTasks<'a>, turns: &Turns) {
+    pub(super) fn add(&mut self, class: TaskClassRef<'a>, search: usize, tasks: ReadyTasks<'a>, turns: &FairTurns) {
         self.closed.resize(self.closed.len().max(search + 1), false);
         let requirements = class.requirements;
         self.has_tenants |= requirements.has_share();
@@ -190,14 +190,14 @@ impl<'a> Order<'a> {
             let lowest = if self.has_mixed_priorities() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
-            let claim = [(0, 0), (0, turns.of(Level::Tenant, requirements))];
+            let claim = [(0, 0), (0, turns.of(ShareLevel::Tenant, requirements))];
             self.heads.push(Reverse(((head.0, claim, head.2), self.queues.len())));
         }
         self.queues.push(ClassQueue { class, tasks, rest: None, looks: LOOKS_MAX, search });
     }
 
     /// Returns the next task.
-    pub(super) fn next(&mut self, turns: &Turns, shares: &Shares<'_>) -> Option<Next<'a>> {
+    pub(super) fn next(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
         let oldest = if self.has_mixed_priorities() && turns.is_for_the_oldest() { self.oldest() } else { None };
         oldest.or_else(|| self.first(turns, shares))
     }
@@ -208,7 +208,7 @@ impl<'a> Order<'a> {
     }
 
     /// Leaves out the tasks behind the last one, up to one with a shorter time limit.
-    pub(super) fn skip(&mut self, last: Next<'a>, live_tasks: &'a LiveTasks) {
+    pub(super) fn skip(&mut self, last: NextTask<'a>, live_tasks: &'a LiveTasks) {
         self.skipped.insert(last.search);
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
             ages.unread = None;
@@ -249,32 +249,32 @@ impl<'a> Order<'a> {
     }
 
     /// Returns the task with the highest priority whose submitter and tenant hold least.
-    fn first(&mut self, turns: &Turns, shares: &Shares<'_>) -> Option<Next<'a>> {
+    fn first(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
         while let Some(((priority, known, task), number)) = self.pop_head() {
             let ClassQueue { class, search, .. } = self.queues[number];
             if self.closed[search] {
                 continue;
             }
-            let standing = |level: Level| {
+            let standing = |level: ShareLevel| {
                 let share = if self.has_rivals { shares.of(level, class.requirements) } else { 0 };
                 (share, turns.of(level, class.requirements))
             };
             // Each grant is a turn of a single submitter, and would outdate the claims of all its tenants.
-            let of_submitter = if self.has_rival_submitters { standing(Level::Submitter) } else { (0, 0) };
-            let claim = [of_submitter, standing(Level::Tenant)];
+            let of_submitter = if self.has_rival_submitters { standing(ShareLevel::Submitter) } else { (0, 0) };
+            let claim = [of_submitter, standing(ShareLevel::Tenant)];
             if claim > known {
                 self.heads.push(Reverse(((priority, claim, task), number)));
                 continue;
             }
             self.unread = Some((number, claim));
             if !self.has_mixed_priorities() || self.returned.insert(task) {
-                return Some(Next { task, priority: priority.0, class, is_aged: false, search });
+                return Some(NextTask { task, priority: priority.0, class, is_aged: false, search });
             }
         }
         None
     }
 
-    fn pop_head(&mut self) -> Option<(Head, usize)> {
+    fn pop_head(&mut self) -> Option<(QueueHead, usize)> {
         if let Some((number, claim)) = self.unread.take()
             && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[number]
             && !self.closed[*search]
@@ -286,12 +286,12 @@ impl<'a> Order<'a> {
     }
 
     /// Returns the oldest task.
-    fn oldest(&mut self) -> Option<Next<'a>> {
+    fn oldest(&mut self) -> Option<NextTask<'a>> {
         let ages = self.ages.get_or_insert_with(|| Ages::of(&self.queues, &self.closed));
         while let Some((task, number, priority)) = ages.pop(&self.queues, &self.closed) {
             let ClassQueue { class, search, .. } = self.queues[number];
             if !self.closed[search] && self.returned.insert(task) {
-                return Some(Next { task, priority, class, is_aged: true, search });
+                return Some(NextTask { task, priority, class, is_aged: true, search });
             }
         }
         None
@@ -339,7 +339,7 @@ fn begin_of(priority: Reverse<i32>) -> TaskRank {
 }
 
 /// Returns the rank of a task without an attempt, unless it is taken.
-fn free((priority, task): Place, taken: &BTreeMap<TaskId, Taken>) -> Option<TaskRank> {
+fn free((priority, task): QueuePosition, taken: &BTreeMap<TaskId, UnplaceableReason>) -> Option<TaskRank> {
     (!taken.contains_key(&task) || is_on(Bug::PlacesTwice)).then_some((priority, 0, task))
 }
 

@@ -15,7 +15,7 @@
 
 use super::machine::Master;
 use super::message::ToWorker;
-use super::worker_state::Route;
+use super::worker_state::RelayNode;
 use crate::effects::Effects;
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
@@ -27,7 +27,7 @@ impl Master {
     /// Handles a message that a node sends for an outside worker.
     pub(super) fn on_outside(&mut self, now: Nanos, via: NodeId, message: FromOutside, effects: &mut Effects) {
         let FromOutside { sender: sender @ Address { worker: id, moves }, program, message } = message;
-        let route = Route { via, moves };
+        let route = RelayNode { via, moves };
         let known = self.workers.get(&id).and_then(|worker| worker.route);
         let is_hello = matches!(message, ToMaster::Hello { epoch, .. } if epoch == self.epoch) && program.is_some();
         if known != Some(route) {
@@ -92,7 +92,7 @@ impl Master {
         is_staying && known.route.is_some_and(|route| route.moves < moves)
     }
 
-    fn reroute(&mut self, id: NodeId, route: Route, effects: &mut Effects) {
+    fn reroute(&mut self, id: NodeId, route: RelayNode, effects: &mut Effects) {
         if !is_on(Bug::HearsFormerNode) {
             self.say(id, ToWorker::Unknown { epoch: self.epoch }, effects);
         }

@@ -1,7 +1,7 @@
 //! Placement: one pass over the ready tasks that chooses a worker for as many of them as possible.
 //!
 //! [`place`] takes the tasks from `order`, finds a worker for each with a [`WorkerSearch`], and returns the grants and
-//! earmarks as a [`Plan`].
+//! earmarks as a [`PlacementPlan`].
 //!
 //! # Invariants
 //!
@@ -37,18 +37,18 @@ use std::time::Duration;
 
 use super::candidates::{Candidates, ClusterView, WorkerSearch};
 use super::filter::{PlacementRequest, Trial};
-use super::live_tasks::{Stage, TIMEOUT, TaskClassRef, trial};
+use super::live_tasks::{LiveStage, TIMEOUT, TaskClassRef, trial};
 use super::message::IncomingTask;
-use super::order::{Order, ReadyTasks, Shares};
+use super::order::{FairShares, PlacementOrder, ReadyTasks};
 use super::resources::{KeptPlaces, Overtaking, WaitingTask};
-use super::turns::Turns;
+use super::turns::FairTurns;
 use super::worker_searches::WorkerSearches;
 use crate::state::{GpuSet, Requirements, Resources};
 use crate::types::{NodeId, SessionId, TaskId};
 
 /// A task and the worker that gets it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Placement {
+pub(super) struct TaskPlacement {
     pub(super) task: TaskId,
     pub(super) requirements: Requirements,
     pub(super) time_limit: Option<Duration>,
@@ -57,7 +57,7 @@ pub(super) struct Placement {
     pub(super) gpus: GpuSet,
 }
 
-impl Placement {
+impl TaskPlacement {
     /// Takes a slot of a worker for a task.
     fn take<'a>(
         candidates: &mut Candidates<'a>,
@@ -80,31 +80,31 @@ impl Placement {
 
 /// The decisions of one placement.
 #[derive(Default)]
-pub(super) struct Plan<'a> {
-    pub(super) placements: Vec<Placement>,
+pub(super) struct PlacementPlan<'a> {
+    pub(super) placements: Vec<TaskPlacement>,
     pub(super) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
     pub(super) kept_places: KeptPlaces<'a>,
 }
 
 /// The ready tasks of a task class, with the number of their worker search.
-type Queue<'a> = (TaskClassRef<'a>, usize, ReadyTasks<'a>);
+type ReadyQueue<'a> = (TaskClassRef<'a>, usize, ReadyTasks<'a>);
 
 /// Places at most `limit` ready tasks.
-pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut Turns, limit: usize) -> Plan<'a> {
+pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: usize) -> PlacementPlan<'a> {
     if !cluster.live_tasks.has_queues() {
-        return Plan::default();
+        return PlacementPlan::default();
     }
     let mut candidates = Candidates::new(cluster);
     if !candidates.has_room() {
-        return Plan::default();
+        return PlacementPlan::default();
     }
     let mut placements = isolate(cluster, &mut candidates, limit);
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
     let (queues, mut searches) = ready_queues(&mut candidates, turns);
     if !searches.may_have_room(&mut candidates) {
-        return Plan { placements, ..Plan::default() };
+        return PlacementPlan { placements, ..PlacementPlan::default() };
     }
-    let (mut order, mut overtaking) = (Order::with_capacity(queues.len()), Overtaking::default());
+    let (mut order, mut overtaking) = (PlacementOrder::with_capacity(queues.len()), Overtaking::default());
     for (class, number, tasks) in queues {
         order.add(class, number, tasks, turns);
         // Each look at a next task costs a search in its queue. Without room, only an earmark is worth that.
@@ -112,7 +112,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut Turns, limit: usiz
             order.close(number);
         }
     }
-    let mut shares = Shares::new(cluster);
+    let mut shares = FairShares::new(cluster);
     while placements.len() < limit
         && candidates.has_room()
         && let Some(mut next) = order.next(turns, &shares)
@@ -143,7 +143,13 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut Turns, limit: usiz
             picked = pick(&mut candidates);
         }
         if let Some(node) = picked {
-            placements.push(Placement::take(&mut candidates, node, next.task, next.priority, next.class.requirements));
+            placements.push(TaskPlacement::take(
+                &mut candidates,
+                node,
+                next.task,
+                next.priority,
+                next.class.requirements,
+            ));
             if order.has_rivals() {
                 shares.take(next.class.requirements);
             }
@@ -169,7 +175,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut Turns, limit: usiz
             break;
         }
     }
-    Plan { placements, earmarks: overtaking.earmarks, kept_places: overtaking.kept_places }
+    PlacementPlan { placements, earmarks: overtaking.earmarks, kept_places: overtaking.kept_places }
 }
 
 /// Returns the worker for a task, if one has room.
@@ -201,7 +207,10 @@ fn may_prefetch<'a>(
 }
 
 /// Returns the queues that this placement visits, and their worker searches.
-fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<Queue<'a>>, WorkerSearches<'a>) {
+fn ready_queues<'a>(
+    candidates: &mut Candidates<'a>,
+    turns: &mut FairTurns,
+) -> (Vec<ReadyQueue<'a>>, WorkerSearches<'a>) {
     let ready = candidates.cluster_view().live_tasks.ready(&candidates.sample_offers(), turns.begin());
     let (count, _) = ready.size_hint();
     let (mut queues, mut searches, mut number) = (Vec::with_capacity(count), WorkerSearches::new(count), 0);
@@ -233,7 +242,7 @@ fn ready_queues<'a>(candidates: &mut Candidates<'a>, turns: &mut Turns) -> (Vec<
 }
 
 /// Places at most `limit` tasks that have collected their earmarked resources.
-pub(super) fn place_earmarked(cluster: ClusterView<'_>, limit: usize) -> Vec<Placement> {
+pub(super) fn place_earmarked(cluster: ClusterView<'_>, limit: usize) -> Vec<TaskPlacement> {
     if cluster.workers.collected().next().is_none() {
         return Vec::new();
     }
@@ -244,7 +253,7 @@ pub(super) fn place_earmarked(cluster: ClusterView<'_>, limit: usize) -> Vec<Pla
     let placed = collected.into_values().filter_map(|(node, task @ WaitingTask { id, priority, requirements })| {
         let may_start = cluster.live_tasks.is_ready(task) && candidates.jobs.has(requirements.job);
         (may_start && candidates.admit(&PlacementRequest::collecting(*id, requirements, &candidates), node).is_ok())
-            .then(|| Placement::take(&mut candidates, node, *id, *priority, requirements))
+            .then(|| TaskPlacement::take(&mut candidates, node, *id, *priority, requirements))
     });
     placed.take(limit).collect()
 }
@@ -292,7 +301,11 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
 /// began, and everything else has run there for a while, the suspect is the cause. So it waits for a worker on which
 /// nothing has just begun. If there is none, the least loaded one gets nothing more until that is so. All of this
 /// concerns at most half of the workers that could run suspects at a time.
-pub(super) fn isolate<'a>(cluster: ClusterView<'a>, candidates: &mut Candidates<'a>, limit: usize) -> Vec<Placement> {
+pub(super) fn isolate<'a>(
+    cluster: ClusterView<'a>,
+    candidates: &mut Candidates<'a>,
+    limit: usize,
+) -> Vec<TaskPlacement> {
     let mut placements = Vec::new();
     if cluster.live_tasks.suspects().is_empty() {
         return placements;
@@ -301,9 +314,9 @@ pub(super) fn isolate<'a>(cluster: ClusterView<'a>, candidates: &mut Candidates<
     let mut on_trial = BTreeSet::new();
     for item in cluster.live_tasks.suspects().iter().filter_map(|&task| cluster.live_tasks.item(task)) {
         let (node, since) = match item.stage {
-            Stage::Granted(grant, _) => (grant.node, grant.since),
-            Stage::Reserved(node) => (node, cluster.now),
-            Stage::Waiting(_) | Stage::Ready(_) => continue,
+            LiveStage::Granted(grant, _) => (grant.node, grant.since),
+            LiveStage::Reserved(node) => (node, cluster.now),
+            LiveStage::Waiting(_) | LiveStage::Ready(_) => continue,
         };
         let trial = trial(item.task.failure_history.as_deref());
         if since + trial <= cluster.now || !on_trial.insert(node) {
@@ -328,7 +341,7 @@ pub(super) fn isolate<'a>(cluster: ClusterView<'a>, candidates: &mut Candidates<
             if placements.len() >= limit || cluster.count_new(node) > 0 {
                 return placements;
             }
-            placements.push(Placement::take(candidates, node, task, priority, search.requirements()));
+            placements.push(TaskPlacement::take(candidates, node, task, priority, search.requirements()));
         }
     }
     placements

@@ -9,8 +9,8 @@
 use super::live_tasks::DispatchState;
 use super::machine::Master;
 use super::message::{Lease, ToWorker, WorkerRenewal};
-use super::worker_state::{Opening, Report, Route};
-use crate::effects::{Effects, Event, Local};
+use super::worker_state::{RelayNode, SessionChange, WorkerReport};
+use crate::effects::{Effects, Event, LocalInput};
 use crate::message::Body;
 use crate::replica;
 use crate::state::bounds::check_offer;
@@ -44,8 +44,8 @@ impl Master {
 
     /// Handles the hello of a worker. Its attempts are dispatched after the welcome. If its session has ended by its
     /// own clock, it could only hand them back before.
-    pub(super) fn on_hello(&mut self, now: Nanos, report: &Report, offer: WorkerOffer, effects: &mut Effects) {
-        let &Report { node, incarnation, sent, .. } = report;
+    pub(super) fn on_hello(&mut self, now: Nanos, report: &WorkerReport, offer: WorkerOffer, effects: &mut Effects) {
+        let &WorkerReport { node, incarnation, sent, .. } = report;
         if let Err(why) = check_offer(&offer) {
             return self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
         }
@@ -78,12 +78,12 @@ impl Master {
     pub(super) fn on_renew(
         &mut self,
         now: Nanos,
-        report: &Report,
+        report: &WorkerReport,
         session: SessionId,
         seen: Fence,
         effects: &mut Effects,
     ) {
-        let &Report { node, incarnation, sent, .. } = report;
+        let &WorkerReport { node, incarnation, sent, .. } = report;
         let worker = self.workers.entry(node).or_default();
         if worker.session_of(incarnation).is_none_or(|own| own.session != session) {
             self.send(node, ToWorker::Unknown { epoch: self.epoch }, effects);
@@ -125,7 +125,7 @@ impl Master {
         self.open(session);
         self.has_news = true;
         self.has_faults_to_note = true;
-        let Some(&Opening { incarnation: wanted, sent, at, .. }) = self.openings.get(&node) else { return };
+        let Some(&SessionChange { incarnation: wanted, sent, at, .. }) = self.openings.get(&node) else { return };
         let is_this = wanted == incarnation && self.openings.get(&node).is_some_and(|opening| opening.offer == offer);
         if wanted < incarnation || is_this {
             self.openings.remove(&node);
@@ -202,7 +202,7 @@ impl Master {
             }
         }
         if !renewals.is_empty() {
-            effects.local.push(Local::Replica(replica::Input::Renew { epoch: self.epoch, renewals }));
+            effects.local.push(LocalInput::Replica(replica::Input::Renew { epoch: self.epoch, renewals }));
         }
     }
 
@@ -210,7 +210,7 @@ impl Master {
         self.sessions.insert(session.session, session.node);
         let worker = self.workers.entry(session.node).or_default();
         if worker.route.is_none_or(|route| route.moves < session.incarnation) {
-            worker.route = session.outside.as_ref().map(|it| Route { via: it.via, moves: session.incarnation });
+            worker.route = session.outside.as_ref().map(|it| RelayNode { via: it.via, moves: session.incarnation });
         }
         // The replica may have confirmed renewals that come later in the log.
         if let Some(known) = worker.session.as_ref().filter(|known| known.session == session.session) {
@@ -236,7 +236,7 @@ impl Master {
     /// Sends a message to the worker of a node, or to the node of an outside worker.
     pub(super) fn send(&self, worker: NodeId, message: ToWorker, effects: &mut Effects) {
         match self.workers.get(&worker).and_then(|known| known.route) {
-            Some(Route { via, moves }) => effects.send(via, Body::ToOutside(Address { worker, moves }, message)),
+            Some(RelayNode { via, moves }) => effects.send(via, Body::ToOutside(Address { worker, moves }, message)),
             None => effects.send(worker, message),
         }
     }

@@ -6,7 +6,7 @@
 //! * The master proposes a stop only after the attempt's own worker has confirmed it. A report that merely omits the
 //!   attempt is not a confirmation, because the dispatch may still be in flight.
 
-use super::ledger::{Holder, Holding, Stage};
+use super::ledger::{LedgerEntry, LedgerKey, LedgerStage};
 use super::machine::Master;
 use super::message::ToWorker;
 use crate::effects::Effects;
@@ -29,7 +29,10 @@ impl Master {
             && let Some(worker) = self.workers.get_mut(&stopping.node)
         {
             let (task, requirements) = (stopping.attempt.task, Requirements { resources, ..Requirements::default() });
-            worker.ledger.insert(Holder::Attempt(fence), Holding::new(Stage::Stopping, Some(task), requirements, now));
+            worker.ledger.insert(
+                LedgerKey::Attempt(fence),
+                LedgerEntry::new(LedgerStage::Stopping, Some(task), requirements, now),
+            );
         }
     }
 
@@ -53,9 +56,9 @@ impl Master {
         if let Some(stopping) = self.stopping.remove(&fence) {
             self.stopping_at.remove(&(stopping.node, fence));
             if let Some(worker) = self.workers.get_mut(&stopping.node)
-                && worker.ledger.stage(fence) == Some(Stage::Stopping)
+                && worker.ledger.stage(fence) == Some(LedgerStage::Stopping)
             {
-                self.has_news |= worker.ledger.remove(Holder::Attempt(fence)).is_some_and(|it| it.has_resources());
+                self.has_news |= worker.ledger.remove(LedgerKey::Attempt(fence)).is_some_and(|it| it.has_resources());
             }
         }
         self.stops.remove(&(task, fence));

@@ -14,7 +14,7 @@ use crate::state::bounds::AGED_EVERY;
 
 /// The two levels at which slots are shared.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Level {
+pub(super) enum ShareLevel {
     /// All tasks of a submitter.
     Submitter,
     /// The tasks of a submitter that have one tenant. Each job is a tenant, unless its tasks name another.
@@ -23,7 +23,7 @@ pub(super) enum Level {
 
 /// The turns under one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Turns {
+pub(super) struct FairTurns {
     /// The number of placements since an old task had its turn. Placements among tasks of one priority do not
     /// count.
     placed: u8,
@@ -44,7 +44,7 @@ struct SubmitterTurns {
     tenants: BTreeMap<String, u64>,
 }
 
-impl Turns {
+impl FairTurns {
     /// Returns true if the next placement is for the oldest task.
     pub(super) fn is_for_the_oldest(&self) -> bool {
         self.placed + 1 >= AGED_EVERY
@@ -56,16 +56,16 @@ impl Turns {
     }
 
     /// Returns the last turn of the submitter or of the tenant of such a task. The lowest turn goes first.
-    pub(super) fn of(&self, level: Level, requirements: &Requirements) -> u64 {
+    pub(super) fn of(&self, level: ShareLevel, requirements: &Requirements) -> u64 {
         find(&self.submitters, &requirements.submitter).map_or(0, |turns| match level {
-            Level::Submitter => turns.last,
-            Level::Tenant => find(&turns.tenants, &requirements.tenant).copied().unwrap_or(0),
+            ShareLevel::Submitter => turns.last,
+            ShareLevel::Tenant => find(&turns.tenants, &requirements.tenant).copied().unwrap_or(0),
         })
     }
 
     /// Records that such a task was placed.
     pub(super) fn take(&mut self, requirements @ Requirements { submitter, tenant, .. }: &Requirements) {
-        let earlier = self.of(Level::Tenant, requirements);
+        let earlier = self.of(ShareLevel::Tenant, requirements);
         let names = self.order.remove(&earlier).unwrap_or_else(|| (submitter.clone(), tenant.clone()));
         if self.order.len() >= TENANTS_MAX {
             self.forget_first();
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn the_tenant_whose_turn_is_longest_ago_is_forgotten_first() {
-        let mut turns = Turns::default();
+        let mut turns = FairTurns::default();
         let task = |tenant: &str| Requirements::default().for_tenant(Some(tenant));
         let first = Requirements { submitter: "ada".into(), ..task("0") };
         turns.take(&first);
@@ -129,8 +129,8 @@ mod tests {
         }
         turns.take(&task("0"));
         turns.take(&task("new"));
-        let turn = |tenant| turns.of(Level::Tenant, &task(tenant));
-        assert_eq!((turns.of(Level::Submitter, &first), turn("1"), turn("2")), (0, 0, 4));
+        let turn = |tenant| turns.of(ShareLevel::Tenant, &task(tenant));
+        assert_eq!((turns.of(ShareLevel::Submitter, &first), turn("1"), turn("2")), (0, 0, 4));
         assert!(turn("0") < turn("new"));
         assert_eq!((turns.submitters.len(), turns.submitters[""].tenants.len()), (1, TENANTS_MAX));
         assert_eq!(turns.order.len(), TENANTS_MAX);
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn lists_that_are_too_long_are_visited_from_end_to_end() {
-        let mut turns = Turns::default();
+        let mut turns = FairTurns::default();
         for (ends, begin) in [("c x", "c"), ("f x", "f"), ("c x", "x"), ("c", "c"), ("", "c")] {
             turns.move_on(ends.split_whitespace());
             assert_eq!(turns.begin(), begin, "{ends}");

@@ -8,9 +8,9 @@ use super::live_tasks::TaskClassRef;
 use crate::state::Requirements;
 
 /// The searches of the task classes that a placement visits.
-pub(super) struct WorkerSearches<'a>(Vec<Entry<'a>>);
+pub(super) struct WorkerSearches<'a>(Vec<SearchEntry<'a>>);
 
-enum Entry<'a> {
+enum SearchEntry<'a> {
     Deferred(TaskClassRef<'a>),
     Open(Box<WorkerSearch<'a>>),
     /// No worker has room. That lasts, because loads only grow during a placement.
@@ -25,33 +25,33 @@ impl<'a> WorkerSearches<'a> {
 
     /// Adds the search for a task class, and returns its number.
     pub(super) fn add(&mut self, class: TaskClassRef<'a>) -> usize {
-        self.0.push(Entry::Deferred(class));
+        self.0.push(SearchEntry::Deferred(class));
         self.0.len() - 1
     }
 
     /// Returns a search, unless it is closed or has no workers.
     pub(super) fn get(&mut self, number: usize, candidates: &mut Candidates<'a>) -> Option<&mut WorkerSearch<'a>> {
         let entry = self.0.get_mut(number)?;
-        if let Entry::Deferred(class) = *entry {
+        if let SearchEntry::Deferred(class) = *entry {
             let search =
                 if candidates.may_cover(class.requirements) { WorkerSearch::new(class, candidates) } else { None };
-            *entry = search.map_or(Entry::Closed, |search| Entry::Open(Box::new(search)));
+            *entry = search.map_or(SearchEntry::Closed, |search| SearchEntry::Open(Box::new(search)));
         }
-        if let Entry::Open(search) = entry { Some(search) } else { None }
+        if let SearchEntry::Open(search) = entry { Some(search) } else { None }
     }
 
     /// Restarts a search for a task with another time limit, which other workers may admit.
     pub(super) fn adapt(&mut self, number: usize, class: TaskClassRef<'a>) {
         match self.0.get_mut(number) {
-            Some(Entry::Open(search)) if search.class().time_limit == class.time_limit => {}
-            Some(Entry::Closed) | None => {}
-            Some(entry) => *entry = Entry::Deferred(class),
+            Some(SearchEntry::Open(search)) if search.class().time_limit == class.time_limit => {}
+            Some(SearchEntry::Closed) | None => {}
+            Some(entry) => *entry = SearchEntry::Deferred(class),
         }
     }
 
     pub(super) fn close(&mut self, number: usize) {
         if let Some(entry) = self.0.get_mut(number) {
-            *entry = Entry::Closed;
+            *entry = SearchEntry::Closed;
         }
     }
 
@@ -76,7 +76,7 @@ impl<'a> WorkerSearches<'a> {
     }
 }
 
-impl<'a> Entry<'a> {
+impl<'a> SearchEntry<'a> {
     fn requirements(&self) -> Option<&'a Requirements> {
         match self {
             Self::Deferred(class) => Some(class.requirements),

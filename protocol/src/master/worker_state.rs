@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use super::ledger::Ledger;
+use super::ledger::WorkerLedger;
 use crate::state::{NodeSession, Outside, Program, WorkerOffer};
 use crate::types::{ClusterTime, Fence, Incarnation, Nanos, NodeId, SessionId};
 use crate::worker::Held;
@@ -19,7 +19,7 @@ pub(super) struct WorkerState {
     /// Its session, if it has one.
     pub(super) session: Option<NodeSession>,
     /// The way to an outside worker. `None` for the worker of a node.
-    pub(super) route: Option<Route>,
+    pub(super) route: Option<RelayNode>,
     /// The process of an outside worker, from its last `Hello`.
     pub(super) program: Option<Program>,
     /// True if messages can reach it.
@@ -34,7 +34,7 @@ pub(super) struct WorkerState {
     pub(super) is_dead: bool,
     /// True if it has handed back an attempt since its last report, because it had no room.
     pub(super) is_full: bool,
-    pub(super) ledger: Ledger,
+    pub(super) ledger: WorkerLedger,
     /// The number of hooks that it has got since its last other task.
     pub(super) hooks_in_a_row: u64,
     /// Grants whose dispatch found no room on the current link.
@@ -49,7 +49,7 @@ pub(super) struct WorkerState {
 
 /// The node that speaks for an outside worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Route {
+pub(super) struct RelayNode {
     pub(super) via: NodeId,
     /// The number of the worker's moves until it came there.
     pub(super) moves: Incarnation,
@@ -57,7 +57,7 @@ pub(super) struct Route {
 
 /// A session to open, or a change of an open one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Opening {
+pub(super) struct SessionChange {
     pub(super) incarnation: Incarnation,
     pub(super) offer: WorkerOffer,
     /// `None` for the worker of a node.
@@ -70,7 +70,7 @@ pub(super) struct Opening {
 
 /// The facts that every report of a worker contains.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Report {
+pub(super) struct WorkerReport {
     pub(super) node: NodeId,
     pub(super) incarnation: Incarnation,
     /// All attempts that it holds.

@@ -12,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use super::filter::{DepthRoom, Flapping, ResourceHolders};
-use super::ledger::Stage;
-use super::offer_index::{Listing, LoadRank, OfferIndex};
+use super::ledger::LedgerStage;
+use super::offer_index::{LoadRank, OfferEntry, OfferIndex};
 use super::order::TenantSums;
-use super::resources::{Earmarks, Outlook, WaitingTask};
+use super::resources::{Earmarks, ResourceForecast, WaitingTask};
 use super::worker_state::WorkerState;
 use crate::state::{Pauses, Resources};
 use crate::types::{ClusterTime, NodeId, TaskId};
@@ -32,7 +32,7 @@ pub(super) struct WorkerTable {
     version: Option<Version>,
     workers: BTreeMap<NodeId, WorkerState>,
     changed: BTreeSet<NodeId>,
-    indexed: BTreeMap<NodeId, Keys>,
+    indexed: BTreeMap<NodeId, IndexKeys>,
     offers: OfferIndex,
     deadlines: BTreeSet<(ClusterTime, NodeId)>,
     /// The outside workers, by the nodes that speak for them.
@@ -53,7 +53,7 @@ pub(super) struct WorkerTable {
 
 /// The values under which a worker is indexed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-struct Keys {
+struct IndexKeys {
     deadline: Option<ClusterTime>,
     via: Option<NodeId>,
     renewal: Option<Renewal>,
@@ -251,7 +251,7 @@ impl WorkerTable {
     }
 
     fn index_keys(&mut self, node: NodeId) {
-        let new = self.workers.get(&node).map(Keys::of);
+        let new = self.workers.get(&node).map(IndexKeys::of);
         let old = match new {
             Some(keys) => self.indexed.insert(node, keys),
             None => self.indexed.remove(&node),
@@ -270,7 +270,7 @@ impl WorkerTable {
         {
             self.earmarks.update(
                 node,
-                &Outlook::new(&session.offer, ledger, &[]),
+                &ResourceForecast::new(&session.offer, ledger, &[]),
                 &ResourceHolders::new(&session.offer, ledger),
             );
         }
@@ -281,7 +281,7 @@ impl WorkerTable {
             }
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
             let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
-            let mut listing = Listing { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
+            let mut listing = OfferEntry { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
             if self.indexes_resources && listing.load_rank.is_some() {
                 let spare = self.earmarks.spare_resources(node, offer.free_beside(worker.ledger.resources()));
                 listing.spare = Some(spare).filter(|spare| !spare.is_empty());
@@ -298,7 +298,7 @@ impl WorkerTable {
         let listed = self.workers.get(&node).filter(|worker| worker.has_extra_slot()).and_then(|worker| {
             let offer = self.offers.offer(node)?;
             let spare = self.earmarks.spare_resources(node, offer.free_beside(worker.ledger.resources()));
-            Some((offer, Listing { load_rank: None, spare: Some(spare) }))
+            Some((offer, OfferEntry { load_rank: None, spare: Some(spare) }))
         });
         index.set(node, listed);
     }
@@ -312,7 +312,7 @@ impl Deref for WorkerTable {
     }
 }
 
-impl Keys {
+impl IndexKeys {
     fn of(worker: &WorkerState) -> Self {
         let deadline = worker.session.as_ref().map(|session| session.deadline);
         let stage = if worker.proposed.is_some() { Renewal::Deferred } else { Renewal::Due };
@@ -321,7 +321,7 @@ impl Keys {
             deadline,
             via: worker.route.map(|route| route.via),
             renewal,
-            reserved: worker.ledger.count(Stage::Reserved),
+            reserved: worker.ledger.count(LedgerStage::Reserved),
         }
     }
 }

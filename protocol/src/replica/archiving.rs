@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::Replica;
-use super::batch::Waiter;
+use super::batch::WaitingRequest;
 use crate::archive::{
-    ArchiveCommand, ArchiveRead, ArchiveSettings, ArchiveStats, Holders, Losses, Message, Question, Report, View, Work,
+    ArchiveCommand, ArchiveHolders, ArchiveRead, ArchiveSettings, ArchiveStats, ArchiveWork, Losses, Message,
+    PendingArchiveRead, ReplicaView, Report,
 };
 use crate::client::Denied;
 use crate::effects::{Effects, Part};
@@ -27,9 +28,9 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Archiving {
     /// The work that the caller has not taken yet. `None` if this node has no archiver.
-    work: Option<Vec<Work>>,
+    work: Option<Vec<ArchiveWork>>,
     /// The stamp of the catalog, the quota and the nodes that the archiver was told last.
-    told: Option<((u64, u64), Holders)>,
+    told: Option<((u64, u64), ArchiveHolders)>,
     /// The losses that the archiver of this node has found.
     losses: Losses,
     /// The report of this node, and those that it has got as the leader of `epoch`.
@@ -52,7 +53,7 @@ impl Replica {
     }
 
     /// Returns the work for the archiver since the last call.
-    pub fn take_archive_work(&mut self) -> Vec<Work> {
+    pub fn take_archive_work(&mut self) -> Vec<ArchiveWork> {
         let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
         let master =
             self.known_master.map(|it| it.node).filter(|_| is_dismissed && self.state.version() >= Version::V11);
@@ -64,18 +65,22 @@ impl Replica {
                 == ((catalog.stamp(), quota), &roster.voters, &roster.learners, is_dismissed, master)
         });
         if !is_told {
-            let holders =
-                Holders { voters: roster.voters.clone(), learners: roster.learners.clone(), is_dismissed, master };
+            let holders = ArchiveHolders {
+                voters: roster.voters.clone(),
+                learners: roster.learners.clone(),
+                is_dismissed,
+                master,
+            };
             self.archiving.told = Some(((catalog.stamp(), quota), holders.clone()));
-            work.push(Work::Follow(Box::new(View { catalog: catalog.clone(), holders, quota })));
+            work.push(ArchiveWork::Follow(Box::new(ReplicaView { catalog: catalog.clone(), holders, quota })));
         }
         std::mem::take(work)
     }
 
-    pub(super) fn ask_archive(&mut self, waiter: Waiter, read: ArchiveRead, effects: &mut Effects) {
-        let question = Question { read, origin: waiter.origin, from: waiter.from, leader: self.leader() };
+    pub(super) fn ask_archive(&mut self, waiter: WaitingRequest, read: ArchiveRead, effects: &mut Effects) {
+        let question = PendingArchiveRead { read, origin: waiter.origin, from: waiter.from, leader: self.leader() };
         match &mut self.archiving.work {
-            Some(work) => work.push(Work::Read(Box::new(question))),
+            Some(work) => work.push(ArchiveWork::Read(Box::new(question))),
             None => self.respond(waiter, Err(Denied::NotMaster), effects),
         }
     }
@@ -97,7 +102,9 @@ impl Replica {
                 self.archiving.due_at = Nanos(0);
             }
             Message::Losses(losses) if from == self.node => self.archiving.losses = losses,
-            message => self.archiving.work.iter_mut().for_each(|work| work.push(Work::Message(from, message.clone()))),
+            message => {
+                self.archiving.work.iter_mut().for_each(|work| work.push(ArchiveWork::Message(from, message.clone())))
+            }
         }
     }
 

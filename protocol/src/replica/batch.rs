@@ -14,7 +14,7 @@ use crate::wire::{self, WireError};
 
 /// A request that waits for an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Waiter {
+pub(super) struct WaitingRequest {
     /// The origin of the request.
     pub(super) origin: Origin,
     /// The receiver of the answer: the client itself, or the node that forwarded the request.
@@ -27,31 +27,31 @@ pub(super) struct Placed {
     /// The place, counted from zero.
     pub(super) place: usize,
     /// The waiting request.
-    pub(super) waiter: Waiter,
+    pub(super) waiter: WaitingRequest,
     /// The session and sequence number of the command, if it is the write of a client.
     pub(super) write: Option<(SessionId, Seq)>,
 }
 
 /// Commands that wait for their entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Batch {
+pub(super) struct CommandBatch {
     /// Commands that keep sessions and nodes alive, and decisions of the master. They go first, also while the log
     /// takes no others.
-    urgent: Lane,
+    urgent: PriorityLane,
     /// Operations of clients, and grants for tasks that they submit.
-    asked: Lane,
+    asked: PriorityLane,
 }
 
 /// Commands of one priority, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Lane {
-    waiting: VecDeque<(Command, usize, Option<Waiter>)>,
+struct PriorityLane {
+    waiting: VecDeque<(Command, usize, Option<WaitingRequest>)>,
     bytes: usize,
 }
 
 /// The content of one entry.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct EntryContents {
     /// The encoded commands.
     pub(super) payload: Bytes,
     /// The number of these commands.
@@ -85,9 +85,14 @@ pub(super) enum Full {
     },
 }
 
-impl Batch {
+impl CommandBatch {
     /// Adds a command, and the request that waits for its answer. The cluster version limits its size.
-    pub(super) fn push(&mut self, command: Command, waiter: Option<Waiter>, version: Version) -> Result<(), Full> {
+    pub(super) fn push(
+        &mut self,
+        command: Command,
+        waiter: Option<WaitingRequest>,
+        version: Version,
+    ) -> Result<(), Full> {
         let size = size_of(&command);
         let limit = match &command {
             Command::Client { operation, .. } => max_command(operation, version),
@@ -109,7 +114,7 @@ impl Batch {
     }
 
     /// Returns the requests that wait for this write.
-    pub(super) fn waiters_of(&mut self, write: (SessionId, Seq)) -> impl Iterator<Item = &mut Waiter> {
+    pub(super) fn waiters_of(&mut self, write: (SessionId, Seq)) -> impl Iterator<Item = &mut WaitingRequest> {
         let same = self.asked.waiting.iter_mut().filter(move |(command, ..)| write_of(command) == Some(write));
         same.filter_map(|(.., waiter)| waiter.as_mut())
     }
@@ -129,7 +134,7 @@ impl Batch {
 
     /// Takes the commands for one entry, which begins with `date` and `renewal`. While the log has no room, it takes
     /// only urgent ones.
-    pub(super) fn take(&mut self, date: Option<Command>, renewal: Option<Command>, has_room: bool) -> Taken {
+    pub(super) fn take(&mut self, date: Option<Command>, renewal: Option<Command>, has_room: bool) -> EntryContents {
         let mut taken = renewal.as_ref().map_or(0, size_of);
         let urgent = self.urgent.count_fitting(&mut taken);
         let asked = if has_room { self.asked.count_fitting(&mut taken) } else { 0 };
@@ -156,21 +161,21 @@ impl Batch {
         let ttls = self.urgent.waiting.range(..urgent).filter_map(|(command, ..)| ttl_set_by(command)).collect();
         self.urgent.remove_first(urgent);
         self.asked.remove_first(asked);
-        Taken { payload: Bytes::from(payload), commands, proposed, ttls }
+        EntryContents { payload: Bytes::from(payload), commands, proposed, ttls }
     }
 
     /// Removes all commands and returns the requests that waited for them.
-    pub(super) fn clear(&mut self) -> Vec<Waiter> {
+    pub(super) fn clear(&mut self) -> Vec<WaitingRequest> {
         let Self { urgent, asked } = std::mem::take(self);
         urgent.waiting.into_iter().chain(asked.waiting).filter_map(|(_, _, waiter)| waiter).collect()
     }
 
-    fn lanes(&self, has_room: bool) -> impl Iterator<Item = &Lane> {
+    fn lanes(&self, has_room: bool) -> impl Iterator<Item = &PriorityLane> {
         [Some(&self.urgent), has_room.then_some(&self.asked)].into_iter().flatten()
     }
 }
 
-impl Lane {
+impl PriorityLane {
     /// Returns how many of the first commands fit into an entry with `taken` bytes, and adds their sizes to these. The
     /// first command of an entry always fits.
     fn count_fitting(&self, taken: &mut usize) -> usize {
@@ -282,13 +287,13 @@ mod tests {
         }
     }
 
-    fn waiter(number: u64) -> Waiter {
-        Waiter { origin: Origin { node: NodeId(1), number, turn: 1 }, from: NodeId(1) }
+    fn waiter(number: u64) -> WaitingRequest {
+        WaitingRequest { origin: Origin { node: NodeId(1), number, turn: 1 }, from: NodeId(1) }
     }
 
     #[test]
     fn a_command_goes_alone_while_the_store_is_idle_and_gathers_while_it_is_busy() {
-        let mut batch = Batch::default();
+        let mut batch = CommandBatch::default();
         batch.push(put(10), Some(waiter(1)), Version::NEWEST).unwrap();
         assert!(batch.is_ready(false, true));
         assert!(!batch.is_ready(true, true));
@@ -298,11 +303,11 @@ mod tests {
 
     #[test]
     fn an_entry_is_cut_at_its_size_but_holds_one_command_of_any() {
-        let mut batch = Batch::default();
+        let mut batch = CommandBatch::default();
         for number in 0..4 {
             batch.push(put(ENTRY_SIZE - 1000), Some(waiter(number)), Version::NEWEST).unwrap();
         }
-        let Taken { payload, proposed, .. } = batch.take(None, None, true);
+        let EntryContents { payload, proposed, .. } = batch.take(None, None, true);
         assert_eq!(decode(&payload).unwrap().len(), 1);
         assert_eq!(proposed.waiters, [Placed { place: 0, waiter: waiter(0), write: write_of(&put(0)) }]);
         assert_eq!(batch.clear(), [waiter(1), waiter(2), waiter(3)]);
@@ -314,27 +319,27 @@ mod tests {
         let renew = || Command::Renew { sessions: vec![SessionId(1)] };
         let ticket = Ticket { client: SessionId(1), seq: Seq(1), place: 0 };
         let grant = Command::Master(MasterCommand::AssignSubmitted { ticket, session: SessionId(2) });
-        let mut batch = Batch::default();
+        let mut batch = CommandBatch::default();
         while batch.push(put(1024 * 1024), Some(waiter(1)), Version::NEWEST).is_ok() {}
         assert!(!batch.is_ready(false, false), "it waits for room");
         batch.push(grant, None, Version::NEWEST).unwrap();
         batch.push(renew(), Some(waiter(2)), Version::NEWEST).unwrap();
         assert!(batch.is_ready(false, false));
-        let Taken { payload, proposed, .. } = batch.take(None, None, false);
+        let EntryContents { payload, proposed, .. } = batch.take(None, None, false);
         assert_eq!(decode(&payload).unwrap(), [renew()]);
         assert_eq!(
             proposed,
             Proposed { waiters: vec![Placed { place: 0, waiter: waiter(2), write: None }], has_decisions: false }
         );
         batch.push(renew(), None, Version::NEWEST).unwrap();
-        let Taken { payload, proposed, .. } = batch.take(None, None, true);
+        let EntryContents { payload, proposed, .. } = batch.take(None, None, true);
         assert_eq!(decode(&payload).unwrap(), [renew()], "a large one goes alone");
         assert!(proposed.has_decisions);
     }
 
     #[test]
     fn what_is_too_large_is_refused_before_it_waits() {
-        let mut batch = Batch::default();
+        let mut batch = CommandBatch::default();
         assert!(matches!(batch.push(put(wire::MAX_COMMAND), None, Version::NEWEST), Err(Full::Command { .. })));
         while batch.push(put(1024 * 1024), None, Version::NEWEST).is_ok() {}
         assert_eq!(batch.push(put(1024 * 1024), None, Version::NEWEST), Err(Full::Batch));

@@ -11,7 +11,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::batch::Waiter;
+use super::batch::WaitingRequest;
 use crate::client::Origin;
 use crate::state::{Query, RightId, SetId};
 use crate::types::{ClaimId, JobId, MessageId, Nanos, NodeId, SessionId, TaskId};
@@ -55,7 +55,7 @@ pub(super) enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockingQuery {
     /// The request that waits for the answer.
-    pub(super) waiter: Waiter,
+    pub(super) waiter: WaitingRequest,
     /// The query to repeat.
     pub(super) query: Query,
     /// The time at which the query expires.
@@ -204,7 +204,7 @@ mod tests {
         for (number, prefix) in (1..).zip(prefixes) {
             let origin = Origin { node: NodeId(1), number, turn: 1 };
             let query = Query::Watch(Watch { prefix: prefix.into(), after: Revision(0) });
-            let blocked = BlockingQuery { waiter: Waiter { origin, from: NodeId(1) }, query, until: Nanos(1) };
+            let blocked = BlockingQuery { waiter: WaitingRequest { origin, from: NodeId(1) }, query, until: Nanos(1) };
             assert!(queries.insert(Subject::Keys(prefix.into()), blocked));
         }
         for key in ["", "a", "a/b", "a/b/c/d", "a/b/d", "a/bcd", "a/d", "a\u{e8}/x", "a\u{e9}", "b/a", "c"] {

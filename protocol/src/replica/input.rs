@@ -48,7 +48,7 @@ pub enum Input {
         message: archive::Message,
     },
     /// The store has finished work on an image.
-    ImageDone(image::Done),
+    ImageDone(image::ImageWorkDone),
     /// An [`Errand`](super::Errand) has applied a heavy entry.
     Applied(Box<AppliedEntry>),
     /// The node at an address of the join list is known. It may be this node.
@@ -93,7 +93,7 @@ pub enum Input {
         /// The epoch in which this was decided (F7).
         epoch: Epoch,
         /// The new voters and learners.
-        target: consensus::Target,
+        target: consensus::TargetConfig,
     },
     /// Transfers leadership, so that another node becomes the master.
     Transfer {
@@ -219,7 +219,7 @@ pub struct Status {
     /// The image that this node receives, if the other nodes have removed log entries that it lacks.
     pub fetching: Option<Fetching>,
     /// The event that this node waits for, until it has heard a master or holds a log.
-    pub waits_for: Option<founding::Wait>,
+    pub waits_for: Option<founding::BootstrapWait>,
     /// True if this node is a voter and, since its process began, has once held everything that the leader had
     /// committed.
     pub is_seated: bool,

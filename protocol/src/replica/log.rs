@@ -9,15 +9,15 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::Replica;
-use super::batch::{self, Placed, Taken};
+use super::batch::{self, EntryContents, Placed};
 use super::blocking_queries::Subject;
 use super::history::events::derive_events;
-use super::requests::Question;
+use super::requests::UnconfirmedRead;
 use super::upgrade;
 use crate::client::Denied;
 use crate::consensus;
 use crate::durable::{Entry, Payload};
-use crate::effects::{Effects, Event, Local};
+use crate::effects::{Effects, Event, LocalInput};
 use crate::master;
 use crate::state::{Answer, ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
@@ -43,13 +43,13 @@ impl Replica {
             // An entry that is made without room contains no submissions.
             if has_room {
                 if let (Some(epoch), Some(tasks)) = (self.mastering, self.early_grants.ask(now)) {
-                    effects.local.push(Local::Master(master::Input::Submitting { epoch, tasks }));
+                    effects.local.push(LocalInput::Master(master::Input::Submitting { epoch, tasks }));
                 }
                 if self.early_grants.is_waiting() {
                     return;
                 }
             }
-            let Taken { payload, commands, proposed, ttls } =
+            let EntryContents { payload, commands, proposed, ttls } =
                 self.batch.take(self.date_command(), self.renewals.command(), has_room);
             let context = self.context();
             self.proposed.insert(context, proposed);
@@ -66,7 +66,7 @@ impl Replica {
 
     pub(super) fn on_propose(&mut self, epoch: Epoch, commands: Vec<Command>, effects: &mut Effects) {
         if self.mastering != Some(epoch) {
-            effects.local.push(Local::Master(master::Input::Dropped { epoch }));
+            effects.local.push(LocalInput::Master(master::Input::Dropped { epoch }));
             return;
         }
         for command in commands {
@@ -77,7 +77,7 @@ impl Replica {
                 self.prolong_sessions(sessions);
             } else if self.batch.push(command, None, self.state.version()).is_err() {
                 // The order of the master's decisions matters, so those after this one are dropped, too.
-                return effects.local.push(Local::Master(master::Input::Dropped { epoch }));
+                return effects.local.push(LocalInput::Master(master::Input::Dropped { epoch }));
             }
         }
     }
@@ -93,7 +93,7 @@ impl Replica {
             | consensus::Drop::NoVoter
             | consensus::Drop::Change(_) => Denied::Busy,
         };
-        if let Some(Question { waiter, .. }) = self.reads.remove(&context) {
+        if let Some(UnconfirmedRead { waiter, .. }) = self.reads.remove(&context) {
             self.respond(waiter, Err(denied), effects);
         }
         if let Some(proposed) = self.proposed.remove(&context) {
@@ -101,7 +101,7 @@ impl Replica {
                 self.respond(waiter, Err(denied), effects);
             }
             if let Some(epoch) = self.mastering.filter(|_| proposed.has_decisions) {
-                effects.local.push(Local::Master(master::Input::Dropped { epoch }));
+                effects.local.push(LocalInput::Master(master::Input::Dropped { epoch }));
             }
         }
     }
@@ -269,7 +269,7 @@ impl Replica {
         let changes = std::mem::take(changes);
         if let Some(epoch) = self.mastering {
             let (time, waiting) = (entry.time, self.state.waiting_tasks());
-            effects.local.push(Local::Master(master::Input::Applied {
+            effects.local.push(LocalInput::Master(master::Input::Applied {
                 epoch,
                 time,
                 waiting: Box::new(waiting),

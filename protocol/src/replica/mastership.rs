@@ -7,8 +7,8 @@
 //! * A leadership transfer continues only after the master has stopped (F6).
 
 use super::Replica;
-use super::batch::Waiter;
-use crate::effects::{Effects, Local};
+use super::batch::WaitingRequest;
+use crate::effects::{Effects, LocalInput};
 use crate::state::{Answer, Refused};
 use crate::types::{Epoch, Nanos, NodeId};
 use crate::{consensus, master};
@@ -22,7 +22,7 @@ impl Replica {
         self.mastering = Some(epoch);
         let view = self.state.master_view(epoch);
         self.task_times.begin(&view.tasks);
-        effects.local.push(Local::Master(master::Input::Begin(Box::new(view))));
+        effects.local.push(LocalInput::Master(master::Input::Begin(Box::new(view))));
         self.say_leads(None, effects);
     }
 
@@ -31,7 +31,7 @@ impl Replica {
     pub(super) fn on_hand_over(
         &mut self,
         now: Nanos,
-        waiter: Waiter,
+        waiter: WaitingRequest,
         to: Option<NodeId>,
         epoch: Epoch,
         effects: &mut Effects,
@@ -64,8 +64,8 @@ impl Replica {
     /// itself.
     pub(super) fn surrender(&mut self, epoch: Epoch, effects: &mut Effects) {
         let input = match self.mastering.take() {
-            Some(_) => Local::Master(master::Input::Surrender { epoch }),
-            None => Local::Replica(Input::Surrendered { epoch }),
+            Some(_) => LocalInput::Master(master::Input::Surrender { epoch }),
+            None => LocalInput::Replica(Input::Surrendered { epoch }),
         };
         effects.local.push(input);
     }

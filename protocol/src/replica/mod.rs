@@ -50,7 +50,7 @@ pub use history::tree_news::TreeNews;
 pub use input::{Fetching, Input, Status};
 pub use monitor::{HISTORIES_MAX, Rule, Violation};
 pub use numbering::is_clock_unfit;
-pub use recovery::{Remembered, Successor, Unrecoverable};
+pub use recovery::{RecoveredIdentity, Remembered, Unrecoverable};
 pub use restoration::SavedState;
 pub use stats::Stats;
 pub use task_times::{Durations, TaskTimes};
@@ -63,7 +63,7 @@ use std::time::Duration;
 use crate::client::Origin;
 use crate::consensus::{self, Consensus};
 use crate::durable::{Durable, GENESIS, Genesis};
-use crate::effects::{Effects, Event, Local, Outgoing, Part, Role};
+use crate::effects::{Effects, Event, LocalInput, Outgoing, Part, Role};
 use crate::founding::{self, Founding};
 use crate::master;
 use crate::mutants::{Bug, is_on};
@@ -73,7 +73,7 @@ use crate::types::{ClusterId, Epoch, Index, Nanos, NodeId};
 use crate::version::Version;
 
 use archiving::Archiving;
-use batch::{Batch, Placed, Proposed, Waiter};
+use batch::{CommandBatch, Placed, Proposed, WaitingRequest};
 use blocking_queries::BlockingQueries;
 use early_grants::EarlyGrants;
 use freshness::Freshness;
@@ -84,7 +84,7 @@ use history::event_history::EventHistory;
 use history::tree_news::Untold;
 use monitor::Monitor;
 use renewals::Renewals;
-use requests::{Forwarded, Question};
+use requests::{Forwarded, UnconfirmedRead};
 use snapshots::erasure_cut::ErasureCut;
 pub use snapshots::frozen_states::FROZEN_STATE_TIMEOUT;
 use snapshots::frozen_states::FrozenStates;
@@ -93,7 +93,7 @@ use snapshots::snapshot_sender::SnapshotSender;
 use upgrade::Raising;
 use voters::catch_up::CatchUp;
 use voters::known_nodes::{GossipMember, KnownNodes};
-use voters::reconcile::KnownMaster;
+use voters::reconcile::AnnouncedMaster;
 use voters::roll_call::RollCall;
 use wall_clock::WallClock;
 
@@ -184,7 +184,7 @@ pub struct Replica {
     founding: Founding,
     state: State,
     /// Commands that wait for their entry.
-    batch: Batch,
+    batch: CommandBatch,
     gathering: Gathering,
     renewals: Renewals,
     heavy: Heavy,
@@ -197,9 +197,9 @@ pub struct Replica {
     /// The clients that wait for the entry at an index, and the epoch that this entry must have.
     placed: BTreeMap<Index, (Epoch, Vec<Placed>)>,
     /// Reads that consensus has not confirmed yet.
-    reads: BTreeMap<u64, Question>,
+    reads: BTreeMap<u64, UnconfirmedRead>,
     /// The clients that wait for the master's reasons, by context.
-    explaining: BTreeMap<u64, Waiter>,
+    explaining: BTreeMap<u64, WaitingRequest>,
     /// Queries that wait for a change.
     blocking_queries: BlockingQueries,
     freshness: Freshness,
@@ -221,7 +221,7 @@ pub struct Replica {
     /// The last leader that was published.
     leader: Option<NodeId>,
     /// The master that leads, as it has told this node, which has no place in the log.
-    known_master: Option<KnownMaster>,
+    known_master: Option<AnnouncedMaster>,
     /// The first and the last time at which a master said that this node is removed. Cleared by any sign of the
     /// opposite.
     removed_since: Option<(Nanos, Nanos)>,
@@ -311,7 +311,7 @@ impl Replica {
             consensus: Consensus::new(settings, durable, now),
             founding,
             state,
-            batch: Batch::default(),
+            batch: CommandBatch::default(),
             gathering: Gathering::default(),
             renewals: Renewals::default(),
             heavy: Heavy::default(),
@@ -655,10 +655,10 @@ impl Replica {
                     self.heavy.hold_read(context);
                 }
                 consensus::Effect::ReadReady { context, .. } => match self.reads.remove(&context) {
-                    Some(Question { waiter, query: Query::Watch(watch) }) => {
+                    Some(UnconfirmedRead { waiter, query: Query::Watch(watch) }) => {
                         self.answer_watch_at_once(waiter, &watch, effects);
                     }
-                    Some(Question { waiter, query }) => self.answer(waiter, &query, effects),
+                    Some(UnconfirmedRead { waiter, query }) => self.answer(waiter, &query, effects),
                     None => {}
                 },
                 consensus::Effect::Accepted { context, id } => {
@@ -699,7 +699,7 @@ impl Replica {
         if self.mastering.is_some_and(|mastered| role != Role::Leader || mastered != epoch) {
             let epoch = self.mastering.take().expect("checked above");
             self.early_grants.clear();
-            effects.local.push(Local::Master(master::Input::End { epoch }));
+            effects.local.push(LocalInput::Master(master::Input::End { epoch }));
         }
         if role == Role::Leader {
             self.monitor.lead(epoch, self.node, effects);

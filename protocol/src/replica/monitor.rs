@@ -52,11 +52,11 @@ pub(super) struct Monitor {
     /// The live grants of tasks.
     grants: BTreeMap<TaskId, LiveGrant>,
     /// Fences of attempts that ended without a result.
-    taken_back: Recent<Fence>,
-    ended_tasks: Recent<TaskId>,
-    ended_sessions: Recent<SessionId>,
-    ended_claims: Recent<ClaimId>,
-    history: VecDeque<Line>,
+    taken_back: RecentValues<Fence>,
+    ended_tasks: RecentValues<TaskId>,
+    ended_sessions: RecentValues<SessionId>,
+    ended_claims: RecentValues<ClaimId>,
+    history: VecDeque<MonitorLine>,
     /// The number of violations that were reported with their history.
     histories: usize,
 }
@@ -71,15 +71,15 @@ struct LiveGrant {
 
 /// One line of the history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Line {
+struct MonitorLine {
     /// The last entry that was applied, and its time.
     at: (LogId, ClusterTime),
-    what: Seen,
+    what: ObservedChange,
 }
 
 /// A change, without the content that users have stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Seen {
+enum ObservedChange {
     Master(Epoch, NodeId),
     Granted(Attempt, Fence, NodeId, SessionId),
     Recorded(TaskId, Fence),
@@ -99,10 +99,10 @@ impl Monitor {
             masters: BTreeMap::new(),
             fence: revision.into(),
             grants: BTreeMap::new(),
-            taken_back: Recent::default(),
-            ended_tasks: Recent::default(),
-            ended_sessions: Recent::default(),
-            ended_claims: Recent::default(),
+            taken_back: RecentValues::default(),
+            ended_tasks: RecentValues::default(),
+            ended_sessions: RecentValues::default(),
+            ended_claims: RecentValues::default(),
             history: VecDeque::new(),
             histories: 0,
         }
@@ -126,7 +126,7 @@ impl Monitor {
                     self.masters.pop_first();
                 }
                 let at = self.latest();
-                return self.note(at, Seen::Master(epoch, node));
+                return self.note(at, ObservedChange::Master(epoch, node));
             }
         };
         if *first == node || std::mem::replace(is_reported, true) {
@@ -134,7 +134,7 @@ impl Monitor {
         }
         let evidence = format!("epoch {epoch} has two masters: {first} and {node}");
         let at = self.latest();
-        self.note(at, Seen::Master(epoch, node));
+        self.note(at, ObservedChange::Master(epoch, node));
         self.report(Rule::OneMaster, evidence, effects);
     }
 
@@ -151,18 +151,18 @@ impl Monitor {
                 ClusterChange::Assigned(task) => self.on_grant(at, task, effects),
                 &ClusterChange::Judged { task, fence, recorded: true } => self.on_result(at, task, fence, effects),
                 &ClusterChange::Pending { attempt, fence, .. } => {
-                    self.note(at, Seen::Returned(attempt, fence));
+                    self.note(at, ObservedChange::Returned(attempt, fence));
                     self.end_grant(attempt.task);
                 }
                 &ClusterChange::Ended { task, .. } => {
-                    self.note(at, Seen::Ended(task));
+                    self.note(at, ObservedChange::Ended(task));
                     self.end_grant(task);
                     if !self.ended_tasks.add(task) {
                         self.report(Rule::OneResult, format!("{task} ended twice"), effects);
                     }
                 }
                 ClusterChange::NodeOpened(opened) => {
-                    self.note(at, Seen::NodeOpened(opened.node, opened.session));
+                    self.note(at, ObservedChange::NodeOpened(opened.node, opened.session));
                     self.check_session(opened.session, "was opened again", effects);
                 }
                 ClusterChange::Renewed(sessions) => {
@@ -171,7 +171,7 @@ impl Monitor {
                     }
                 }
                 &ClusterChange::NodeEnded { session, .. } | &ClusterChange::ClientEnded { session, .. } => {
-                    self.note(at, Seen::SessionEnded(session));
+                    self.note(at, ObservedChange::SessionEnded(session));
                     self.ended_sessions.add(session);
                 }
                 ClusterChange::Key(change) => {
@@ -210,7 +210,7 @@ impl Monitor {
     /// Continues after a snapshot with this revision was installed. The monitor has not seen the entries before it.
     pub(super) fn skip_to(&mut self, revision: Revision, effects: &mut Effects) {
         let at = self.latest();
-        self.note(at, Seen::Installed(revision));
+        self.note(at, ObservedChange::Installed(revision));
         self.grants.clear();
         if Fence::from(revision) < self.fence {
             let evidence = format!("a snapshot with revision {revision} was installed after fence {}", self.fence);
@@ -222,7 +222,7 @@ impl Monitor {
     fn on_grant(&mut self, at: (LogId, ClusterTime), task: &LiveTask, effects: &mut Effects) {
         let Some(grant) = task.assigned else { return };
         let attempt = Attempt { task: task.id, number: grant.number };
-        self.note(at, Seen::Granted(attempt, grant.fence, grant.node, grant.session));
+        self.note(at, ObservedChange::Granted(attempt, grant.fence, grant.node, grant.session));
         self.check_fence(grant.fence, &attempt, effects);
         self.check_session(grant.session, "got a task", effects);
         if self.ended_tasks.has(task.id) {
@@ -237,7 +237,7 @@ impl Monitor {
     }
 
     fn on_result(&mut self, at: (LogId, ClusterTime), task: TaskId, fence: Fence, effects: &mut Effects) {
-        self.note(at, Seen::Recorded(task, fence));
+        self.note(at, ObservedChange::Recorded(task, fence));
         if self.taken_back.has(fence) {
             let evidence = format!("a result of {task} counted under fence {fence}, which had been taken back");
             self.report(Rule::OneResult, evidence, effects);
@@ -252,11 +252,11 @@ impl Monitor {
 
     fn on_right(&mut self, at: (LogId, ClusterTime), change: &RightChange, effects: &mut Effects) {
         for &(claim, session) in &change.ended {
-            self.note(at, Seen::ClaimEnded(claim, session));
+            self.note(at, ObservedChange::ClaimEnded(claim, session));
             self.ended_claims.add(claim);
         }
         for &(claim, fence) in &change.granted {
-            self.note(at, Seen::ClaimGranted(claim, fence));
+            self.note(at, ObservedChange::ClaimGranted(claim, fence));
             self.check_fence(fence, &claim, effects);
             if self.ended_claims.has(claim) {
                 self.report(Rule::EndIsFinal, format!("claim {claim} was granted a right after its end"), effects);
@@ -296,11 +296,11 @@ impl Monitor {
         self.history.back().map_or_else(Default::default, |line| line.at)
     }
 
-    fn note(&mut self, at: (LogId, ClusterTime), what: Seen) {
+    fn note(&mut self, at: (LogId, ClusterTime), what: ObservedChange) {
         if self.history.len() == LINES_MAX {
             self.history.pop_front();
         }
-        self.history.push_back(Line { at, what });
+        self.history.push_back(MonitorLine { at, what });
     }
 }
 
@@ -320,42 +320,44 @@ impl Rule {
     }
 }
 
-impl fmt::Display for Line {
+impl fmt::Display for MonitorLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (entry, time) = self.at;
         write!(f, "entry {entry}, {time} ms: ")?;
         match self.what {
-            Seen::Master(epoch, node) => write!(f, "{node} is master of epoch {epoch}"),
-            Seen::Granted(attempt, fence, node, session) => {
+            ObservedChange::Master(epoch, node) => write!(f, "{node} is master of epoch {epoch}"),
+            ObservedChange::Granted(attempt, fence, node, session) => {
                 write!(f, "{attempt} granted to {node} in session {session} under fence {fence}")
             }
-            Seen::Recorded(task, fence) => write!(f, "outcome of {task} under fence {fence} recorded"),
-            Seen::Returned(attempt, fence) => write!(f, "{attempt} under fence {fence} ended, the task waits again"),
-            Seen::Ended(task) => write!(f, "{task} ended"),
-            Seen::ClaimGranted(claim, fence) => write!(f, "claim {claim} granted under fence {fence}"),
-            Seen::ClaimEnded(claim, session) => write!(f, "claim {claim} of session {session} ended"),
-            Seen::NodeOpened(node, session) => write!(f, "session {session} of {node} opened or updated"),
-            Seen::SessionEnded(session) => write!(f, "session {session} ended"),
-            Seen::Installed(revision) => write!(f, "a snapshot with revision {revision} installed"),
+            ObservedChange::Recorded(task, fence) => write!(f, "outcome of {task} under fence {fence} recorded"),
+            ObservedChange::Returned(attempt, fence) => {
+                write!(f, "{attempt} under fence {fence} ended, the task waits again")
+            }
+            ObservedChange::Ended(task) => write!(f, "{task} ended"),
+            ObservedChange::ClaimGranted(claim, fence) => write!(f, "claim {claim} granted under fence {fence}"),
+            ObservedChange::ClaimEnded(claim, session) => write!(f, "claim {claim} of session {session} ended"),
+            ObservedChange::NodeOpened(node, session) => write!(f, "session {session} of {node} opened or updated"),
+            ObservedChange::SessionEnded(session) => write!(f, "session {session} ended"),
+            ObservedChange::Installed(revision) => write!(f, "a snapshot with revision {revision} installed"),
         }
     }
 }
 
 /// The latest [`RECENT_MAX`] values of a kind.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Recent<T> {
+struct RecentValues<T> {
     order: VecDeque<T>,
     /// The same values, ascending. They arrive nearly in this order, so few of them move.
     sorted: VecDeque<T>,
 }
 
-impl<T> Default for Recent<T> {
+impl<T> Default for RecentValues<T> {
     fn default() -> Self {
         Self { order: VecDeque::new(), sorted: VecDeque::new() }
     }
 }
 
-impl<T: Copy + Ord> Recent<T> {
+impl<T: Copy + Ord> RecentValues<T> {
     /// Adds a value, and forgets the oldest one if there are too many. Returns false if the value is known.
     fn add(&mut self, value: T) -> bool {
         let Err(place) = self.search(value) else { return false };

@@ -15,7 +15,7 @@
 //! * Clients lose their sessions at once, but the rights of a session are granted again only when it would have expired.
 
 use crate::durable::{Ballot, ConfState, Durable, GENESIS, Genesis, HardState, Payload, SnapMeta, Snapshot};
-use crate::image::{Done, Work};
+use crate::image::{ImageWork, ImageWorkDone};
 use crate::state::{State, Summary};
 use crate::types::{ClusterId, Epoch, Incarnation, Index, LogId, NodeId};
 
@@ -25,7 +25,7 @@ use super::snapshots::images;
 
 /// The identities of a recovered cluster and of its only voter. They are random and were never used before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Successor {
+pub struct RecoveredIdentity {
     /// The new cluster.
     pub cluster: ClusterId,
     /// The new node.
@@ -150,7 +150,7 @@ impl Remembered {
     ///
     /// Panics if a new identity equals the old one, which is a bug of the caller.
     #[must_use]
-    pub fn succeeded_by(&self, new: Successor, unix_ms: u64) -> Durable {
+    pub fn succeeded_by(&self, new: RecoveredIdentity, unix_ms: u64) -> Durable {
         assert!(new.cluster != self.cluster && new.node != self.node, "a successor has identities of its own");
         let last = LogId { epoch: self.epoch, ..self.last };
         first_data(new, self.state.clone(), last, Numbering::new(unix_ms, unix_ms))
@@ -169,7 +169,7 @@ impl Durable {
 
 /// Returns the first data of the only voter of a new cluster: a snapshot of the successor of this state. `old` has the
 /// highest known epoch and index of the lost cluster.
-pub(super) fn first_data(new: Successor, mut state: State, old: LogId, numbering: Numbering) -> Durable {
+pub(super) fn first_data(new: RecoveredIdentity, mut state: State, old: LogId, numbering: Numbering) -> Durable {
     state.succeed(new.node, |last| numbering.number_after(last));
     let last = LogId { epoch: numbering.epoch_after(old.epoch), index: old.index.next() };
     let voters = vec![new.node];
@@ -186,7 +186,7 @@ pub(super) fn first_data(new: Successor, mut state: State, old: LogId, numbering
         commit_hint: last.index,
         ..Durable::fresh(new.node, Incarnation(0))
     };
-    let saved = durable.perform(Work::Save { meta, state: Box::new(state) });
-    assert_eq!(saved, Some(Done::Saved { last }), "there was no snapshot before");
+    let saved = durable.perform(ImageWork::Save { meta, state: Box::new(state) });
+    assert_eq!(saved, Some(ImageWorkDone::Saved { last }), "there was no snapshot before");
     durable
 }

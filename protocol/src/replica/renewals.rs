@@ -19,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::Replica;
-use super::batch::Waiter;
+use super::batch::WaitingRequest;
 use crate::client::Denied;
-use crate::effects::{Effects, Local};
+use crate::effects::{Effects, LocalInput};
 use crate::master::{self, Lease, WorkerRenewal};
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Command, State};
@@ -45,7 +45,7 @@ pub(super) struct Renewals {
 /// The response to a request for renewals.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Confirmation {
-    Client { waiter: Waiter, ended: Vec<SessionId> },
+    Client { waiter: WaitingRequest, ended: Vec<SessionId> },
     Workers { epoch: Epoch, leases: Vec<(WorkerRenewal, Option<Lease>)> },
 }
 
@@ -102,7 +102,12 @@ impl Renewals {
 
 impl Replica {
     /// Handles a client's request to renew sessions, on the leader.
-    pub(super) fn renew_for_client(&mut self, waiter: Waiter, mut sessions: Vec<SessionId>, effects: &mut Effects) {
+    pub(super) fn renew_for_client(
+        &mut self,
+        waiter: WaitingRequest,
+        mut sessions: Vec<SessionId>,
+        effects: &mut Effects,
+    ) {
         // Until the first entry of this epoch is applied, the state may lack sessions.
         if self.mastering.is_none() {
             return self.respond(waiter, Err(Denied::NotMaster), effects);
@@ -152,7 +157,7 @@ impl Replica {
             match confirmation {
                 Confirmation::Client { waiter, ended } => self.respond(waiter, Ok(Answer::Renewed { ended }), effects),
                 Confirmation::Workers { epoch, leases } => {
-                    effects.local.push(Local::Master(master::Input::Renewed { epoch, leases }));
+                    effects.local.push(LocalInput::Master(master::Input::Renewed { epoch, leases }));
                 }
             }
         }

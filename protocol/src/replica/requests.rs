@@ -9,12 +9,12 @@
 use std::time::Duration;
 
 use super::Replica;
-use super::batch::{self, Placed, Waiter};
+use super::batch::{self, Placed, WaitingRequest};
 use super::blocking_queries::{BlockingQuery, Subject};
 use crate::client::timeouts::{HOLD, SWEEP};
 use crate::client::{Consistency, Denied, Request, RequestBody, Response};
 use crate::consensus::{self, ReadMode};
-use crate::effects::{Effects, Local, Role};
+use crate::effects::{Effects, LocalInput, Role};
 use crate::events::EventsAfter;
 use crate::master;
 use crate::mutants::{Bug, is_on};
@@ -27,8 +27,8 @@ use crate::types::{Nanos, NodeId, Seq, SessionId};
 
 /// A read that consensus has not confirmed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Question {
-    pub(super) waiter: Waiter,
+pub(super) struct UnconfirmedRead {
+    pub(super) waiter: WaitingRequest,
     pub(super) query: Query,
 }
 
@@ -38,14 +38,14 @@ pub(super) struct Forwarded {
     /// The time at which the request is forgotten. A client that still waits has repeated it by then.
     pub(super) until: Nanos,
     /// The receiver of the answer, and the last try of the request.
-    pub(super) waiter: Waiter,
+    pub(super) waiter: WaitingRequest,
     /// The node to which it was forwarded.
     pub(super) to: NodeId,
 }
 
 impl Replica {
     pub(super) fn on_request(&mut self, now: Nanos, from: NodeId, request: Request, effects: &mut Effects) {
-        let waiter = Waiter { origin: request.origin, from };
+        let waiter = WaitingRequest { origin: request.origin, from };
         if let RequestBody::Read { query, .. } = &request.body
             && let Err(why) = check_query(query)
         {
@@ -71,7 +71,13 @@ impl Replica {
         }
     }
 
-    pub(super) fn on_leader_request(&mut self, now: Nanos, waiter: Waiter, body: RequestBody, effects: &mut Effects) {
+    pub(super) fn on_leader_request(
+        &mut self,
+        now: Nanos,
+        waiter: WaitingRequest,
+        body: RequestBody,
+        effects: &mut Effects,
+    ) {
         let command = match body {
             RequestBody::Register { ttl } if self.state.is_worker(waiter.origin.node) => {
                 Command::RegisterWorker { ttl, worker: waiter.origin.node }
@@ -103,7 +109,7 @@ impl Replica {
                 operation: Operation::EndSession { session: ended, cause: ClientEnd::Proven },
                 ..
             } if self.state.is_node_session(ended) => {
-                effects.local.push(Local::Master(master::Input::Proof { session: ended }));
+                effects.local.push(LocalInput::Master(master::Input::Proof { session: ended }));
                 return self.respond(waiter, Ok(Answer::Ok), effects);
             }
             RequestBody::Write { session, seq, first_incomplete, operation } => {
@@ -148,7 +154,7 @@ impl Replica {
 
     /// Lets a repeated request wait for its earlier copy, if that one is not applied yet. Another copy would only delay
     /// the first one on a slow link or disk (R11). Returns false if there is no earlier copy.
-    fn rejoin(&mut self, waiter: Waiter, write: (SessionId, Seq)) -> bool {
+    fn rejoin(&mut self, waiter: WaitingRequest, write: (SessionId, Seq)) -> bool {
         let placed = self.placed.values_mut().flat_map(|(_, waiters)| waiters);
         let appended = placed.filter(|placed| placed.write == Some(write)).map(|placed| &mut placed.waiter);
         let mut copies = self.batch.waiters_of(write).chain(appended);
@@ -168,9 +174,9 @@ impl Replica {
     }
 
     /// Reads from the local state, as soon as consensus confirms that it is recent enough for a linearizable read.
-    pub(super) fn read(&mut self, now: Nanos, waiter: Waiter, query: Query, effects: &mut Effects) {
+    pub(super) fn read(&mut self, now: Nanos, waiter: WaitingRequest, query: Query, effects: &mut Effects) {
         let context = self.context();
-        self.reads.insert(context, Question { waiter, query });
+        self.reads.insert(context, UnconfirmedRead { waiter, query });
         self.core(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
     }
 
@@ -184,7 +190,13 @@ impl Replica {
     }
 
     /// Forwards a request to the leader. A request is forwarded only once.
-    pub(super) fn forward(&mut self, waiter: Waiter, was_forwarded: bool, body: RequestBody, effects: &mut Effects) {
+    pub(super) fn forward(
+        &mut self,
+        waiter: WaitingRequest,
+        was_forwarded: bool,
+        body: RequestBody,
+        effects: &mut Effects,
+    ) {
         let leader = self.leader().filter(|&leader| leader != self.node && !was_forwarded);
         let Some(to) = leader else {
             self.respond(waiter, Err(Denied::NotMaster), effects);
@@ -213,7 +225,7 @@ impl Replica {
     /// Reports an unknown outcome for forwarded requests that will get no answer. Their clients send them again under
     /// the same numbers.
     pub(super) fn give_back_forwarded(&mut self, is_lost: impl Fn(&Forwarded) -> bool, effects: &mut Effects) {
-        let lost: Vec<Waiter> =
+        let lost: Vec<WaitingRequest> =
             self.forwarded.values().filter(|forwarded| is_lost(forwarded)).map(|forwarded| forwarded.waiter).collect();
         for waiter in lost {
             self.forwarded.remove(&waiter.origin.request());
@@ -221,11 +233,11 @@ impl Replica {
         }
     }
 
-    pub(super) fn respond(&self, waiter: Waiter, result: Result<Answer, Denied>, effects: &mut Effects) {
+    pub(super) fn respond(&self, waiter: WaitingRequest, result: Result<Answer, Denied>, effects: &mut Effects) {
         effects.send(waiter.from, Response { origin: waiter.origin, leader: self.leader(), result });
     }
 
-    pub(super) fn answer(&mut self, waiter: Waiter, query: &Query, effects: &mut Effects) {
+    pub(super) fn answer(&mut self, waiter: WaitingRequest, query: &Query, effects: &mut Effects) {
         match query {
             Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),
             Query::Events(events) => return self.answer_events(waiter, events, effects),
@@ -254,7 +266,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn wait(&mut self, subject: Subject, waiter: Waiter, query: Query, effects: &mut Effects) {
+    pub(super) fn wait(&mut self, subject: Subject, waiter: WaitingRequest, query: Query, effects: &mut Effects) {
         let until = self.hold();
         if !self.blocking_queries.insert(subject, BlockingQuery { waiter, query, until }) {
             self.respond(waiter, Err(Denied::Busy), effects);
@@ -283,7 +295,7 @@ impl Replica {
                 self.respond(waiter, Err(denied), effects);
             }
         }
-        for (_, Question { waiter, .. }) in std::mem::take(&mut self.reads) {
+        for (_, UnconfirmedRead { waiter, .. }) in std::mem::take(&mut self.reads) {
             self.respond(waiter, Err(Denied::NotMaster), effects);
         }
         for BlockingQuery { waiter, .. } in self.blocking_queries.take_unless_watching() {

@@ -6,7 +6,7 @@ use crate::consensus::{EPOCH_MAX, INDEX_MAX};
 use crate::durable::{Durable, SnapMeta};
 use crate::state::State;
 
-use super::Successor;
+use super::RecoveredIdentity;
 use super::numbering::Numbering;
 use super::recovery::first_data;
 
@@ -36,7 +36,7 @@ impl SavedState {
 
     /// Returns the data of the only voter of a new cluster. `unix_ms` is the wall clock.
     #[must_use]
-    pub fn succeeded_by(&self, new: Successor, unix_ms: u64) -> Durable {
+    pub fn succeeded_by(&self, new: RecoveredIdentity, unix_ms: u64) -> Durable {
         first_data(new, self.state.clone(), self.meta.last, Numbering::new(self.unix_ms, unix_ms))
     }
 }

@@ -14,7 +14,7 @@
 
 use super::Replica;
 use crate::effects::Effects;
-use crate::image::Work;
+use crate::image::ImageWork;
 use crate::mutants::{Bug, is_on};
 use crate::state::Command;
 use crate::types::{Epoch, Nanos, NodeId};
@@ -70,7 +70,7 @@ impl Replica {
         let version = self.state.version();
         if version > self.stored_version && !self.is_broken {
             self.stored_version = version;
-            effects.images.push(Work::Version(version));
+            effects.images.push(ImageWork::Version(version));
         }
     }
 

@@ -1,9 +1,9 @@
 //! Questions to the master about the reasons why tasks wait.
 
 use super::Replica;
-use super::batch::Waiter;
+use super::batch::WaitingRequest;
 use crate::client::Denied;
-use crate::effects::{Effects, Local};
+use crate::effects::{Effects, LocalInput};
 use crate::master;
 use crate::state::Answer;
 use crate::types::TaskId;
@@ -11,13 +11,13 @@ use crate::waits::TaskWait;
 
 impl Replica {
     /// Passes the tasks to this node's master, with the facts that only the state has.
-    pub(super) fn ask_master(&mut self, waiter: Waiter, tasks: &[TaskId], effects: &mut Effects) {
+    pub(super) fn ask_master(&mut self, waiter: WaitingRequest, tasks: &[TaskId], effects: &mut Effects) {
         if self.explaining.len() >= QUESTIONS_MAX {
             return self.respond(waiter, Err(Denied::Busy), effects);
         }
         let (context, tasks) = (self.context(), self.state.pending_tasks(tasks));
         self.explaining.insert(context, waiter);
-        effects.local.push(Local::Master(master::Input::Explain { context, tasks }));
+        effects.local.push(LocalInput::Master(master::Input::Explain { context, tasks }));
     }
 
     pub(super) fn on_explained(&mut self, context: u64, waits: Option<Vec<TaskWait>>, effects: &mut Effects) {

@@ -20,7 +20,7 @@ use crate::version::Version;
 pub(super) struct WallClock {
     /// The date of the present step, if the caller has told it.
     date: Option<UnixTime>,
-    cron: Cron,
+    cron: CronFunction,
     /// The epoch of the last applied entry with a date.
     dated: Epoch,
     /// No list is proposed before this time, because one is in flight.
@@ -33,7 +33,7 @@ pub(super) struct WallClock {
 
 /// The function for cron expressions. It is no state, so all of them are equal.
 #[derive(Clone, Copy, Debug)]
-struct Cron(NextDate);
+struct CronFunction(NextDate);
 
 impl WallClock {
     /// Returns the time at which there are dates to list.
@@ -44,7 +44,7 @@ impl WallClock {
 
 impl Default for WallClock {
     fn default() -> Self {
-        let (cron, review) = (Cron(|_, _, _| None), (Nanos(0), None));
+        let (cron, review) = (CronFunction(|_, _, _| None), (Nanos(0), None));
         Self { date: None, cron, dated: Epoch(0), busy_until: Nanos(0), review, wake_at: Nanos::NEVER }
     }
 }
@@ -53,7 +53,7 @@ impl Replica {
     /// Sets the function that computes the dates of cron expressions. Without it, only intervals have dates.
     #[must_use]
     pub fn with_cron(mut self, cron: NextDate) -> Self {
-        self.wall_clock.cron = Cron(cron);
+        self.wall_clock.cron = CronFunction(cron);
         self
     }
 
@@ -81,7 +81,7 @@ impl Replica {
     pub(super) fn propose_ticks(&mut self, now: Nanos) {
         self.wall_clock.wake_at = Nanos::NEVER;
         let Some(date) = self.entry_date().filter(|_| self.mastering.is_some()) else { return };
-        let (Cron(cron), clock) = (self.wall_clock.cron, &mut self.wall_clock);
+        let (CronFunction(cron), clock) = (self.wall_clock.cron, &mut self.wall_clock);
         if now >= clock.busy_until {
             let mut due = Vec::new();
             if self.state.next_date().is_some_and(|next| next <= date) {
@@ -129,15 +129,15 @@ impl Replica {
     }
 }
 
-impl PartialEq for Cron {
+impl PartialEq for CronFunction {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Cron {}
+impl Eq for CronFunction {}
 
-impl Hash for Cron {
+impl Hash for CronFunction {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 

@@ -20,7 +20,7 @@ pub struct Endpoint {
 
 /// The unit of transport.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Frame {
+pub enum ShardFrame {
     /// From a sender to a host.
     Request(Request),
     /// From a host to a sender.
@@ -90,9 +90,9 @@ pub enum Response {
     /// This batch has not reached its actor, and may be sent again.
     Retry(u64),
     /// This batch has not reached its actor, and must not be sent again.
-    Rejected(u64, Failure),
+    Rejected(u64, DeliveryFailure),
     /// The outcome of the call with this id.
-    Reply(u64, Result<Bytes, Failure>),
+    Reply(u64, Result<Bytes, DeliveryFailure>),
     /// The host is not working on these batches and calls, and will not begin to.
     Unknown {
         /// The id of the question.
@@ -108,7 +108,7 @@ pub enum Response {
         done: u32,
         /// The messages that have failed. The other messages after the front have not reached the actor, and may be sent
         /// again.
-        failed: Vec<(u64, Failure)>,
+        failed: Vec<(u64, DeliveryFailure)>,
         /// True if those other messages come back because their shard moves, and not because their actor cannot start.
         is_moving: bool,
     },
@@ -116,7 +116,7 @@ pub enum Response {
 
 /// The reason why a message was not handled, or a call not answered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Failure {
+pub enum DeliveryFailure {
     /// The message was not sent, because the kind of actor had no host until its deadline.
     NoHost,
     /// The message was not sent until its deadline, because its actor was busy, moving or out of reach.
@@ -139,7 +139,7 @@ pub enum Failure {
     NotStarted(String),
 }
 
-impl Frame {
+impl ShardFrame {
     /// Returns the frame that the network sends back, in the host's name, if it cannot deliver this one.
     #[must_use]
     pub fn bounce(self) -> Option<Self> {

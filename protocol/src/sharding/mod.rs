@@ -1,7 +1,7 @@
 //! Sharded actors: one actor for each key, in the memory of the node that holds the key's shard.
 //!
-//! The replicated state only decides who holds which shard. Messages bypass the log. A [`Sender`] buffers them by key
-//! and sends them in batches to the [`Host`] of the key's shard:
+//! The replicated state only decides who holds which shard. Messages bypass the log. A [`ShardSender`] buffers them by
+//! key and sends them in batches to the [`ShardHost`] of the key's shard:
 //!
 //! 1. The sender sends one batch for a key, addressed to the fence of the shard's grant.
 //! 2. The host keeps the batch, starts the actor if necessary, and gives it one message at a time. If the actor fails,
@@ -34,7 +34,9 @@ mod sender;
 #[cfg(test)]
 mod tests;
 
-pub use host::{End, Host, HostInput, HostOrder, HostSettings, Outcome, Passed, Trouble};
-pub use message::{Batch, CAST_TIMEOUT, Callers, Endpoint, Failure, Frame, MESSAGE_MAX, Message, Request, Response};
-pub use placement::Placement;
-pub use sender::{Sender, SenderInput, SenderOrder, Submission};
+pub use host::{HostSettings, InstanceEnd, MessageOutcome, Passed, ShardHost, ShardHostInput, ShardHostOrder, Trouble};
+pub use message::{
+    Batch, CAST_TIMEOUT, Callers, DeliveryFailure, Endpoint, MESSAGE_MAX, Message, Request, Response, ShardFrame,
+};
+pub use placement::ShardPlacement;
+pub use sender::{MessageToSend, SenderInput, SenderOrder, ShardSender};

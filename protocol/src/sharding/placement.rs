@@ -9,9 +9,9 @@ use crate::version::Version;
 
 /// The holders of the shards of one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Placement {
+pub struct ShardPlacement {
     /// The holder of each shard. Empty if the kind has no host.
-    holders: Vec<Option<Holder>>,
+    holders: Vec<Option<ShardOwner>>,
     /// All hosts that have a shard, including those that are giving it up.
     pub(super) hosts: BTreeSet<Endpoint>,
     /// True if all hosts and relays can read [`Request::DeliverWith`](super::Request::DeliverWith).
@@ -20,13 +20,13 @@ pub struct Placement {
 
 /// The holder of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Holder {
+pub(super) struct ShardOwner {
     pub(super) host: Endpoint,
     pub(super) fence: Fence,
     is_revoked: bool,
 }
 
-impl Placement {
+impl ShardPlacement {
     /// The first cluster version in which hosts can return a part of a batch.
     pub const NEWEST_FRAMES_SINCE: Version = Version::V11;
 
@@ -40,14 +40,14 @@ impl Placement {
             let Some(host) = host_of(member.session) else { continue };
             placement.hosts.insert(host);
             if let Some(holder) = placement.holders.get_mut(grant.shard as usize) {
-                *holder = Some(Holder { host, fence: grant.fence, is_revoked: grant.is_revoked });
+                *holder = Some(ShardOwner { host, fence: grant.fence, is_revoked: grant.is_revoked });
             }
         }
         placement
     }
 
     /// Returns the holder that may take a batch of this depth. A shard that is moving takes only calls from handlers.
-    pub(super) fn holder(&self, key: &str, depth: u8) -> Option<Holder> {
+    pub(super) fn holder(&self, key: &str, depth: u8) -> Option<ShardOwner> {
         self.last_holder(key).filter(|holder| !holder.is_revoked || (depth > 0 && self.settles_batches))
     }
 
@@ -56,7 +56,7 @@ impl Placement {
         self.last_holder(key).is_some_and(|holder| holder.is_revoked)
     }
 
-    fn last_holder(&self, key: &str) -> Option<Holder> {
+    fn last_holder(&self, key: &str) -> Option<ShardOwner> {
         *self.holders.get(shard_of(key.as_bytes(), self.holders.len() as u32) as usize)?
     }
 

@@ -8,13 +8,13 @@ use crate::types::Nanos;
 
 /// The announcement of a worker's offer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct Announcement {
+pub(super) struct OfferAnnouncement {
     last_request: Option<Nanos>,
     /// The time of the last request before the latest change, until a later request is answered.
     outdated_request: Option<Nanos>,
 }
 
-impl Announcement {
+impl OfferAnnouncement {
     /// Records that the offer has changed.
     pub(super) fn on_change(&mut self) {
         self.outdated_request = self.last_request;

@@ -22,7 +22,7 @@ pub(super) struct Attempts {
     running: BTreeMap<Fence, Running>,
     deadlines: BTreeSet<(Nanos, Fence)>,
     pub(super) loans: Loans,
-    ended: BTreeMap<Fence, Ended>,
+    ended: BTreeMap<Fence, UnjudgedResult>,
     /// Sorted by fence. Most attempts are added at the end, or near it.
     gone: VecDeque<(Fence, Gone)>,
     /// Handlers that were told to stop and have not returned.
@@ -54,7 +54,7 @@ pub(super) struct Stopping {
 
 /// The result of an attempt that the log has not judged yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Ended {
+pub(super) struct UnjudgedResult {
     pub(super) attempt: Attempt,
     pub(super) outcome: Outcome,
 }
@@ -63,12 +63,12 @@ pub(super) struct Ended {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Gone {
     attempt: Attempt,
-    end: End,
+    end: LocalEnd,
 }
 
 /// The way in which an attempt ended here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum End {
+enum LocalEnd {
     /// The handler was told to stop. It may have had a result before it noticed.
     Stopped,
     /// The attempt never started here, and never will.
@@ -88,7 +88,7 @@ impl Attempts {
     }
 
     /// Records the result of an attempt. The attempt may have ended without running.
-    pub(super) fn end(&mut self, fence: Fence, ended: Ended) {
+    pub(super) fn end(&mut self, fence: Fence, ended: UnjudgedResult) {
         self.take(fence);
         if let Ok(index) = self.search_gone(fence) {
             self.gone.remove(index);
@@ -99,7 +99,7 @@ impl Attempts {
     /// Records that a handler is told to stop. A result that it had ready before may still be reported.
     pub(super) fn stop(&mut self, fence: Fence) -> Option<Running> {
         let running = self.take(fence)?;
-        self.bury(fence, Gone { attempt: running.attempt, end: End::Stopped });
+        self.bury(fence, Gone { attempt: running.attempt, end: LocalEnd::Stopped });
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
     }
@@ -169,21 +169,22 @@ impl Attempts {
     pub(super) fn forget(&mut self, fence: Fence, attempt: Attempt) {
         self.ended.remove(&fence);
         if !self.running.contains_key(&fence) {
-            self.bury(fence, Gone { attempt, end: End::Over });
+            self.bury(fence, Gone { attempt, end: LocalEnd::Over });
         }
     }
 
     /// Records that an attempt neither runs nor has a result, and will not start here. Returns true if it certainly
     /// never started.
     pub(super) fn decline(&mut self, fence: Fence, attempt: Attempt) -> bool {
-        self.bury(fence, Gone { attempt, end: End::Declined });
-        self.gone(fence).is_some_and(|gone| gone.end == End::Declined)
+        self.bury(fence, Gone { attempt, end: LocalEnd::Declined });
+        self.gone(fence).is_some_and(|gone| gone.end == LocalEnd::Declined)
     }
 
     /// Returns the attempt whose handler may still report under this fence, and true if that handler was told to stop.
     pub(super) fn speaker(&self, fence: Fence) -> Option<(Attempt, bool)> {
         let running = self.running.get(&fence).map(|running| (running.attempt, false));
-        running.or_else(|| self.gone(fence).filter(|gone| gone.end == End::Stopped).map(|gone| (gone.attempt, true)))
+        running
+            .or_else(|| self.gone(fence).filter(|gone| gone.end == LocalEnd::Stopped).map(|gone| (gone.attempt, true)))
     }
 
     /// Returns the running attempts.
@@ -192,7 +193,7 @@ impl Attempts {
     }
 
     /// Returns the results that the log has not judged yet.
-    pub(super) fn ended(&self) -> &BTreeMap<Fence, Ended> {
+    pub(super) fn ended(&self) -> &BTreeMap<Fence, UnjudgedResult> {
         &self.ended
     }
 
@@ -218,7 +219,7 @@ impl Attempts {
 
     /// Returns the attempts that may have started here and were not judged.
     pub(super) fn begun(&self) -> Begun {
-        let stopped = self.gone.iter().filter(|(_, gone)| gone.end == End::Stopped).map(|(fence, _)| fence);
+        let stopped = self.gone.iter().filter(|(_, gone)| gone.end == LocalEnd::Stopped).map(|(fence, _)| fence);
         let fences = self.running.keys().chain(self.ended.keys()).chain(stopped).copied().collect();
         Begun { through: self.forgotten, fences }
     }

@@ -17,10 +17,10 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::allocations::{Allocation, Allocations};
-use super::announcement::Announcement;
-use super::attempts::{Attempts, Ended, Running, Stopping};
+use super::announcement::OfferAnnouncement;
+use super::attempts::{Attempts, Running, Stopping, UnjudgedResult};
 use super::interrupted::Interrupted;
-use super::message::{AbortCause, Config, Input, Run, ToMaster, Unsent};
+use super::message::{AbortCause, Config, Input, Run, ToMaster, UnsentMessage};
 use super::prefetch::Prefetch;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
@@ -45,12 +45,12 @@ pub struct Worker {
     epoch: Epoch,
     /// The master of this epoch.
     master: Option<NodeId>,
-    session: Option<Session>,
+    session: Option<WorkerSession>,
     /// The session that has ended by this worker's clock, until a master says whether it has ended in the log, too.
-    lapsed: Option<Session>,
+    lapsed: Option<WorkerSession>,
     /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
-    announcement: Announcement,
+    announcement: OfferAnnouncement,
     /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
     attempts: Attempts,
@@ -87,7 +87,7 @@ pub struct Worker {
 
 /// The worker's session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Session {
+struct WorkerSession {
     id: SessionId,
     /// The end by this worker's clock. It is early enough for handlers to return before the session ends in the
     /// replicated state.
@@ -117,7 +117,7 @@ impl Worker {
             session: None,
             lapsed: None,
             is_welcome: false,
-            announcement: Announcement::default(),
+            announcement: OfferAnnouncement::default(),
             refused: None,
             attempts: Attempts::default(),
             interrupted: Interrupted::default(),
@@ -245,7 +245,7 @@ impl Worker {
     /// Returns the attempts that run under a lapsed session, each with the time at which it must stop.
     fn survivors(&self) -> impl Iterator<Item = (Fence, Nanos)> {
         let running = self.attempts.running();
-        self.lapsed.into_iter().flat_map(move |Session { end, .. }| {
+        self.lapsed.into_iter().flat_map(move |WorkerSession { end, .. }| {
             running.iter().map(move |(&fence, running)| (fence, end + running.survive_outage))
         })
     }
@@ -307,7 +307,7 @@ impl Worker {
                 self.stretch = self.config.profile.stretch_of(ttl);
                 self.speak_at = self.speak_at.min(now + self.renewal());
                 let span = shortened(ttl).saturating_sub(GRACE);
-                self.on_welcome(now, Session { id: session, end: sent + span }, effects);
+                self.on_welcome(now, WorkerSession { id: session, end: sent + span }, effects);
             }
             ToWorker::Unknown { .. } => self.lose_session(now, effects),
             ToWorker::Refused { why, .. } => self.on_refused(why, effects),
@@ -330,7 +330,7 @@ impl Worker {
         self.speak_at = now;
     }
 
-    fn on_welcome(&mut self, now: Nanos, offered: Session, effects: &mut Effects) {
+    fn on_welcome(&mut self, now: Nanos, offered: WorkerSession, effects: &mut Effects) {
         if self.run_state == RunState::Gone || offered.end <= now {
             return;
         }
@@ -347,7 +347,7 @@ impl Worker {
         } else {
             self.interrupted.report(offered.id).into_iter().for_each(|message| self.say(message, effects));
         }
-        self.session = Some(Session { id: offered.id, end });
+        self.session = Some(WorkerSession { id: offered.id, end });
         self.is_welcome = true;
         self.refused = None;
     }
@@ -533,7 +533,7 @@ impl Worker {
     }
 
     fn report(&mut self, fence: Fence, attempt: Attempt, outcome: Outcome, effects: &mut Effects) {
-        self.attempts.end(fence, Ended { attempt, outcome: outcome.clone() });
+        self.attempts.end(fence, UnjudgedResult { attempt, outcome: outcome.clone() });
         self.say(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
     }
 
@@ -559,7 +559,7 @@ impl Worker {
         let (epoch, held, sent) = (self.epoch, self.attempts.held(), now);
         self.announcement.on_request(now);
         match self.session.filter(|_| self.is_welcome && !self.announcement.is_pending()) {
-            Some(Session { id: session, .. }) => {
+            Some(WorkerSession { id: session, .. }) => {
                 self.say(ToMaster::Renew { epoch, session, held, seen: self.seen, sent }, effects);
             }
             None => {
@@ -571,13 +571,13 @@ impl Worker {
 
     /// Sends a message again for which the link had no room. Returns the size of its result in bytes, or `None` if the
     /// message is no longer needed.
-    pub(super) fn send_again(&mut self, now: Nanos, message: Unsent, effects: &mut Effects) -> Option<usize> {
+    pub(super) fn send_again(&mut self, now: Nanos, message: UnsentMessage, effects: &mut Effects) -> Option<usize> {
         self.listener().filter(|_| self.run_state != RunState::Gone)?;
-        let Unsent::Result(fence) = message else {
+        let UnsentMessage::Result(fence) = message else {
             self.send_request(now, effects);
             return Some(0);
         };
-        let Ended { attempt, outcome } = self.attempts.ended().get(&fence)?.clone();
+        let UnjudgedResult { attempt, outcome } = self.attempts.ended().get(&fence)?.clone();
         let bytes = outcome.size();
         self.say(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
         Some(bytes)
@@ -598,7 +598,7 @@ impl Worker {
         self.run_state = RunState::Gone;
         // Handlers that have not returned by now lose their right to run with the session.
         self.abort_all(effects);
-        if let Some(Session { id, .. }) = self.session.take() {
+        if let Some(WorkerSession { id, .. }) = self.session.take() {
             let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.attempts.begun() };
             self.say(ToMaster::Goodbye { session: id, begun }, effects);
         }

@@ -84,7 +84,7 @@ pub enum Input {
     /// A message to the master was not sent, because the link had no room.
     Unsent {
         /// The message.
-        message: Unsent,
+        message: UnsentMessage,
         /// The external worker that has sent it, or `None` for the node's own worker.
         sender: Option<Address>,
     },
@@ -94,7 +94,7 @@ pub enum Input {
 
 /// A message to the master that waits for room on the link. The messages are sent again in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Unsent {
+pub enum UnsentMessage {
     /// `Hello` or `Renew`, on which the session depends.
     Request,
     /// The result of the attempt with this fence.

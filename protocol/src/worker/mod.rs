@@ -31,16 +31,16 @@ mod prefetch;
 mod workers;
 
 pub use crate::profile::GRACE;
-pub(crate) use crate::state::compat::shares::Room;
+pub(crate) use crate::state::compat::shares::FreeSlots;
 pub use crate::state::compat::shares::Share;
 pub use allocations::Allocation;
 #[doc(hidden)]
 pub use attempts::GONE_MAX;
 pub use loans::LENT_MAX;
 pub use machine::{LAST_WORDS, Worker};
-pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster, Unsent};
+pub use message::{AbortCause, Config, Held, Input, Loan, Run, ToMaster, UnsentMessage};
 pub use outside::handout::{Handout, HandoutInput, Unreported};
-pub use outside::intake::Intake;
-pub use outside::{Address, FromOutside, Moved, News, OutsideInput, Registration};
+pub use outside::intake::PollFacts;
+pub use outside::{Address, ExternalWorkerEvent, FromOutside, Moved, OutsideInput, WorkerRegistration};
 pub use prefetch::{PREFETCH_MAX, PREFETCH_WAIT};
 pub use workers::Workers;

@@ -23,7 +23,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::machine::Worker;
-use super::message::{Config, Input, Run, ToMaster, Unsent};
+use super::message::{Config, Input, Run, ToMaster, UnsentMessage};
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::message::Body;
@@ -56,8 +56,8 @@ pub struct FromOutside {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum OutsideInput {
     /// The program registers at this node.
-    Register(Box<Registration>),
-    /// The program has sent a sign of life with this number. It is answered with [`News::Renewed`].
+    Register(Box<WorkerRegistration>),
+    /// The program has sent a sign of life with this number. It is answered with [`ExternalWorkerEvent::Renewed`].
     Heard(u64),
     /// The program takes this many attempts at a time from now on.
     Slots(u32),
@@ -78,7 +78,7 @@ pub enum OutsideInput {
 
 /// A program that registers at a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Registration {
+pub struct WorkerRegistration {
     /// Its process.
     pub program: Program,
     /// Its name, slots, task kinds and labels. It also gets the other labels of the node.
@@ -104,7 +104,7 @@ pub struct Moved {
 
 /// Events about an outside worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub enum News {
+pub enum ExternalWorkerEvent {
     /// Pass this attempt on to the program, unless it has brought it along.
     Start(Run),
     /// Report the attempts up to this fence as lost, unless the program has fetched them.
@@ -134,8 +134,14 @@ pub(super) struct OutsideWorker {
 
 impl OutsideWorker {
     /// Creates an outside worker beside the worker of the node.
-    pub(super) fn new(own: &Worker, address: Address, new: Registration, now: Nanos, effects: &mut Effects) -> Self {
-        let Registration { program, mut offer, gpu_ids, moved } = new;
+    pub(super) fn new(
+        own: &Worker,
+        address: Address,
+        new: WorkerRegistration,
+        now: Nanos,
+        effects: &mut Effects,
+    ) -> Self {
+        let WorkerRegistration { program, mut offer, gpu_ids, moved } = new;
         let Config { offer: of_node, profile, .. } = own.config();
         // Tasks that need the name of the node may run here, too.
         let name = (!of_node.label.is_empty()).then(|| ("name".to_owned(), of_node.label.clone()));
@@ -173,19 +179,19 @@ impl OutsideWorker {
                 return false;
             }
             self.unanswered = None;
-            self.tell(News::Silent, effects);
+            self.tell(ExternalWorkerEvent::Silent, effects);
             self.machine.step(now, Input::Drain, &mut inner);
         }
         self.machine.step(now, input, &mut inner);
         self.pass_on(inner, effects);
         if let Some(fence) = self.machine.prefetch.take_recall(now) {
-            self.tell(News::Recall(fence), effects);
+            self.tell(ExternalWorkerEvent::Recall(fence), effects);
         }
         let end = self.machine.session_end();
         let is_covered = |end: Nanos| now + shortened(self.program.ttl) <= end || is_on(Bug::LeaseOutlivesSession);
         if let Some(number) = self.unanswered.take_if(|_| end.is_some_and(is_covered)) {
             self.silent_at = Some(self.former_lease.max(now + self.program.ttl));
-            self.tell(News::Renewed(number), effects);
+            self.tell(ExternalWorkerEvent::Renewed(number), effects);
         }
         let has_lost_session = self.had_session && end.is_none();
         self.had_session = end.is_some();
@@ -193,7 +199,7 @@ impl OutsideWorker {
     }
 
     /// Does the same as [`Worker::send_again`].
-    pub(super) fn send_again(&mut self, now: Nanos, message: Unsent, effects: &mut Effects) -> Option<usize> {
+    pub(super) fn send_again(&mut self, now: Nanos, message: UnsentMessage, effects: &mut Effects) -> Option<usize> {
         let mut inner = Effects::new();
         let bytes = self.machine.send_again(now, message, &mut inner);
         self.pass_on(inner, effects);
@@ -203,7 +209,7 @@ impl OutsideWorker {
     /// Ends the worker at this node without a word to the master. Its session stays, for a move or until it expires.
     pub(super) fn end(mut self, effects: &mut Effects) {
         self.machine.abort_all(effects);
-        self.tell(News::Ended(self.machine.refusal().cloned()), effects);
+        self.tell(ExternalWorkerEvent::Ended(self.machine.refusal().cloned()), effects);
     }
 
     /// Returns the time at which a tick has something to do.
@@ -220,14 +226,14 @@ impl OutsideWorker {
         }
         for event in inner.publish {
             match event {
-                Event::Start(run) => self.tell(News::Start(run), effects),
+                Event::Start(run) => self.tell(ExternalWorkerEvent::Start(run), effects),
                 Event::Abort { .. } => effects.publish.push(event),
                 _ => {}
             }
         }
     }
 
-    fn tell(&self, news: News, effects: &mut Effects) {
+    fn tell(&self, news: ExternalWorkerEvent, effects: &mut Effects) {
         effects.publish.push(Event::Outside(self.address, news));
     }
 }

@@ -19,7 +19,7 @@ use crate::types::{Fence, Nanos};
 pub(super) struct Prefetch {
     /// The time from which results count. `None` unless the program has allowed prefetching.
     counts_from: Option<Nanos>,
-    window: Option<Window>,
+    window: Option<BusyPeriod>,
     /// The number of attempts that the worker asks for beyond its slots.
     size: u32,
     /// The time until which a grant may rest on an offer with a size above zero.
@@ -30,7 +30,7 @@ pub(super) struct Prefetch {
 
 /// A period that begins with a result while all slots are taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Window {
+struct BusyPeriod {
     end: Nanos,
     results: u32,
 }
@@ -52,7 +52,7 @@ impl Prefetch {
     /// Counts a success. `running` includes its attempt.
     pub(super) fn on_result(&mut self, now: Nanos, running: usize, slots: u32) {
         if running >= slots as usize && self.counts_from.is_some_and(|from| from <= now) {
-            self.window.get_or_insert(Window { end: now + WINDOW, results: 0 });
+            self.window.get_or_insert(BusyPeriod { end: now + WINDOW, results: 0 });
         }
         if let Some(window) = &mut self.window {
             window.results += 1;
@@ -68,7 +68,7 @@ impl Prefetch {
         if ended.results <= self.size / 2 {
             self.size = ended.size(slots);
         }
-        self.window = (self.size > 0).then_some(Window { end: now + WINDOW, results: 0 });
+        self.window = (self.size > 0).then_some(BusyPeriod { end: now + WINDOW, results: 0 });
     }
 
     /// Asks for nothing for a while, because the present tasks do not suit it.
@@ -109,7 +109,7 @@ impl Prefetch {
     }
 }
 
-impl Window {
+impl BusyPeriod {
     /// Returns the size for this pace. It is zero unless each slot has had two tasks.
     fn size(self, slots: u32) -> u32 {
         let is_fast = self.results >= PREFETCH_MIN.max(slots.saturating_mul(2));

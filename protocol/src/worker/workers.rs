@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::machine::Worker;
-use super::message::{Config, Input, Unsent};
-use super::outside::{Address, News, OutsideInput, OutsideWorker, Registration};
+use super::message::{Config, Input, UnsentMessage};
+use super::outside::{Address, ExternalWorkerEvent, OutsideInput, OutsideWorker, WorkerRegistration};
 use crate::effects::{Effects, Event};
 use crate::master::ToWorker;
 use crate::message::DATA_WINDOW;
@@ -31,7 +31,7 @@ pub struct Workers {
     /// The attempts of outside workers whose handlers have not returned, each with its task and its time limit.
     started: BTreeMap<Fence, (Address, TaskId, Duration)>,
     /// The messages for which the link to the master had no room, with their senders.
-    unsent: BTreeSet<(Unsent, Option<Address>)>,
+    unsent: BTreeSet<(UnsentMessage, Option<Address>)>,
     /// The nodes that have spoken as master. Outside workers learn only of the links to these, because a voter has a
     /// link to every node.
     masters: BTreeSet<NodeId>,
@@ -195,14 +195,14 @@ impl Workers {
         }
     }
 
-    fn register(&mut self, now: Nanos, address: Address, new: Registration, effects: &mut Effects) {
+    fn register(&mut self, now: Nanos, address: Address, new: WorkerRegistration, effects: &mut Effects) {
         let id = address.worker;
         if self.outside.get(&id).is_some_and(|earlier| earlier.address.moves < address.moves) {
             self.end(id, effects);
         }
         let is_here = self.outside.contains_key(&id) || self.started.values().any(|(other, ..)| other.worker == id);
         if is_here || self.is_leaving {
-            return effects.publish.push(Event::Outside(address, News::Ended(Some(Refused::Busy))));
+            return effects.publish.push(Event::Outside(address, ExternalWorkerEvent::Ended(Some(Refused::Busy))));
         }
         let known = effects.publish.len();
         self.outside.insert(id, OutsideWorker::new(&self.own, address, new, now, effects));
@@ -249,7 +249,7 @@ impl Workers {
 
     fn note_starts(&mut self, events: &[Event]) {
         for event in events {
-            if let Event::Outside(address, News::Start(run)) = event {
+            if let Event::Outside(address, ExternalWorkerEvent::Start(run)) = event {
                 self.started.insert(run.grant.fence, (*address, run.grant.attempt.task, run.grant.timeout));
             }
         }

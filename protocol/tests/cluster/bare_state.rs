@@ -13,10 +13,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::durable::{ConfState, SnapMeta};
 use protocol::erasure::Erasures;
-use protocol::replica::{SavedState, Successor};
+use protocol::replica::{RecoveredIdentity, SavedState};
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, Command, Join, MasterCommand, NewJoinToken, Operation, Query, Refused, Restore, RosterChange, State,
+    Answer, Command, ImageRestorer, Join, MasterCommand, NewJoinToken, Operation, Query, Refused, RosterChange, State,
     TokenHash, WorkerKey, WorkerOffer,
 };
 use protocol::types::{ClusterId, Incarnation, LogId, NodeId, Seq, TaskId};
@@ -174,12 +174,12 @@ impl BareState {
 pub fn successor(state: &State) -> State {
     let meta = SnapMeta { last: LogId::default(), time: state.time(), conf: ConfState::default() };
     let saved = SavedState::new(meta, 0, state.clone()).expect("a valid place in the log");
-    let data = saved.succeeded_by(Successor { cluster: ClusterId(2), node: NodeId(2) }, 0);
+    let data = saved.succeeded_by(RecoveredIdentity { cluster: ClusterId(2), node: NodeId(2) }, 0);
     restored(data.snapshot.expect("a successor has a snapshot").chunks.into_iter())
 }
 
 pub fn restored(image: impl Iterator<Item = Bytes>) -> State {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     image.for_each(|chunk| restore.take(&chunk).expect("a valid chunk"));
     restore.finish().expect("a valid image")
 }

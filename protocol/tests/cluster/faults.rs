@@ -5,8 +5,8 @@
 //! * Peers notice only a crash at once. They are not told of a pause or of a cut connection (D5).
 //! * After the faults have ended, no new one begins, and everything that was broken is repaired.
 
-use protocol::effects::Local;
-use protocol::replica::Successor;
+use protocol::effects::LocalInput;
+use protocol::replica::RecoveredIdentity;
 use protocol::{ClusterId, NodeId, replica, worker};
 
 use crate::host::Part;
@@ -83,7 +83,7 @@ impl World {
             }
         }
         let node = identity(at, self.hosts[at].lost.len() as u64 + 1);
-        let held = self.hosts[at].recover(Successor { cluster: ClusterId(u128::MAX), node });
+        let held = self.hosts[at].recover(RecoveredIdentity { cluster: ClusterId(u128::MAX), node });
         let verdict = self.check.recovered(&held, &self.hosts[at].disk.durable);
         self.judge(verdict);
     }
@@ -238,13 +238,13 @@ impl World {
             if self.options.leave > 0 && self.hosts[at].is_node && self.dice.happens(self.options.leave) {
                 self.tell(at, || "drains".into());
                 self.hosts[at].is_leaving = true;
-                self.hand_on(at, Part::Application, Local::Replica(replica::Input::Leave));
+                self.hand_on(at, Part::Application, LocalInput::Replica(replica::Input::Leave));
                 if self.leader() == Some(at) {
-                    self.hand_on(at, Part::Application, Local::Replica(replica::Input::Transfer { to: None }));
+                    self.hand_on(at, Part::Application, LocalInput::Replica(replica::Input::Transfer { to: None }));
                 }
-                self.hand_on(at, Part::Application, Local::Worker(worker::Input::Drain));
+                self.hand_on(at, Part::Application, LocalInput::Worker(worker::Input::Drain));
                 let (run, timeout) = (self.hosts[at].run, self.dice.pick(&[0, 300, 3_000, 30_000]) * MS);
-                let local = Local::Worker(worker::Input::Stop);
+                let local = LocalInput::Worker(worker::Input::Stop);
                 self.queue.add(self.time + timeout, Happening::Input { at, run, local });
             }
             if self.options.disk_fails > 0 && self.hosts[at].is_node && self.dice.happens(self.options.disk_fails) {
@@ -285,14 +285,14 @@ impl World {
             let transfer_target = self.dice.between(0, nodes as u64) as usize;
             let to = self.hosts.get(transfer_target).filter(|_| transfer_target < nodes).map(|host| host.id);
             self.tell(leader, || format!("is asked to hand over to {to:?}"));
-            self.hand_on(leader, Part::Application, Local::Replica(replica::Input::Transfer { to }));
+            self.hand_on(leader, Part::Application, LocalInput::Replica(replica::Input::Transfer { to }));
         }
         if self.options.false_evidence > 0 && self.dice.happens(self.options.false_evidence) {
             let (at, peer) = (self.dice.between(0, nodes as u64 - 1), self.dice.between(0, nodes as u64 - 1));
             if at != peer {
                 self.tell_evidence(at as usize, peer as usize, self.hosts[peer as usize].run);
                 let suspected = replica::Input::Suspected { node: self.hosts[peer as usize].id };
-                self.hand_on(at as usize, Part::Gateway, Local::Replica(suspected));
+                self.hand_on(at as usize, Part::Gateway, LocalInput::Replica(suspected));
             }
         }
     }

@@ -13,7 +13,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::effects::Event;
 use protocol::state::{About, MasterCommand, OpenSession, Operation, TaskSpec};
 use protocol::{Fence, Profile, TaskId};
@@ -145,7 +145,7 @@ impl Trial {
     fn run(&mut self) -> Verdict {
         for at in 0..self.world.hosts.len() {
             let about = About { label: format!("holder {at}"), ..About::default() };
-            self.call(at, |_| Work::Keep(OpenSession { ttl: Profile::LAN.application_session(), about }));
+            self.call(at, |_| CallWork::Keep(OpenSession { ttl: Profile::LAN.application_session(), about }));
         }
         // Their ids are the first ones, because they are submitted in one call.
         self.submit(NODES, |place, task| drop(task.needs.insert("at".into(), format!("n{}", place + 1))));
@@ -249,11 +249,11 @@ impl Trial {
         self.call(at, |call| {
             let mut tasks = Vec::from_iter((0..count as u64).map(|place| TaskSpec::new("hanging", value(call, place))));
             tasks.iter_mut().enumerate().for_each(|(place, task)| adapt(place, task));
-            Work::Write(Operation::Submit(tasks))
+            CallWork::Write(Operation::Submit(tasks))
         });
     }
 
-    fn call(&mut self, at: usize, work: impl FnOnce(u64) -> Work) {
+    fn call(&mut self, at: usize, work: impl FnOnce(u64) -> CallWork) {
         let (call, work) = self.world.history.scripted(at, self.world.time, work);
         self.world.call(at, call, work, Duration::from_secs(30));
     }

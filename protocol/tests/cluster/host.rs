@@ -10,11 +10,11 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use protocol::durable::{Durable, Entry, Persist, SnapMeta};
-use protocol::effects::{Effects, Local};
+use protocol::effects::{Effects, LocalInput};
 use protocol::gate::DiskGate;
-use protocol::image::{Done, Work};
+use protocol::image::{ImageWork, ImageWorkDone};
 use protocol::master::Mastership;
-use protocol::replica::{Remembered, Replica, Successor};
+use protocol::replica::{RecoveredIdentity, Remembered, Replica};
 use protocol::state::{Offer, Outcome, State, TaskEffect, WorkerOffer};
 use protocol::version::{Build, Version};
 use protocol::worker::{Loan, Workers};
@@ -151,7 +151,7 @@ pub struct Disk {
     /// True if a sync has failed in this process.
     pub has_failed: bool,
     /// Pending operations on snapshots, each with the last batch that was written before it.
-    pub images: VecDeque<(u64, Work)>,
+    pub images: VecDeque<(u64, ImageWork)>,
     /// The last batch that this process has written, and the last one that is synced.
     pub batches: (u64, u64),
     /// True if the first operation in `images` has begun.
@@ -181,23 +181,23 @@ impl Disk {
     }
 
     /// Performs an operation on a snapshot.
-    pub fn perform(&mut self, work: Work) -> Option<Done> {
+    pub fn perform(&mut self, work: ImageWork) -> Option<ImageWorkDone> {
         match work {
-            Work::Save { meta, state } => {
+            ImageWork::Save { meta, state } => {
                 let last = meta.last;
                 self.unseen.push_back((meta, state));
                 // Only the two newest snapshots can be requested.
                 if self.unseen.len() > 2 {
                     self.unseen.pop_front();
                 }
-                Some(Done::Saved { last })
+                Some(ImageWorkDone::Saved { last })
             }
-            Work::Forget { last } => {
+            ImageWork::Forget { last } => {
                 self.forget(last);
                 None
             }
-            Work::Version(_) => None,
-            Work::Read { .. } | Work::Stage { .. } => {
+            ImageWork::Version(_) => None,
+            ImageWork::Read { .. } | ImageWork::Stage { .. } => {
                 self.look();
                 self.durable.perform(work)
             }
@@ -400,7 +400,7 @@ impl Host {
     }
 
     /// Recovers the node's data as a new node, the only voter of a new cluster. Returns the log that the old node held.
-    pub fn recover(&mut self, new: Successor) -> Vec<Entry> {
+    pub fn recover(&mut self, new: RecoveredIdentity) -> Vec<Entry> {
         self.disk.look();
         let remembered = Remembered::of(&self.disk.durable).expect("a node that voted holds a log");
         let archive = self.disk.archive.clone();
@@ -442,17 +442,17 @@ impl Host {
     }
 
     /// Gives an input to a state machine. Returns false if the host does not have it or is down.
-    pub fn step(&mut self, time: u64, input: Local, effects: &mut Effects) -> bool {
+    pub fn step(&mut self, time: u64, input: LocalInput, effects: &mut Effects) -> bool {
         let (now, date) = (self.local(time), self.date(time));
         let Some(machines) = &mut self.machines else { return false };
         match input {
-            Local::Replica(input) => machines.replica.as_mut().map(|machine| {
+            LocalInput::Replica(input) => machines.replica.as_mut().map(|machine| {
                 machine.set_date(date);
                 machine.step(now, input, effects);
             }),
-            Local::Master(input) => machines.mastership.as_mut().map(|machine| machine.step(now, input, effects)),
-            Local::Worker(input) => machines.worker.as_mut().map(|machine| machine.step(now, input, effects)),
-            Local::Client(input) => {
+            LocalInput::Master(input) => machines.mastership.as_mut().map(|machine| machine.step(now, input, effects)),
+            LocalInput::Worker(input) => machines.worker.as_mut().map(|machine| machine.step(now, input, effects)),
+            LocalInput::Client(input) => {
                 machines.client.step(now, input, effects);
                 Some(())
             }
@@ -543,12 +543,12 @@ impl Host {
 }
 
 /// Returns the state machine that an input is for.
-pub fn target(local: &Local) -> Part {
+pub fn target(local: &LocalInput) -> Part {
     match local {
-        Local::Replica(_) => Part::Replica,
-        Local::Master(_) => Part::Master,
-        Local::Worker(_) => Part::Worker,
-        Local::Client(_) => Part::Client,
+        LocalInput::Replica(_) => Part::Replica,
+        LocalInput::Master(_) => Part::Master,
+        LocalInput::Worker(_) => Part::Worker,
+        LocalInput::Client(_) => Part::Client,
     }
 }
 

@@ -12,9 +12,9 @@ use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use protocol::client::{CallError, Consistency, Work};
+use protocol::client::{CallError, CallWork, Consistency};
 use protocol::durable::{Ballot, GENESIS};
-use protocol::effects::{Event, Local, Role};
+use protocol::effects::{Event, LocalInput, Role};
 use protocol::message::Body;
 use protocol::state::bounds::Quota;
 use protocol::state::{
@@ -224,24 +224,24 @@ impl Stage {
             "drain" => {
                 let at = self.host(words.plain[0]);
                 self.world.hosts[at].is_leaving = true;
-                self.world.hand_on(at, Part::Application, Local::Worker(worker::Input::Drain));
+                self.world.hand_on(at, Part::Application, LocalInput::Worker(worker::Input::Drain));
             }
             "order-drain" => {
                 let drain = state::PauseOperation::DrainWorker(self.world.hosts[self.host(words.plain[1])].id);
-                self.call(&words, |_| Work::Write(Operation::Pause(drain)));
+                self.call(&words, |_| CallWork::Write(Operation::Pause(drain)));
             }
             "leave" => {
                 let at = self.host(words.plain[0]);
-                self.world.hand_on(at, Part::Application, Local::Replica(replica::Input::Leave));
+                self.world.hand_on(at, Part::Application, LocalInput::Replica(replica::Input::Leave));
             }
             "hand-over" => {
                 let (from, to) = (self.host(words.plain[0]), words.plain.get(1));
                 let to = to.map(|name| self.world.hosts[self.host(name)].id);
-                self.world.hand_on(from, Part::Application, Local::Replica(replica::Input::Transfer { to }));
+                self.world.hand_on(from, Part::Application, LocalInput::Replica(replica::Input::Transfer { to }));
             }
             "stop" => {
                 let at = self.host(words.plain[0]);
-                self.world.hand_on(at, Part::Application, Local::Worker(worker::Input::Stop));
+                self.world.hand_on(at, Part::Application, LocalInput::Worker(worker::Input::Stop));
             }
             "outside" => self.world.start_program(self.host(words.plain[0])),
             "silence" => self.world.programs[0].cut_until = self.world.time + span(words.plain[0]),
@@ -281,7 +281,7 @@ impl Stage {
             "lose-file" => self.world.lose_archive_file(self.host(words.plain[0]), self.named(words.plain[1])),
             "read" => {
                 let task = self.named(words.plain[1]);
-                self.call(&words, |_| Work::Read(Query::Task(task), Consistency::Linearizable));
+                self.call(&words, |_| CallWork::Read(Query::Task(task), Consistency::Linearizable));
             }
             "backup" => self.world.begin_backup(self.host(words.plain[0])),
             "check-archive" => self.world.check_archived_reads(10).map(drop).expect("no script breaks an invariant"),
@@ -332,7 +332,7 @@ impl Stage {
                     "demote" => RosterChange::Demote(node),
                     _ => RosterChange::Remove(node),
                 };
-                self.call(&words, |_| Work::Write(Operation::Roster(change)));
+                self.call(&words, |_| CallWork::Write(Operation::Roster(change)));
             }
             "submit" => self.submit(&words),
             "checkpoint" | "await" => {
@@ -341,7 +341,7 @@ impl Stage {
                 let fence = fences[words.number("attempt", 1) as usize - 1];
                 let wait = words.named.get("for").map(|other| AttemptReport::Awaits(Some(self.named(other))));
                 let report = |call| wait.unwrap_or_else(|| AttemptReport::Checkpoint(value(call, 0)));
-                self.call(&words, |call| Work::Write(Operation::Report { task, fence, report: report(call) }));
+                self.call(&words, |call| CallWork::Write(Operation::Report { task, fence, report: report(call) }));
             }
             "clock" => {
                 let (at, hours) = (self.host(words.plain[0]), words.plain[1].parse::<i64>().expect("hours"));
@@ -349,36 +349,36 @@ impl Stage {
             }
             "release" => {
                 let tasks = [self.named(words.plain[1])].into();
-                self.call(&words, |_| Work::Write(Operation::DecideHeld(state::HeldVerdict::Release, tasks)));
+                self.call(&words, |_| CallWork::Write(Operation::DecideHeld(state::HeldVerdict::Release, tasks)));
             }
             "cancel" => {
                 let task = self.named(words.plain[1]);
-                self.call(&words, |_| Work::Write(Operation::Cancel { task, reason: "no use".into() }));
+                self.call(&words, |_| CallWork::Write(Operation::Cancel { task, reason: "no use".into() }));
             }
             "limit" => {
                 let limit = state::Limit { at_once: Some(words.number("at-once", 1) as u32), rate: None };
                 let set = state::LimitOperation::Set { name: words.plain[1].to_owned(), limit };
-                self.call(&words, |_| Work::Write(Operation::Limit(set)));
+                self.call(&words, |_| CallWork::Write(Operation::Limit(set)));
             }
             "signal" => {
                 let (task, name) = (self.named(words.plain[1]), words.plain[2].to_owned());
                 let action = StepAction::Signal("yes".into());
-                self.call(&words, |_| Work::Write(Operation::Step { task, name, action }));
+                self.call(&words, |_| CallWork::Write(Operation::Step { task, name, action }));
             }
             "job" => {
                 self.call(&words, |_| jobs::words::request(&words));
             }
             "acknowledge" => {
                 let task = self.named(words.plain[1]);
-                self.call(&words, |_| Work::Write(Operation::Acknowledge(vec![task])));
+                self.call(&words, |_| CallWork::Write(Operation::Acknowledge(vec![task])));
             }
             "erase" => {
                 let task = self.named(words.plain[1]);
-                self.call(&words, |_| Work::Write(Operation::Erase(vec![task])));
+                self.call(&words, |_| CallWork::Write(Operation::Erase(vec![task])));
             }
             "quota" => {
                 let quota = Quota(words.number("mib", 64) << 20);
-                self.call(&words, |_| Work::Write(Operation::SetQuota(quota)));
+                self.call(&words, |_| CallWork::Write(Operation::SetQuota(quota)));
             }
             "put" => {
                 let (key, size) = (words.plain[1].to_owned(), words.number("size", 8) as usize);
@@ -386,7 +386,7 @@ impl Stage {
                 self.call(&words, |call| {
                     let mut bytes = value(call, 0).to_vec();
                     bytes.resize(size, 7);
-                    Work::Write(Operation::Put(Put { expect, ..Put::new(key, bytes) }))
+                    CallWork::Write(Operation::Put(Put { expect, ..Put::new(key, bytes) }))
                 });
             }
             "open" => {
@@ -398,27 +398,27 @@ impl Stage {
                     host: host.is_node.then_some(run),
                     fast_release: words.plain.contains(&"fast"),
                 };
-                self.call(&words, |_| Work::Keep(OpenSession { ttl, about }));
+                self.call(&words, |_| CallWork::Keep(OpenSession { ttl, about }));
             }
             "end" => {
                 let session = self.world.check.oracle.owners.named(words.plain[1]).expect("a known session");
                 let cause = ClientEnd::Killed;
-                self.call(&words, |_| Work::Write(Operation::EndSession { session, cause }));
+                self.call(&words, |_| CallWork::Write(Operation::EndSession { session, cause }));
             }
             "get" => {
                 let key = words.plain[1].to_owned();
                 let is_stale = words.plain.contains(&"stale");
                 let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
-                self.call(&words, |_| Work::Read(Query::Get(key), consistency));
+                self.call(&words, |_| CallWork::Read(Query::Get(key), consistency));
             }
             "watch" => {
                 let after = self.world.check.oracle.state.revision();
                 let watch = state::Watch { prefix: words.plain[1].to_owned(), after };
-                self.call(&words, |_| Work::Read(Query::Watch(watch), Consistency::Stale));
+                self.call(&words, |_| CallWork::Read(Query::Watch(watch), Consistency::Stale));
             }
             "wait" => {
                 let task = self.named(words.plain[1]);
-                self.call(&words, |_| Work::Read(Query::Await(task), Consistency::Linearizable));
+                self.call(&words, |_| CallWork::Read(Query::Await(task), Consistency::Linearizable));
             }
             "hang-disk" => {
                 let at = self.host(words.plain[0]);
@@ -597,43 +597,43 @@ impl Stage {
                 task.options.headers.extend(words.named.get("program").copied().map(workflows::program_header));
                 task
             });
-            Work::Write(Operation::submit(tasks.collect()))
+            CallWork::Write(Operation::submit(tasks.collect()))
         };
         let call = self.call(words, tasks);
         self.calls.get_mut(&call).expect("made just now").1 = names;
     }
 
-    fn call(&mut self, words: &Words, work: impl FnOnce(u64) -> Work) -> u64 {
+    fn call(&mut self, words: &Words, work: impl FnOnce(u64) -> CallWork) -> u64 {
         let at = self.host(words.plain[0]);
         let (call, work) = self.world.history.scripted(at, self.world.time, work);
         let name = match &work {
-            Work::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. }) => {
+            CallWork::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. }) => {
                 "submit".to_owned()
             }
-            Work::Write(Operation::Report { report: AttemptReport::Awaits(_), .. }) => {
+            CallWork::Write(Operation::Report { report: AttemptReport::Awaits(_), .. }) => {
                 format!("wait of {}", words.plain[1])
             }
-            Work::Write(Operation::Report { .. }) => format!("checkpoint of {}", words.plain[1]),
-            Work::Write(Operation::DecideHeld(..)) => format!("release {}", words.plain[1]),
-            Work::Write(Operation::Cancel { .. }) => format!("cancel {}", words.plain[1]),
-            Work::Write(Operation::Roster(RosterChange::Promote(_))) => format!("promote {}", words.plain[1]),
-            Work::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
-            Work::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
-            Work::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
-            Work::Write(Operation::Erase(_)) => format!("erase {}", words.plain[1]),
-            Work::Write(Operation::Step { name, .. }) => format!("signal {name}"),
-            Work::Write(Operation::Limit(_)) => format!("limit {}", words.plain[1]),
-            Work::Write(Operation::Pause(_)) => format!("drain of {}", words.plain[1]),
-            Work::Write(Operation::SetQuota(_)) => "quota".to_owned(),
-            Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_), _) => words.plain[1..3].join(" "),
-            Work::Read(Query::Watch(_), _) => format!("watch {}", words.plain[1]),
-            Work::Read(Query::Await(_), _) => format!("wait for {}", words.plain[1]),
-            Work::Read(..) => format!("get {}", words.plain[1]),
-            Work::HandOver { .. } => "hand over".to_owned(),
-            Work::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),
-            Work::Write(_) => format!("put {}", words.plain[1]),
-            Work::Keep(_) => format!("open {}", words.plain[1]),
-            Work::Renew(_) | Work::RenewAll(_) => panic!("no script renews by hand"),
+            CallWork::Write(Operation::Report { .. }) => format!("checkpoint of {}", words.plain[1]),
+            CallWork::Write(Operation::DecideHeld(..)) => format!("release {}", words.plain[1]),
+            CallWork::Write(Operation::Cancel { .. }) => format!("cancel {}", words.plain[1]),
+            CallWork::Write(Operation::Roster(RosterChange::Promote(_))) => format!("promote {}", words.plain[1]),
+            CallWork::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
+            CallWork::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
+            CallWork::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
+            CallWork::Write(Operation::Erase(_)) => format!("erase {}", words.plain[1]),
+            CallWork::Write(Operation::Step { name, .. }) => format!("signal {name}"),
+            CallWork::Write(Operation::Limit(_)) => format!("limit {}", words.plain[1]),
+            CallWork::Write(Operation::Pause(_)) => format!("drain of {}", words.plain[1]),
+            CallWork::Write(Operation::SetQuota(_)) => "quota".to_owned(),
+            CallWork::Write(Operation::Job(..)) | CallWork::Read(Query::Jobs(_), _) => words.plain[1..3].join(" "),
+            CallWork::Read(Query::Watch(_), _) => format!("watch {}", words.plain[1]),
+            CallWork::Read(Query::Await(_), _) => format!("wait for {}", words.plain[1]),
+            CallWork::Read(..) => format!("get {}", words.plain[1]),
+            CallWork::HandOver { .. } => "hand over".to_owned(),
+            CallWork::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),
+            CallWork::Write(_) => format!("put {}", words.plain[1]),
+            CallWork::Keep(_) => format!("open {}", words.plain[1]),
+            CallWork::Renew(_) | CallWork::RenewAll(_) => panic!("no script renews by hand"),
         };
         let name = format!("{name} by {}", words.plain[0]);
         self.calls.insert(call, (name, Vec::new()));
@@ -702,7 +702,7 @@ impl Stage {
                 let name = self.world.check.oracle.owners.label(session).unwrap_or("a session");
                 Some(format!("{name} is over for {who}: {why:?}"))
             }
-            Event::Outside(_, worker::News::Silent) => Some(format!("the program is silent for {who}")),
+            Event::Outside(_, worker::ExternalWorkerEvent::Silent) => Some(format!("the program is silent for {who}")),
             Event::Drained => Some(format!("{who} is drained")),
             _ => None,
         }

@@ -8,7 +8,7 @@
 use std::net::SocketAddr;
 
 use protocol::durable::GENESIS;
-use protocol::effects::Local;
+use protocol::effects::LocalInput;
 use protocol::link_plan::stall_limit;
 use protocol::message::Body;
 use protocol::replica::Replica;
@@ -205,7 +205,7 @@ impl World {
         let Host { id: node, home, is_at_home, .. } = self.hosts[peer];
         if is_at_home && home != self.hosts[at].home {
             let resolved = replica::Input::Resolved { place: self.hosts[at].listed(home), node };
-            self.hand_on(at, Part::Gateway, Local::Replica(resolved));
+            self.hand_on(at, Part::Gateway, LocalInput::Replica(resolved));
         }
     }
 
@@ -250,7 +250,7 @@ impl World {
                 is_ephemeral: false,
                 is_observer: false,
             };
-            self.hand_on(at, Part::Gateway, Local::Replica(member));
+            self.hand_on(at, Part::Gateway, LocalInput::Replica(member));
         }
     }
 

@@ -25,7 +25,7 @@ pub mod resources;
 
 use std::collections::BTreeMap;
 
-use protocol::effects::{Authority, Effects, Event, Local, Role};
+use protocol::effects::{Effects, Event, LocalInput, MasterAuthority, Role};
 use protocol::message::Body;
 use protocol::state::{Outcome, RightId};
 use protocol::{
@@ -138,7 +138,7 @@ pub(crate) enum Happening {
         body: Body,
     },
     /// An input arrives at a state machine.
-    Input { at: usize, run: u64, local: Local },
+    Input { at: usize, run: u64, local: LocalInput },
     /// The deadline of a state machine passes.
     Wake { at: usize, run: u64, part: Part, due: u64 },
     /// A sync ends.
@@ -351,7 +351,7 @@ impl World {
                 if self.hosts[at].run == run && self.hosts[at].machines.is_some() {
                     self.hosts[at].disk.has_failed = true;
                     let why = String::from("the disk answers with an error");
-                    self.hand_on(at, Part::Store, Local::Replica(replica::Input::StorageFailed { why }));
+                    self.hand_on(at, Part::Store, LocalInput::Replica(replica::Input::StorageFailed { why }));
                 }
             }
             Happening::DiskIsLost { at } => self.lose_disk(at),
@@ -372,7 +372,7 @@ impl World {
                     self.hosts[at].running.remove(&fence);
                     self.hosts[at].handlers.remove(&fence);
                     self.hosts[at].holders.remove(&fence);
-                    self.hand_on(at, Part::Application, Local::Worker(worker::Input::Finished { fence, outcome }));
+                    self.hand_on(at, Part::Application, LocalInput::Worker(worker::Input::Finished { fence, outcome }));
                 }
             }
             Happening::Work { at, run, claim, due } => {
@@ -479,7 +479,7 @@ impl World {
         if self.hosts[at].is_node {
             let host = &self.hosts[at];
             let resolved = replica::Input::Resolved { place: host.listed(host.home), node: host.id };
-            self.hand_on(at, Part::Gateway, Local::Replica(resolved));
+            self.hand_on(at, Part::Gateway, LocalInput::Replica(resolved));
             for part in [Part::Replica, Part::Master, Part::Worker] {
                 self.hand_on(at, Part::Application, tick(part));
             }
@@ -493,7 +493,7 @@ impl World {
     }
 
     /// Gives an input to a state machine and carries out the effects.
-    pub fn step(&mut self, at: usize, local: Local) {
+    pub fn step(&mut self, at: usize, local: LocalInput) {
         let part = target(&local);
         if self.steps > STEPS_MAX {
             return self.judge(Err("I10 this run has no end".into()));
@@ -501,19 +501,19 @@ impl World {
         self.draw_lending(at, &local);
         let now = self.hosts[at].local(self.time);
         let mut effects = std::mem::take(&mut self.spare);
-        if let Local::Replica(replica::Input::Persisted { seq }) = local
+        if let LocalInput::Replica(replica::Input::Persisted { seq }) = local
             && let Some(machines) = &mut self.hosts[at].machines
         {
             for outgoing in machines.gate.open(seq) {
                 self.transmit(at, outgoing.to, outgoing.body);
             }
         }
-        if let Local::Replica(replica::Input::Consensus { from, message }) = &local {
+        if let LocalInput::Replica(replica::Input::Consensus { from, message }) = &local {
             self.check.note_contact(at, now, *from, message);
         }
         let is_for_core = matches!(
             local,
-            Local::Replica(
+            LocalInput::Replica(
                 replica::Input::Tick
                     | replica::Input::Consensus { .. }
                     | replica::Input::Persisted { .. }
@@ -657,14 +657,15 @@ impl World {
     }
 
     /// Returns true if an input is printed. Heartbeats, syncs and deadlines are printed only with `TENURE_TRACE`.
-    fn is_worth_telling(&self, local: &Local) -> bool {
+    fn is_worth_telling(&self, local: &LocalInput) -> bool {
         !matches!(
             local,
-            Local::Replica(replica::Input::Tick | replica::Input::Persisted { .. } | replica::Input::Consensus { .. })
-                | Local::Replica(replica::Input::Applied(_))
-                | Local::Master(master::Input::Tick)
-                | Local::Worker(worker::Input::Tick)
-                | Local::Client(client::Input::Tick)
+            LocalInput::Replica(
+                replica::Input::Tick | replica::Input::Persisted { .. } | replica::Input::Consensus { .. }
+            ) | LocalInput::Replica(replica::Input::Applied(_))
+                | LocalInput::Master(master::Input::Tick)
+                | LocalInput::Worker(worker::Input::Tick)
+                | LocalInput::Client(client::Input::Tick)
         ) || std::env::var_os("TENURE_TRACE").is_some()
     }
 }
@@ -712,12 +713,12 @@ fn stamp(time: u64) -> String {
     format!("{:>10.4}", time as f64 / SECOND as f64)
 }
 
-fn tick(part: Part) -> Local {
+fn tick(part: Part) -> LocalInput {
     match part {
-        Part::Replica => Local::Replica(replica::Input::Tick),
-        Part::Master => Local::Master(master::Input::Tick),
-        Part::Worker => Local::Worker(worker::Input::Tick),
-        _ => Local::Client(client::Input::Tick),
+        Part::Replica => LocalInput::Replica(replica::Input::Tick),
+        Part::Master => LocalInput::Master(master::Input::Tick),
+        Part::Worker => LocalInput::Worker(worker::Input::Tick),
+        _ => LocalInput::Client(client::Input::Tick),
     }
 }
 

@@ -2,7 +2,7 @@
 //! panics.
 
 use protocol::consensus::{
-    Append, AppendReply, Config, Consensus, Input, Message, ReadMode, Snapshot, SnapshotReply, Verdict,
+    Append, AppendReply, AppendVerdict, Config, Consensus, Input, Message, ReadMode, Snapshot, SnapshotReply,
 };
 use protocol::durable::{ConfState, Durable, Entry, Genesis, Payload, Persist, SnapMeta};
 use protocol::effects::Role;
@@ -82,8 +82,10 @@ fn message(dice: &mut Dice, core: &Consensus, now: Nanos) -> Message {
         },
         _ => {
             let verdict = match dice.happens(600) {
-                true => Verdict::Matched(Index(number(dice, core.last().index.0))),
-                false => Verdict::Rejected { at: Index(number(dice, core.last().index.0)), hint: place(dice, core) },
+                true => AppendVerdict::Matched(Index(number(dice, core.last().index.0))),
+                false => {
+                    AppendVerdict::Rejected { at: Index(number(dice, core.last().index.0)), hint: place(dice, core) }
+                }
             };
             let promise = dice.pick(&[std::time::Duration::ZERO, Profile::LAN.promise, std::time::Duration::MAX]);
             Message::AppendReply(AppendReply {

@@ -29,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::consensus::{Input, ReadMode, Target};
+use protocol::consensus::{Input, ReadMode, TargetConfig};
 use protocol::durable::{Entry, HardState, Payload};
 use protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId, Profile};
 
@@ -99,7 +99,7 @@ impl Script {
     fn change(&mut self, words: &Words) {
         let (at, context) = (words.node(1), self.name(words.at(2)));
         let epoch = words.number("epoch").map_or(self.world().core(at).epoch(), Epoch);
-        let target = Target { voters: words.nodes("voters"), learners: words.nodes("learners") };
+        let target = TargetConfig { voters: words.nodes("voters"), learners: words.nodes("learners") };
         self.world().step(at, Input::ProposeConf { context, epoch, target });
     }
 

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use protocol::consensus::{Input, ReadMode, Target};
+use protocol::consensus::{Input, ReadMode, TargetConfig};
 use protocol::durable::ConfState;
 use protocol::effects::Role;
 use protocol::{Epoch, Incarnation, Index, NodeId, Profile};
@@ -443,7 +443,7 @@ impl Run {
     /// Proposes a configuration in which one to three random nodes have another role.
     fn change(&mut self, at: usize, epoch: Epoch) {
         let conf = self.world.core(at).conf().expect("every core is founded");
-        let mut target = Target { voters: conf.voters.clone(), learners: conf.learners.clone() };
+        let mut target = TargetConfig { voters: conf.voters.clone(), learners: conf.learners.clone() };
         for _ in 0..self.dice.between(1, 3) {
             let place = self.dice.between(0, self.world.nodes.len() as u64 - 1);
             let node = NodeId(place + 1);

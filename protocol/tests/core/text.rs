@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::consensus::{Append, AppendReply, Consensus, Drop, Message, Snapshot, SnapshotReply, Verdict};
+use protocol::consensus::{Append, AppendReply, AppendVerdict, Consensus, Drop, Message, Snapshot, SnapshotReply};
 use protocol::durable::{ConfState, Entry, Payload, Persist, SnapMeta};
 use protocol::effects::Role;
 use protocol::{ClusterTime, Epoch, Index, LogId, Nanos, NodeId};
@@ -100,8 +100,8 @@ pub fn message(words: &Words, sender: Nanos, receiver: Nanos) -> Message {
         }
         "append-reply" => {
             let verdict = match words.number("matched") {
-                Some(index) => Verdict::Matched(Index(index)),
-                None => Verdict::Rejected {
+                Some(index) => AppendVerdict::Matched(Index(index)),
+                None => AppendVerdict::Rejected {
                     at: Index(words.number("rejected").expect("matched= or rejected=")),
                     hint: place(words.value("hint").expect("hint=")),
                 },
@@ -197,8 +197,8 @@ fn said(message: &Message) -> String {
         Message::Snapshot(snapshot) => format!("snapshot epoch={} last={}", snapshot.epoch, snapshot.meta.last),
         Message::SnapshotReply(reply) => format!("snapshot-reply epoch={} index={}", reply.epoch, reply.index),
         Message::AppendReply(AppendReply { epoch, verdict, .. }) => match verdict {
-            Verdict::Matched(index) => format!("append-reply epoch={epoch} matched={index}"),
-            Verdict::Rejected { at, hint } => format!("append-reply epoch={epoch} rejected={at} hint={hint}"),
+            AppendVerdict::Matched(index) => format!("append-reply epoch={epoch} matched={index}"),
+            AppendVerdict::Rejected { at, hint } => format!("append-reply epoch={epoch} rejected={at} hint={hint}"),
         },
         Message::ReadIndex { epoch, .. } => format!("read-index epoch={epoch}"),
         Message::ReadIndexReply { epoch, index, .. } => {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use protocol::consensus::mutants::{Bug, is_on};
 use protocol::consensus::{Config, Consensus, Effect, HandOverCause, Input, Message};
 use protocol::durable::{Durable, Entry, Genesis, Persist, SnapMeta, Snapshot};
-use protocol::effects::{Authority, Role};
+use protocol::effects::{MasterAuthority, Role};
 use protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
 
 use crate::dice::Dice;
@@ -64,7 +64,7 @@ pub struct Node {
     /// Entries that were applied since the last start.
     pub applied: Vec<Entry>,
     /// The latest authority that the core has published.
-    pub authority: Option<Authority>,
+    pub authority: Option<MasterAuthority>,
     /// The reason why the core stopped for good.
     pub fatal: Option<String>,
     /// True if the node has given up its log. Its identity never starts again.
@@ -120,7 +120,7 @@ pub enum Seen {
     /// See [`Effect::Role`].
     Role(Role, Epoch, Option<NodeId>),
     /// See [`Effect::Authority`].
-    Authority(Option<Authority>),
+    Authority(Option<MasterAuthority>),
     /// See [`Effect::Surrender`].
     Surrender(Epoch, HandOverCause),
     /// See [`Effect::Resume`].

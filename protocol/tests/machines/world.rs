@@ -14,8 +14,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{self, CallError, Client, Consistency, Denied, Origin, Request, RequestBody, Response, Work};
-use protocol::effects::{Effects, Event, Local, Outgoing};
+use protocol::client::{
+    self, CallError, CallWork, Client, Consistency, Denied, Origin, Request, RequestBody, Response,
+};
+use protocol::effects::{Effects, Event, LocalInput, Outgoing};
 use protocol::master::{self, Mastership};
 use protocol::message::Body;
 use protocol::state::{
@@ -115,7 +117,7 @@ enum Call {
 #[derive(Debug)]
 enum Happening {
     Deliver { from: NodeId, incarnation: Incarnation, to: NodeId, link: u64, body: Body },
-    Local { node: NodeId, incarnation: Incarnation, local: Local },
+    Local { node: NodeId, incarnation: Incarnation, local: LocalInput },
     Tick { node: NodeId, incarnation: Incarnation, machine: u8 },
     Handled { node: NodeId, incarnation: Incarnation, fence: Fence, outcome: Outcome },
     Commit,
@@ -322,7 +324,7 @@ impl World {
             Happening::Tick { node, incarnation, machine } => self.tick(node, incarnation, machine),
             Happening::Handled { node, incarnation, fence, outcome } => {
                 if self.handlers.remove(&(node, incarnation, fence)) && self.is_running(node, incarnation) {
-                    self.step(node, Local::Worker(worker::Input::Finished { fence, outcome }));
+                    self.step(node, LocalInput::Worker(worker::Input::Finished { fence, outcome }));
                 }
             }
             Happening::Commit => self.commit(),
@@ -366,32 +368,32 @@ impl World {
         }
         node.ticks.remove(&machine);
         let local = match machine {
-            MASTER => Local::Master(master::Input::Tick),
-            WORKER => Local::Worker(worker::Input::Tick),
-            _ => Local::Client(client::Input::Tick),
+            MASTER => LocalInput::Master(master::Input::Tick),
+            WORKER => LocalInput::Worker(worker::Input::Tick),
+            _ => LocalInput::Client(client::Input::Tick),
         };
         self.step(name, local);
     }
 
-    fn step(&mut self, name: NodeId, local: Local) {
+    fn step(&mut self, name: NodeId, local: LocalInput) {
         let mut effects = Effects::new();
         let now = self.now;
         let node = self.nodes.get_mut(&name).expect("known");
         let incarnation = node.incarnation;
         let (machine, deadline) = match local {
-            Local::Master(input) => {
+            LocalInput::Master(input) => {
                 node.mastership.step(now, input, &mut effects);
                 (MASTER, node.mastership.next_deadline())
             }
-            Local::Worker(input) => {
+            LocalInput::Worker(input) => {
                 node.worker.step(now, input, &mut effects);
                 (WORKER, node.worker.next_deadline())
             }
-            Local::Client(input) => {
+            LocalInput::Client(input) => {
                 node.client.step(now, input, &mut effects);
                 (CLIENT, node.client.next_deadline())
             }
-            Local::Replica(input) => return self.replica(name, input),
+            LocalInput::Replica(input) => return self.replica(name, input),
         };
         assert!(deadline > now || machine == MASTER, "machine {machine} of {name} never rests");
         let at = deadline.max(now + Duration::from_nanos(1));
@@ -430,14 +432,14 @@ impl World {
     }
 
     /// Passes an input to a state machine of the same node, after a short time and in order.
-    fn hand_over(&mut self, name: NodeId, local: Local) {
+    fn hand_over(&mut self, name: NodeId, local: LocalInput) {
         let slow = if self.dice.one_in(100) { 100 } else { 1 };
         let delay = Duration::from_micros(self.dice.below(slow * 200));
         let machine = match local {
-            Local::Master(_) => MASTER,
-            Local::Worker(_) => WORKER,
-            Local::Client(_) => CLIENT,
-            Local::Replica(_) => 3,
+            LocalInput::Master(_) => MASTER,
+            LocalInput::Worker(_) => WORKER,
+            LocalInput::Client(_) => CLIENT,
+            LocalInput::Replica(_) => 3,
         };
         let now = self.now;
         let node = self.nodes.get_mut(&name).expect("known");
@@ -451,7 +453,7 @@ impl World {
         self.at_time(at, Happening::Local { node: name, incarnation, local });
     }
 
-    fn hand_over_all(&mut self, name: NodeId, locals: Vec<Local>) {
+    fn hand_over_all(&mut self, name: NodeId, locals: Vec<LocalInput>) {
         for local in locals {
             self.hand_over(name, local);
         }

@@ -68,13 +68,13 @@ impl Bench {
     }
 
     fn write_within(&mut self, call: u64, timeout: Duration) {
-        let work = Work::Write(Operation::Cancel { task: TaskId(call), reason: String::new() });
+        let work = CallWork::Write(Operation::Cancel { task: TaskId(call), reason: String::new() });
         self.step(Input::Call { call, work, timeout });
     }
 
     /// Opens a session of the application.
     fn open(&mut self, call: u64, session: u64, ttl: Duration) -> SessionId {
-        let work = Work::Keep(OpenSession { ttl, about: About::default() });
+        let work = CallWork::Keep(OpenSession { ttl, about: About::default() });
         self.step(Input::Call { call, work, timeout: 20 * SECOND });
         let opening = self.only();
         self.answer(opening.number, Ok(Answer::Registered(SessionId(session))));
@@ -90,7 +90,7 @@ impl Bench {
     }
 
     fn read(&mut self, call: u64, query: Query) {
-        self.step(Input::Call { call, work: Work::Read(query, Consistency::Linearizable), timeout: 20 * SECOND });
+        self.step(Input::Call { call, work: CallWork::Read(query, Consistency::Linearizable), timeout: 20 * SECOND });
     }
 
     fn answer(&mut self, number: u64, result: Result<Answer, Denied>) {
@@ -137,7 +137,7 @@ impl Bench {
 fn an_order_to_hand_over_needs_no_session_and_is_asked_again() {
     let mut bench = Bench::new(true);
     let order = (Some(NodeId(3)), Epoch(5));
-    let work = Work::HandOver { to: order.0, epoch: order.1 };
+    let work = CallWork::HandOver { to: order.0, epoch: order.1 };
     bench.step(Input::Call { call: 1, work, timeout: 20 * SECOND });
     let first = bench.only();
     assert_eq!(first.body, RequestBody::HandOver { to: order.0, epoch: order.1 });
@@ -441,7 +441,7 @@ fn a_write_that_is_put_off_takes_no_place_from_the_others() {
 fn of_tasks_that_find_no_room_a_bounded_number_waits_for_it() {
     let mut bench = Bench::with_session();
     let submit = |bench: &mut Bench, call| {
-        let work = Work::Write(Operation::Submit(vec![]));
+        let work = CallWork::Write(Operation::Submit(vec![]));
         bench.step(Input::Call { call, work, timeout: 20 * SECOND });
         let number = bench.only().number;
         bench.answer(number, Err(Denied::Busy));
@@ -476,8 +476,8 @@ fn what_no_message_carries_is_refused_before_it_is_sent() {
         assert_eq!(bench.sent(), []);
     };
     let long = "x".repeat(3 << 20);
-    is_refused(&mut bench, Work::Write(Operation::Cancel { task: TaskId(1), reason: long.clone() }));
-    is_refused(&mut bench, Work::Read(Query::Get(long), Consistency::Stale));
+    is_refused(&mut bench, CallWork::Write(Operation::Cancel { task: TaskId(1), reason: long.clone() }));
+    is_refused(&mut bench, CallWork::Read(Query::Get(long), Consistency::Stale));
     bench.write(3);
     assert_eq!(place(&bench.only()), (SessionId(7), Seq(2), Seq(2)), "no number was spent");
 }
@@ -486,7 +486,7 @@ fn what_no_message_carries_is_refused_before_it_is_sent() {
 fn a_session_that_is_opened_without_a_limit_of_time_lives() {
     let mut bench = Bench::with_session();
     bench.now = bench.now + SECOND;
-    let work = Work::Keep(OpenSession { ttl: TTL, about: About::default() });
+    let work = CallWork::Keep(OpenSession { ttl: TTL, about: About::default() });
     bench.step(Input::Call { call: 2, work, timeout: Duration::MAX });
     let opening = bench.only();
     bench.answer(opening.number, Ok(Answer::Registered(SessionId(8))));
@@ -633,7 +633,7 @@ fn a_session_of_the_application_ends_a_time_to_live_after_it_was_asked_for_by_th
     // Counted from the request, because the log counts from a time before the answer arrives (F10).
     let mut bench = Bench::with_session();
     let asked = bench.now;
-    let work = Work::Keep(OpenSession { ttl: 6 * SECOND, about: About::default() });
+    let work = CallWork::Keep(OpenSession { ttl: 6 * SECOND, about: About::default() });
     bench.step(Input::Call { call: 2, work, timeout: 20 * SECOND });
     let opening = bench.only();
     bench.after(SECOND / 5);
@@ -693,7 +693,7 @@ fn a_session_that_nobody_renews_is_over_by_our_own_clock() {
     bench.step(Input::Tick);
     assert_eq!(bench.news(), []);
     bench.after(Duration::from_nanos(1));
-    assert_eq!(bench.news(), [Event::Ended { session, why: Loss::Silence }]);
+    assert_eq!(bench.news(), [Event::Ended { session, why: SessionLoss::Silence }]);
 }
 
 #[test]
@@ -740,7 +740,7 @@ fn a_session_that_the_cluster_ended_is_over_at_once_and_the_others_stay() {
     let asked = bench.now;
     let renew = bench.only();
     bench.answer(renew.number, Ok(Answer::Renewed { ended: vec![first] }));
-    let gone = Event::Ended { session: first, why: Loss::Gone };
+    let gone = Event::Ended { session: first, why: SessionLoss::Gone };
     assert_eq!(bench.news(), [gone, kept(second, end_of(asked))]);
 }
 
@@ -749,9 +749,9 @@ fn a_session_that_is_closed_is_over_before_the_cluster_hears_of_it() {
     let mut bench = Bench::with_session();
     let session = bench.open(2, 9, 6 * SECOND);
     bench.news();
-    let work = Work::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
+    let work = CallWork::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
     bench.step(Input::Call { call: 3, work, timeout: SECOND });
-    assert_eq!(bench.news(), [Event::Ended { session, why: Loss::Closed }]);
+    assert_eq!(bench.news(), [Event::Ended { session, why: SessionLoss::Closed }]);
     let end = bench.only();
     bench.answer(end.number, Ok(Answer::Ok));
     bench.after(3 * SECOND);
@@ -761,12 +761,12 @@ fn a_session_that_is_closed_is_over_before_the_cluster_hears_of_it() {
 #[test]
 fn a_session_that_was_opened_too_late_is_over_at_once() {
     let mut bench = Bench::with_session();
-    let work = Work::Keep(OpenSession { ttl: SECOND, about: About::default() });
+    let work = CallWork::Keep(OpenSession { ttl: SECOND, about: About::default() });
     bench.step(Input::Call { call: 2, work, timeout: 20 * SECOND });
     let number = bench.only().number;
     bench.now = bench.now + SECOND;
     bench.answer(number, Ok(Answer::Registered(SessionId(9))));
-    let ended = Event::Ended { session: SessionId(9), why: Loss::Silence };
+    let ended = Event::Ended { session: SessionId(9), why: SessionLoss::Silence };
     assert_eq!(bench.news().last(), Some(&ended));
 }
 
@@ -774,12 +774,12 @@ fn a_session_that_was_opened_too_late_is_over_at_once() {
 fn a_session_that_somebody_else_keeps_is_renewed_only_when_asked() {
     let mut bench = Bench::with_session();
     let opening = OpenSession { ttl: SECOND, about: About::default() };
-    bench.step(Input::Call { call: 2, work: Work::Write(Operation::OpenSession(opening)), timeout: SECOND });
+    bench.step(Input::Call { call: 2, work: CallWork::Write(Operation::OpenSession(opening)), timeout: SECOND });
     let number = bench.only().number;
     bench.answer(number, Ok(Answer::Registered(SessionId(9))));
     bench.after(SECOND);
     assert_eq!((bench.news(), bench.sent()), (vec![], vec![]));
-    bench.step(Input::Call { call: 3, work: Work::Renew(SessionId(9)), timeout: SECOND });
+    bench.step(Input::Call { call: 3, work: CallWork::Renew(SessionId(9)), timeout: SECOND });
     let renew = bench.only();
     assert_eq!(renewal(&renew), [SessionId(9)]);
     bench.answer(renew.number, Ok(RENEWED));
@@ -812,7 +812,7 @@ fn q5_no_session_is_used_in_another_cluster() {
     bench.effects.publish.clear();
     bench.step(Input::ClusterReplaced);
     let interrupted = Event::Completed { call: 3, result: Err(CallError::SessionExpired { maybe_applied: true }) };
-    assert_eq!(bench.effects.publish, [interrupted, Event::Ended { session, why: Loss::Gone }]);
+    assert_eq!(bench.effects.publish, [interrupted, Event::Ended { session, why: SessionLoss::Gone }]);
     assert_eq!(bench.after(TTL).sent(), []);
     bench.write(4);
     assert_eq!(bench.only().body, RequestBody::Register { ttl: TTL });

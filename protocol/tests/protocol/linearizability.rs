@@ -34,10 +34,10 @@ fn get(value: u64, revision: u64) -> RegisterAct {
 }
 
 fn holds(acts: &[Timed<RegisterAct>]) -> bool {
-    match check(&Register::of(acts), acts) {
+    match check(&RegisterModel::of(acts), acts) {
         Ok(()) => true,
-        Err(Fault::NoOrder { .. }) => false,
-        Err(Fault::TooHard) => panic!("too hard"),
+        Err(CheckFailure::NoOrder { .. }) => false,
+        Err(CheckFailure::TooHard) => panic!("too hard"),
     }
 }
 
@@ -154,7 +154,7 @@ fn a_search_agrees_with_trying_every_order() {
                 Timed { begin, end: (!is_doubtful).then(|| begin + dice(6)), act }
             })
             .collect();
-        let model = Register::of(&acts);
+        let model = RegisterModel::of(&acts);
         let expected = some_order_holds(&model, model.initial(), &acts.iter().collect::<Vec<_>>());
         assert_eq!(holds(&acts), expected, "{acts:#?}");
         counts[usize::from(expected)] += 1;
@@ -176,10 +176,10 @@ fn some_order_holds<M: Model>(model: &M, state: M::State, open: &[&Timed<M::Act>
 #[test]
 fn a_fault_names_the_act_that_fits_nowhere() {
     let acts = [timed(0, 1, put(7, 1)), timed(2, 3, put(8, 2)), timed(4, 5, get(7, 1))];
-    assert_eq!(check(&Register::of(&acts), &acts), Err(Fault::NoOrder { placed: 1, stuck: 2 }));
-    let mut history = History::default();
+    assert_eq!(check(&RegisterModel::of(&acts), &acts), Err(CheckFailure::NoOrder { placed: 1, stuck: 2 }));
+    let mut history = ObservedHistory::default();
     acts.into_iter().for_each(|act| history.add("a", act));
-    let words = history.check(Register::of).expect_err("it is not linearizable");
+    let words = history.check(RegisterModel::of).expect_err("it is not linearizable");
     assert!(words.contains("\"a\"") && words.contains("Read"), "{words}");
 }
 
@@ -187,19 +187,19 @@ fn a_fault_names_the_act_that_fits_nowhere() {
 
 fn task(acts: Vec<TaskAct>) -> bool {
     let acts: Vec<_> = (0..).zip(acts).map(|(place, act)| timed(10 * place, 10 * place + 5, act)).collect();
-    check(&Task, &acts).is_ok()
+    check(&TaskModel, &acts).is_ok()
 }
 
 fn start(number: u32, fence: u64) -> TaskAct {
     TaskAct::Start { number, fence: Fence(fence) }
 }
 
-fn ended(ending: Ending) -> TaskAct {
-    TaskAct::Look(Some(Standing::Ended(ending)))
+fn ended(ending: ModelEnd) -> TaskAct {
+    TaskAct::Look(Some(ObservedStage::Ended(ending)))
 }
 
 fn live(attempts: u32) -> TaskAct {
-    TaskAct::Look(Some(Standing::Live(attempts)))
+    TaskAct::Look(Some(ObservedStage::Live(attempts)))
 }
 
 const OFTEN: TaskAct = TaskAct::Submit(Delivery::AtLeastOnce);
@@ -208,7 +208,7 @@ const ONCE: TaskAct = TaskAct::Submit(Delivery::AtMostOnce);
 #[test]
 fn what_may_run_once_is_started_once() {
     assert!(task(vec![OFTEN, start(1, 10), start(2, 20)]));
-    assert!(task(vec![ONCE, start(1, 10), ended(Ending::Lost)]));
+    assert!(task(vec![ONCE, start(1, 10), ended(ModelEnd::Lost)]));
     assert!(task(vec![ONCE, start(2, 20)]), "the first attempt was never started");
     assert!(!task(vec![ONCE, start(1, 10), start(2, 20)]));
     assert!(!task(vec![OFTEN, start(1, 10), start(1, 10)]));
@@ -218,13 +218,13 @@ fn what_may_run_once_is_started_once() {
 
 #[test]
 fn a_task_ends_once() {
-    let done = |fence| ended(Ending::Done(Fence(fence)));
+    let done = |fence| ended(ModelEnd::Done(Fence(fence)));
     assert!(task(vec![OFTEN, start(1, 10), start(2, 20), done(10), done(10), TaskAct::Name]));
     assert!(!task(vec![OFTEN, start(1, 10), start(2, 20), done(10), done(20)]));
     assert!(!task(vec![OFTEN, start(1, 10), done(10), live(1)]));
     assert!(!task(vec![OFTEN, start(1, 10), done(20)]), "a result of nobody");
     assert!(!task(vec![OFTEN, start(1, 10), live(2), live(1)]));
-    assert!(!task(vec![OFTEN, ended(Ending::Lost)]));
+    assert!(!task(vec![OFTEN, ended(ModelEnd::Lost)]));
     assert!(!task(vec![OFTEN, TaskAct::Look(None)]));
     assert!(!task(vec![TaskAct::Name, OFTEN]));
 }
@@ -232,24 +232,24 @@ fn a_task_ends_once() {
 #[test]
 fn a_cancelled_task_stays_cancelled() {
     let cancel = TaskAct::Cancel;
-    let cancelled = ended(Ending::Cancelled);
+    let cancelled = ended(ModelEnd::Cancelled);
     assert!(task(vec![OFTEN, cancel(CancelAnswer::Done), start(1, 10), cancelled.clone()]), "a worker hears late");
     assert!(!task(vec![OFTEN, cancel(CancelAnswer::Done), cancel(CancelAnswer::Done)]));
-    assert!(!task(vec![OFTEN, cancel(CancelAnswer::Done), ended(Ending::Failed)]));
+    assert!(!task(vec![OFTEN, cancel(CancelAnswer::Done), ended(ModelEnd::Failed)]));
     assert!(!task(vec![OFTEN, cancel(CancelAnswer::Ended), live(1)]));
-    assert!(task(vec![OFTEN, cancel(CancelAnswer::Ended), ended(Ending::Failed)]));
+    assert!(task(vec![OFTEN, cancel(CancelAnswer::Ended), ended(ModelEnd::Failed)]));
     let doubt = doubtful(11, cancel(CancelAnswer::Unknown));
     let acts = |second| vec![timed(0, 1, OFTEN), doubt.clone(), timed(20, 21, live(0)), timed(30, 31, second)];
-    assert!(check(&Task, &acts(cancelled)).is_ok());
-    assert!(check(&Task, &acts(live(1))).is_ok());
+    assert!(check(&TaskModel, &acts(cancelled)).is_ok());
+    assert!(check(&TaskModel, &acts(live(1))).is_ok());
 }
 
 #[test]
 fn a_submission_of_unknown_outcome_shows_itself() {
     let acts = [doubtful(5, ONCE), timed(20, 20, start(1, 10))];
-    assert!(check(&Task, &acts).is_ok());
+    assert!(check(&TaskModel, &acts).is_ok());
     let early = [doubtful(30, ONCE), timed(20, 20, start(1, 10))];
-    assert!(check(&Task, &early).is_err());
+    assert!(check(&TaskModel, &early).is_err());
 }
 
 // ---- locks ----
@@ -277,8 +277,8 @@ fn look(holders: &[(u64, u64)]) -> LockAct {
 fn locks(acts: &[Timed<LockAct>]) -> bool {
     match check(&Lock::of(acts), acts) {
         Ok(()) => true,
-        Err(Fault::NoOrder { .. }) => false,
-        Err(Fault::TooHard) => panic!("too hard"),
+        Err(CheckFailure::NoOrder { .. }) => false,
+        Err(CheckFailure::TooHard) => panic!("too hard"),
     }
 }
 

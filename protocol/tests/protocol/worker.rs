@@ -336,8 +336,8 @@ fn messages_that_found_no_room_leave_when_the_link_has_some_or_a_result_is_judge
         let mut effects = Effects::new();
         workers.step(now, input, &mut effects);
         let name = |outgoing: Outgoing| match outgoing.body {
-            Body::ToMaster(ToMaster::Finish { fence, .. }) => Unsent::Result(fence),
-            _ => Unsent::Request,
+            Body::ToMaster(ToMaster::Finish { fence, .. }) => UnsentMessage::Result(fence),
+            _ => UnsentMessage::Request,
         };
         Vec::from_iter(effects.send.into_iter().map(name))
     };
@@ -347,12 +347,16 @@ fn messages_that_found_no_room_leave_when_the_link_has_some_or_a_result_is_judge
     let results = [8, 9, 10, 11].map(|fence| {
         step(from_master(ToWorker::Dispatch { epoch, grant: grant(fence) }));
         step(Input::Finished { fence: Fence(fence), outcome: Outcome::done(vec![7; 1 << 20]) });
-        Unsent::Result(Fence(fence))
+        UnsentMessage::Result(Fence(fence))
     });
-    for message in results.into_iter().chain([Unsent::Request]) {
+    for message in results.into_iter().chain([UnsentMessage::Request]) {
         assert_eq!(step(Input::Unsent { message, sender: None }), []);
     }
-    assert_eq!(step(Input::Writable), [Unsent::Request, results[0], results[1]], "one more than the window takes");
+    assert_eq!(
+        step(Input::Writable),
+        [UnsentMessage::Request, results[0], results[1]],
+        "one more than the window takes"
+    );
     let task = grant(8).attempt.task;
     assert_eq!(step(from_master(ToWorker::FinishAck { epoch, task, fence: Fence(8), recorded: true })), [results[2]]);
     assert_eq!(step(Input::Writable), [results[3]]);

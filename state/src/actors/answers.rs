@@ -23,7 +23,7 @@ use crate::{ClusterChange, State, Step, Submitted, TaskSpec, TaskState};
 
 /// The end of a task or a message that an actor has awaited.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Answered {
+pub enum AwaitedOutcome {
     /// The result or the reply.
     Value(Bytes),
     /// The other actor has not handled the message.
@@ -50,7 +50,7 @@ pub(crate) enum Awaited {
 }
 
 /// The source of an answer, or the answer itself if there is nothing to wait for.
-pub(super) type Source = Result<Awaited, Answered>;
+pub(super) type AnswerSource = Result<Awaited, AwaitedOutcome>;
 
 /// The source, and the revision at which a wait began. Several actors may await a task with a once key.
 pub(super) type WaitId = (Awaited, Revision);
@@ -64,7 +64,7 @@ pub(crate) struct Wait {
 
 /// All waits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Waits {
+pub(super) struct ActorWaits {
     pub(super) rows: Table<Wait>,
     by_actor: OrdSet<(ActorId, WaitId)>,
 }
@@ -81,12 +81,12 @@ impl State {
 
     /// Returns the source of the answer to a submitted task, or a failure if its once key belongs to another kind. The
     /// failure does not name that kind, which the token of the host may not see.
-    pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> Source {
+    pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> AnswerSource {
         let is_other = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
         match &spec.once_key {
-            Some(key) if !fresh && self.version >= Version::V9 && is_other() => Err(Answered::TaskFailed(shortened(
-                &format!("the once key `{key}` belongs to {task}, which is not of the kind `{}`", spec.kind),
-            ))),
+            Some(key) if !fresh && self.version >= Version::V9 && is_other() => Err(AwaitedOutcome::TaskFailed(
+                shortened(&format!("the once key `{key}` belongs to {task}, which is not of the kind `{}`", spec.kind)),
+            )),
             _ => Ok(Awaited::Task(task)),
         }
     }
@@ -102,14 +102,14 @@ impl State {
         let answered = match self.tasks.state(task) {
             Some(TaskState::Pending { .. } | TaskState::Assigned { .. }) => return,
             Some(TaskState::Done { output, .. }) => match output.len() {
-                len if len > MAX_ACTOR_VALUE => Answered::TooLarge(len as u64),
-                len if len > MAX_FAILURE && (len * copies) as u64 > room() => Answered::NoRoom,
-                _ => Answered::Value(output),
+                len if len > MAX_ACTOR_VALUE => AwaitedOutcome::TooLarge(len as u64),
+                len if len > MAX_FAILURE && (len * copies) as u64 > room() => AwaitedOutcome::NoRoom,
+                _ => AwaitedOutcome::Value(output),
             },
-            Some(TaskState::Failed { message, .. }) => Answered::TaskFailed(shortened(&message)),
-            Some(TaskState::Cancelled { reason, .. }) => Answered::TaskCancelled(shortened(&reason)),
-            Some(TaskState::Lost { .. }) => Answered::TaskLost,
-            None => Answered::Expired,
+            Some(TaskState::Failed { message, .. }) => AwaitedOutcome::TaskFailed(shortened(&message)),
+            Some(TaskState::Cancelled { reason, .. }) => AwaitedOutcome::TaskCancelled(shortened(&reason)),
+            Some(TaskState::Lost { .. }) => AwaitedOutcome::TaskLost,
+            None => AwaitedOutcome::Expired,
         };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.actors.deliver(Awaited::Task(task), &answered, step);
@@ -118,7 +118,7 @@ impl State {
 
 impl Actors {
     /// Lets an actor wait for an answer, or delivers one that is known already.
-    pub(super) fn begin_wait(&mut self, source: Source, wait: Wait, step: &mut Step<'_>) {
+    pub(super) fn begin_wait(&mut self, source: AnswerSource, wait: Wait, step: &mut Step<'_>) {
         match source {
             Ok(awaited) => self.waits.add((awaited, step.grant()), wait),
             Err(answered) => self.append_answer(wait, answered, step),
@@ -126,21 +126,21 @@ impl Actors {
     }
 
     /// Replaces the waits for a source by letters.
-    pub(super) fn deliver(&mut self, source: Awaited, answered: &Answered, step: &mut Step<'_>) {
+    pub(super) fn deliver(&mut self, source: Awaited, answered: &AwaitedOutcome, step: &mut Step<'_>) {
         for id in self.waits.ids(source).collect::<Vec<_>>() {
             let wait = self.waits.take(id);
-            if matches!(answered, Answered::Value(_)) || !is_on(Bug::AnswersOnlySuccess) {
+            if matches!(answered, AwaitedOutcome::Value(_)) || !is_on(Bug::AnswersOnlySuccess) {
                 self.append_answer(wait, answered.clone(), step);
             }
         }
     }
 
-    fn append_answer(&mut self, Wait { actor, body }: Wait, answered: Answered, step: &mut Step<'_>) {
+    fn append_answer(&mut self, Wait { actor, body }: Wait, answered: AwaitedOutcome, step: &mut Step<'_>) {
         self.append_from(MessageOrigin::Answer(Box::new(answered)), &actor, Letter::one_way(body), step);
     }
 }
 
-impl Waits {
+impl ActorWaits {
     pub(super) fn add(&mut self, id: WaitId, wait: Wait) {
         self.by_actor.insert((wait.actor.clone(), id));
         self.rows.insert(&id, wait);
@@ -171,7 +171,7 @@ impl Waits {
     }
 }
 
-impl Answered {
+impl AwaitedOutcome {
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Value(value) => value.len(),

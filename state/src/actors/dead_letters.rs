@@ -8,7 +8,7 @@
 
 use super::bounds::MAX_MAILBOX_FOR_ACTORS;
 use super::notes::Note;
-use super::records::{Actors, Content, Letter, Reply};
+use super::records::{Actors, Letter, LetterContent, Reply};
 use super::{ActorFailure, ActorId, DeadLetter, NewMessage};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, MessageId};
@@ -21,7 +21,7 @@ impl Actors {
         let NewMessage { body, is_call, once, keep } = letter.message.clone();
         let (id, failure) = (self.notes.id_at(place), failure.shortened());
         let (origin, is_told) = (self.notes.origin_of(id), is_call || self.waits.awaits_reply(id));
-        self.complete(actor, std::iter::once(Content::Done(Err(failure.clone()))), step);
+        self.complete(actor, std::iter::once(LetterContent::Done(Err(failure.clone()))), step);
         if is_told || is_on(Bug::DropsDeadLetters) {
             return;
         }

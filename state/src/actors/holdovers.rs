@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ActorId;
 use super::mailbox::stamp;
-use super::records::{Actors, Mailbox, Phase, weight};
+use super::records::{Actors, Mailbox, MailboxPhase, weight};
 use crate::digest::Tag;
 use crate::mutants::{Bug, is_on};
 use crate::table::{Row, Table};
@@ -72,7 +72,7 @@ impl Actors {
 
     /// Gives a ready mailbox a new stamp, because the new holder has passed the old one.
     pub(super) fn offer_again(&mut self, actor: &ActorId, step: &mut Step<'_>) {
-        if let Some(&mailbox @ Mailbox { phase: Phase::Ready(_), .. }) = self.mailboxes.get(actor) {
+        if let Some(&mailbox @ Mailbox { phase: MailboxPhase::Ready(_), .. }) = self.mailboxes.get(actor) {
             self.set_mailbox(actor, Mailbox { phase: stamp(actor, step), ..mailbox });
         }
     }

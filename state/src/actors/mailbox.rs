@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::answers::Awaited;
 use super::notes::Note;
-use super::records::{Actors, Content, Due, Letter, Mailbox, Phase, Reply, Timer};
-use super::{ActorFailure, ActorId, ActorRetry, Answered, MessageOrigin, NewMessage};
+use super::records::{Actors, DueRecord, Letter, LetterContent, Mailbox, MailboxPhase, Reply, Timer};
+use super::{ActorFailure, ActorId, ActorRetry, AwaitedOutcome, MessageOrigin, NewMessage};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, MessageId};
 use crate::{ClusterChange, Step};
@@ -46,17 +46,22 @@ impl Actors {
     }
 
     /// Takes one of the first letters out of a mailbox for each of `contents`, which becomes its reply.
-    pub(super) fn complete(&mut self, actor: &ActorId, contents: impl Iterator<Item = Content>, step: &mut Step<'_>) {
+    pub(super) fn complete(
+        &mut self,
+        actor: &ActorId,
+        contents: impl Iterator<Item = LetterContent>,
+        step: &mut Step<'_>,
+    ) {
         let Some(&Mailbox { len, phase, singly_through, .. }) = self.mailboxes.get(actor) else { return };
         let done: Vec<_> = self.letters_of(actor).map(|(place, _)| place).zip(contents).collect();
         let len = len - done.len() as u32;
         let mut answers = Vec::new();
         for (place, content) in done {
             let id = self.notes.id_at(place);
-            if let Content::Done(result) = &content
+            if let LetterContent::Done(result) = &content
                 && self.waits.awaits_reply(id)
             {
-                answers.push((id, result.clone().map_or_else(Answered::ActorFailed, Answered::Value)));
+                answers.push((id, result.clone().map_or_else(AwaitedOutcome::ActorFailed, AwaitedOutcome::Value)));
             }
             let letter = self.take_letter(actor, place).expect("found above");
             self.answer(actor, id, letter, content, step);
@@ -68,7 +73,7 @@ impl Actors {
     }
 
     /// Stores the reply to a letter that has left its mailbox, if a client may ask for one.
-    fn answer(&mut self, actor: &ActorId, id: MessageId, letter: Letter, content: Content, step: &mut Step<'_>) {
+    fn answer(&mut self, actor: &ActorId, id: MessageId, letter: Letter, content: LetterContent, step: &mut Step<'_>) {
         let Letter { message, timer } = letter;
         if let Some(name) = timer {
             self.take_timer(actor, &name);
@@ -100,7 +105,7 @@ impl Actors {
             let refusal = if let ActorFailure::Refused(why) = failure.shortened() { Some(why) } else { None };
             self.notes.set_refusal(place, refusal);
         }
-        let paused = Mailbox::new(Phase::Paused(step.time + pause));
+        let paused = Mailbox::new(MailboxPhase::Paused(step.time + pause));
         self.set_mailbox(actor, Mailbox { len, failures: failures + 1, singly_through, ..paused });
     }
 
@@ -124,12 +129,12 @@ impl Actors {
     pub(crate) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
         let Some((_, due)) = self.deadlines.get_min().filter(|(at, _)| *at <= time).cloned() else { return false };
         match due {
-            Due::Reply(id) => drop(self.take_reply(id)),
-            Due::FailedStart(singleton) => self.set_failed_start(&singleton, None),
-            Due::Mailbox(actor) => {
+            DueRecord::Reply(id) => drop(self.take_reply(id)),
+            DueRecord::FailedStart(singleton) => self.set_failed_start(&singleton, None),
+            DueRecord::Mailbox(actor) => {
                 self.set_mailbox(&actor, Mailbox { phase: stamp(&actor, step), ..self.mailboxes[&actor] });
             }
-            Due::Timer(actor, name) => {
+            DueRecord::Timer(actor, name) => {
                 if let Some(Timer::Set(_, body)) = self.take_timer(&actor, &name) {
                     let letter = Letter { timer: Some(name.clone()), ..Letter::one_way(body) };
                     let id = self.append_from(MessageOrigin::Actor, &actor, letter, step);
@@ -152,13 +157,13 @@ impl Actors {
 }
 
 impl Mailbox {
-    fn new(phase: Phase) -> Self {
+    fn new(phase: MailboxPhase) -> Self {
         Self { len: 0, phase, failures: 0, takeovers: Default::default(), singly_through: MessageId(0) }
     }
 }
 
 /// Takes a new stamp for the mailbox of an actor, and wakes its host.
-pub(super) fn stamp(actor: &ActorId, step: &mut Step<'_>) -> Phase {
+pub(super) fn stamp(actor: &ActorId, step: &mut Step<'_>) -> MailboxPhase {
     step.changes.push(ClusterChange::Mail { kind: actor.kind.clone(), shard: actor.shard() });
-    Phase::Ready(step.grant())
+    MailboxPhase::Ready(step.grant())
 }

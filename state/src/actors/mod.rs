@@ -38,7 +38,7 @@ mod views;
 
 use std::sync::Arc;
 
-pub use self::answers::Answered;
+pub use self::answers::AwaitedOutcome;
 use self::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, check_count};
 pub use self::failure::ActorFailure;
 pub use self::host_report::*;
@@ -47,7 +47,7 @@ pub use self::notes::MessageOrigin;
 pub use self::operation::*;
 pub use self::query::*;
 pub(super) use self::records::Actors;
-use self::records::{Content, Letter, Reply, weight};
+use self::records::{Letter, LetterContent, Reply, weight};
 pub use self::retry::ActorRetry;
 pub use self::stuck::{FAILED_START_KEEP, StuckActor, StuckCause};
 use super::bounds::{MAX_KEEP, check_key, check_size, full};
@@ -192,7 +192,7 @@ impl Actors {
     /// had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
         let may_repeat = self.frees_keys
-            && matches!(content, Content::Done(Err(failure)) if failure.is_transient())
+            && matches!(content, LetterContent::Done(Err(failure)) if failure.is_transient())
             && actor.kind.purpose == SetPurpose::Actors
             && !self.dead.contains_key(&(actor.kind.clone(), id));
         once.is_some() && !may_repeat
@@ -206,7 +206,7 @@ impl Actors {
         }
         self.take_state(actor);
         self.cancel_timers(actor);
-        self.complete(actor, std::iter::repeat(Content::Done(Err(ActorFailure::Removed))), step);
+        self.complete(actor, std::iter::repeat(LetterContent::Done(Err(ActorFailure::Removed))), step);
         Ok(())
     }
 }

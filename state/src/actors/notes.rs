@@ -11,7 +11,7 @@ use std::time::Duration;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::Answered;
+use super::AwaitedOutcome;
 use crate::digest::Tag;
 use crate::table::{Row, Table};
 use crate::types::MessageId;
@@ -25,7 +25,7 @@ pub enum MessageOrigin {
     /// An actor or a timer has sent it.
     Actor,
     /// It brings an answer that its actor has awaited.
-    Answer(Box<Answered>),
+    Answer(Box<AwaitedOutcome>),
 }
 
 /// The notes of all messages.

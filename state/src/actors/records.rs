@@ -7,7 +7,7 @@ use bytes::Bytes;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use super::answers::Waits;
+use super::answers::ActorWaits;
 use super::bounds::{MAX_TRIES, RECORD_BYTES};
 use super::holdovers::Holdovers;
 use super::methods::Method;
@@ -31,7 +31,7 @@ pub struct Actors {
     pub(super) timers: Table<Timer>,
     pub(super) dead: Table<DeadLetter>,
     pub(super) notes: Notes,
-    pub(super) waits: Waits,
+    pub(super) waits: ActorWaits,
     pub(crate) holdovers: Holdovers,
     pub(super) failed_starts: Table<FailedStart>,
     /// True if the version of the cluster has notes.
@@ -46,7 +46,7 @@ pub struct Actors {
     pub(super) ready: OrdMap<(SetId, u32, Revision), Arc<str>>,
     /// The letters and replies that have a once key.
     pub(super) once: OrdMap<(ActorId, Arc<str>), MessageId>,
-    pub(super) deadlines: OrdSet<(ClusterTime, Due)>,
+    pub(super) deadlines: OrdSet<(ClusterTime, DueRecord)>,
     pub(super) counts: OrdMap<SetId, ActorCounts>,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Letter {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Mailbox {
     pub(super) len: u32,
-    pub(super) phase: Phase,
+    pub(super) phase: MailboxPhase,
     /// The number of failed turns of the first letter.
     pub(super) failures: u32,
     /// The number of hosts that have taken over the first letter, and the fence of the last one.
@@ -72,7 +72,7 @@ pub(crate) struct Mailbox {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Phase {
+pub(super) enum MailboxPhase {
     /// The host may run the first letters under this stamp.
     Ready(Revision),
     /// The first letter has failed, and is tried again at this time.
@@ -84,12 +84,12 @@ pub(super) enum Phase {
 pub(crate) struct Reply {
     pub(super) actor: ActorId,
     pub(super) once: Option<Arc<str>>,
-    pub(super) content: Content,
+    pub(super) content: LetterContent,
     pub(super) until: ClusterTime,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Content {
+pub(super) enum LetterContent {
     /// The singleton with this fence has taken the call, and has not answered yet.
     Owed(Fence),
     Done(TurnResult),
@@ -105,7 +105,7 @@ pub(crate) enum Timer {
 
 /// A record that waits for a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Due {
+pub(super) enum DueRecord {
     Reply(MessageId),
     Mailbox(ActorId),
     Timer(ActorId, Arc<str>),
@@ -153,27 +153,31 @@ impl Actors {
         let place = |stamp| (actor.kind.clone(), actor.shard(), stamp);
         match old.map(|old| old.phase) {
             old if old == new => return,
-            Some(Phase::Ready(stamp)) => drop(self.ready.remove(&place(stamp))),
-            Some(Phase::Paused(until)) => drop(self.deadlines.remove(&(until, Due::Mailbox(actor.clone())))),
+            Some(MailboxPhase::Ready(stamp)) => drop(self.ready.remove(&place(stamp))),
+            Some(MailboxPhase::Paused(until)) => {
+                drop(self.deadlines.remove(&(until, DueRecord::Mailbox(actor.clone()))))
+            }
             None => {}
         }
         match new {
-            Some(Phase::Ready(stamp)) => drop(self.ready.insert(place(stamp), actor.key.clone())),
-            Some(Phase::Paused(until)) => drop(self.deadlines.insert((until, Due::Mailbox(actor.clone())))),
+            Some(MailboxPhase::Ready(stamp)) => drop(self.ready.insert(place(stamp), actor.key.clone())),
+            Some(MailboxPhase::Paused(until)) => {
+                drop(self.deadlines.insert((until, DueRecord::Mailbox(actor.clone()))))
+            }
             None => {}
         }
     }
 
     pub(super) fn add_reply(&mut self, id: MessageId, reply: Reply) {
         self.once.extend(reply.once.clone().map(|once| ((reply.actor.clone(), once), id)));
-        self.deadlines.extend((reply.until != ClusterTime::NEVER).then_some((reply.until, Due::Reply(id))));
+        self.deadlines.extend((reply.until != ClusterTime::NEVER).then_some((reply.until, DueRecord::Reply(id))));
         self.replies.insert(&id, reply);
     }
 
     /// Changes the time at which a reply expires.
     pub(super) fn keep_reply(&mut self, id: MessageId, until: ClusterTime) {
         if let Some(reply) = self.replies.get(&id).cloned() {
-            self.deadlines.remove(&(reply.until, Due::Reply(id)));
+            self.deadlines.remove(&(reply.until, DueRecord::Reply(id)));
             self.add_reply(id, Reply { until, ..reply });
         }
     }
@@ -184,13 +188,13 @@ impl Actors {
             self.once.remove(&(reply.actor.clone(), once));
             self.methods.remove(&id);
         }
-        self.deadlines.remove(&(reply.until, Due::Reply(id)));
+        self.deadlines.remove(&(reply.until, DueRecord::Reply(id)));
         Some(reply)
     }
 
     pub(super) fn add_timer(&mut self, actor: &ActorId, name: &Arc<str>, timer: Timer) {
         if let Timer::Set(time, _) = timer {
-            self.deadlines.insert((time, Due::Timer(actor.clone(), name.clone())));
+            self.deadlines.insert((time, DueRecord::Timer(actor.clone(), name.clone())));
         }
         self.timers.insert(&(actor.clone(), name.clone()), timer);
         self.count(&actor.kind, |counts| counts.timers += 1);
@@ -199,7 +203,7 @@ impl Actors {
     pub(super) fn take_timer(&mut self, actor: &ActorId, name: &Arc<str>) -> Option<Timer> {
         let timer = self.timers.remove(&(actor.clone(), name.clone()))?;
         if let Timer::Set(time, _) = timer {
-            self.deadlines.remove(&(time, Due::Timer(actor.clone(), name.clone())));
+            self.deadlines.remove(&(time, DueRecord::Timer(actor.clone(), name.clone())));
         }
         self.count(&actor.kind, |counts| counts.timers -= 1);
         Some(timer)
@@ -352,7 +356,7 @@ impl Row for Reply {
     const TAG: Tag = Tag::ActorReply;
 
     fn weight(&self, _: &MessageId) -> u64 {
-        let result = if let Content::Done(result) = &self.content { result_size(result) } else { 0 };
+        let result = if let LetterContent::Done(result) = &self.content { result_size(result) } else { 0 };
         weight(&self.actor, result + self.once.as_deref().map_or(0, str::len))
     }
 

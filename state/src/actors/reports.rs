@@ -9,8 +9,8 @@ use bytes::Bytes;
 
 use super::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_TAKEOVERS};
 use super::holdovers::Holdover;
-use super::records::{Actors, Content, Mailbox, Phase, Reply};
-use super::turns::{Code, check_room, done, value_of};
+use super::records::{Actors, LetterContent, Mailbox, MailboxPhase, Reply};
+use super::turns::{HostCode, check_room, done, value_of};
 use super::{ActorFailure, ActorId, HostReport, HostWork, TurnResult};
 use crate::bounds::check_size;
 use crate::mutants::{Bug, is_on};
@@ -27,7 +27,8 @@ impl State {
     ) -> bool {
         let (actor, fence) = (&ActorId { kind: kind.clone(), key: report.key.clone() }, report.fence);
         let Some(version) = self.admit_report(actor, session, report, changes) else { return false };
-        let is_current = |mailbox: &Mailbox| mailbox.phase == Phase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
+        let is_current =
+            |mailbox: &Mailbox| mailbox.phase == MailboxPhase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
         let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
         let room = self.room_for_hosts(kind).bytes;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
@@ -39,10 +40,10 @@ impl State {
             (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => self.actors.begin(actor, mailbox, fence, step),
             (SetPurpose::Actors, work, Some(_)) => work
                 .turns()
-                .is_some_and(|(turns, retry)| self.record_turns(actor, Code { version, retry }, turns, changes)),
+                .is_some_and(|(turns, retry)| self.record_turns(actor, HostCode { version, retry }, turns, changes)),
             (SetPurpose::Singleton, HostWork::Take(last), Some(_)) => {
                 let taken = self.actors.letters_of(actor).take(MAX_BATCH_MESSAGES).filter(|(id, _)| id <= last).count();
-                self.actors.complete(actor, std::iter::repeat_n(Content::Owed(fence), taken), step);
+                self.actors.complete(actor, std::iter::repeat_n(LetterContent::Owed(fence), taken), step);
                 true
             }
             (SetPurpose::Singleton, HostWork::Reply(id, result), _) => {
@@ -72,7 +73,7 @@ impl State {
         }
         self.actors.holdovers.take(actor);
         // An operator may have removed the actor during the turn, and new messages may wait.
-        if self.actors.mailboxes.get(actor)?.phase != Phase::Ready(held.stamp) {
+        if self.actors.mailboxes.get(actor)?.phase != MailboxPhase::Ready(held.stamp) {
             self.actors.offer_again(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
             return None;
         }
@@ -100,7 +101,7 @@ impl Actors {
 
     /// Stores the reply of a singleton. Returns false unless the instance with this fence owes it.
     fn reply(&mut self, id: MessageId, fence: Fence, result: &TurnResult, room: u64, step: &mut Step<'_>) -> bool {
-        if self.replies.get(&id).is_none_or(|reply| reply.content != Content::Owed(fence)) {
+        if self.replies.get(&id).is_none_or(|reply| reply.content != LetterContent::Owed(fence)) {
             return false;
         }
         let len = value_of(result).map_or(0, Bytes::len);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::ActorId;
 use super::bounds::{RECORD_BYTES, shortened};
-use super::records::{Actors, Due};
+use super::records::{Actors, DueRecord};
 use crate::bounds::MAX_PAGE;
 use crate::digest::Tag;
 use crate::table::Row;
@@ -115,10 +115,10 @@ impl State {
 impl Actors {
     pub(super) fn set_failed_start(&mut self, singleton: &SetId, start: Option<FailedStart>) {
         if let Some(old) = self.failed_starts.remove(singleton) {
-            self.deadlines.remove(&(old.until, Due::FailedStart(singleton.clone())));
+            self.deadlines.remove(&(old.until, DueRecord::FailedStart(singleton.clone())));
         }
         if let Some(new) = start {
-            self.deadlines.insert((new.until, Due::FailedStart(singleton.clone())));
+            self.deadlines.insert((new.until, DueRecord::FailedStart(singleton.clone())));
             self.failed_starts.insert(singleton, new);
         }
     }

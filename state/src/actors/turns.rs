@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::answers::{Awaited, Source, Wait};
+use super::answers::{AnswerSource, Awaited, Wait};
 use super::bounds::{MAX_ACTOR_VALUE, MAX_MAILBOX_FOR_ACTORS, MAX_TASK_WAITS, MAX_TIMERS, check_count};
 use super::mailbox::stamp;
-use super::records::{Actors, Content, Letter, Mailbox, Timer, weight};
+use super::records::{Actors, Letter, LetterContent, Mailbox, Timer, weight};
 use super::{ActorFailure, ActorId, ActorRetry, ActorState, MessageOrigin, StateChange, TurnEffect, TurnResult, Turns};
 use crate::bounds::{check_size, full};
 use crate::mutants::{Bug, is_on};
@@ -22,7 +22,7 @@ use crate::{ClusterChange, Refused, SetPurpose, State, Step, Submission, Submitt
 
 /// The version and the policy of a host's code.
 #[derive(Clone, Copy)]
-pub(super) struct Code {
+pub(super) struct HostCode {
     pub(super) version: u32,
     pub(super) retry: ActorRetry,
 }
@@ -32,7 +32,7 @@ impl State {
     pub(super) fn record_turns(
         &mut self,
         actor: &ActorId,
-        code: Code,
+        code: HostCode,
         turns: &Turns,
         changes: &mut Vec<ClusterChange>,
     ) -> bool {
@@ -101,7 +101,7 @@ impl Actors {
     fn check_turns(
         &self,
         actor: &ActorId,
-        Code { version, retry }: Code,
+        HostCode { version, retry }: HostCode,
         turns: &Turns,
         room: u64,
     ) -> Result<(), Refused> {
@@ -164,7 +164,14 @@ impl Actors {
         check_count(names.len(), MAX_TIMERS, "timers of one actor")
     }
 
-    fn apply_turns(&mut self, actor: &ActorId, code: Code, turns: &Turns, tasks: &[Source], step: &mut Step<'_>) {
+    fn apply_turns(
+        &mut self,
+        actor: &ActorId,
+        code: HostCode,
+        turns: &Turns,
+        tasks: &[AnswerSource],
+        step: &mut Step<'_>,
+    ) {
         match &turns.results[..] {
             [Err(failure)] => return self.fail_first(actor, failure.clone(), code.retry, step),
             [earlier @ .., Err(failure)] => {
@@ -178,7 +185,7 @@ impl Actors {
     }
 
     /// Applies effects, whose tasks are submitted already.
-    fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[Source], step: &mut Step<'_>) {
+    fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[AnswerSource], step: &mut Step<'_>) {
         let (mut tasks, mut source) = (tasks.iter(), None);
         for effect in effects {
             match effect {
@@ -230,8 +237,8 @@ fn tasks_of(turns: &Turns) -> impl Iterator<Item = &TaskSpec> {
     turns.effects.iter().filter_map(|effect| if let TurnEffect::Submit(task) = effect { Some(&**task) } else { None })
 }
 
-pub(super) fn done(result: &TurnResult) -> Content {
-    Content::Done(result.clone().map_err(ActorFailure::shortened))
+pub(super) fn done(result: &TurnResult) -> LetterContent {
+    LetterContent::Done(result.clone().map_err(ActorFailure::shortened))
 }
 
 /// Returns the reply, or the reason of a rejection.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::bounds::MAX_BATCH_MESSAGES;
 use super::query::*;
-use super::records::{Actors, Content, Letter, Timer};
+use super::records::{Actors, Letter, LetterContent, Timer};
 use super::{ActorId, NewMessage};
 use crate::bounds::{MAX_PAGE_BYTES, page_len};
 use crate::mutants::{Bug, is_on};
@@ -55,12 +55,12 @@ impl State {
 
     fn reply_state(&self, actor: &ActorId, id: MessageId) -> ReplyState {
         match self.actors.replies.get(&id).filter(|reply| reply.actor == *actor).map(|reply| &reply.content) {
-            Some(Content::Done(result)) => ReplyState::Done(result.clone()),
-            Some(Content::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
+            Some(LetterContent::Done(result)) => ReplyState::Done(result.clone()),
+            Some(LetterContent::Owed(fence)) if self.is_held(&actor.kind.right(), *fence) => ReplyState::Pending,
             None if self.actors.letters.contains_key(&(actor.clone(), self.actors.notes.place_of(id))) => {
                 ReplyState::Pending
             }
-            Some(Content::Owed(_)) | None => ReplyState::Unknown,
+            Some(LetterContent::Owed(_)) | None => ReplyState::Unknown,
         }
     }
 

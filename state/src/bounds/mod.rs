@@ -18,7 +18,7 @@ pub use self::checks::{check_batch, check_key, check_life, check_size, check_spe
 pub use self::checks::{check_offer, check_operation, check_query, check_tasks, fitting, unit_of};
 pub use self::checks::{check_parts, max_command};
 pub use self::quota::Quota;
-pub(super) use self::quota::{Share, Shares, full};
+pub(super) use self::quota::{QuotaShare, QuotaShares, full};
 pub use super::actors::bounds::{
     MAX_ACTOR_STEPS, MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_MAILBOX_FOR_ACTORS, MAX_TAKEOVERS,
     MAX_TIMER_DELAY, MAX_TIMERS, MAX_TRIES, MAX_TURN_BYTES, MAX_TURN_EFFECTS,

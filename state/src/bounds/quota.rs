@@ -67,35 +67,35 @@ impl Default for Quota {
 /// Tasks, together with the once keys of counters, may take seven eighths of the quota. Once keys may take half of what
 /// tasks leave. So neither can fill the last sixteenth.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Shares {
+pub(crate) struct QuotaShares {
     /// The share of all task records, and of the once keys of counters.
-    pub(crate) tasks: Share,
+    pub(crate) tasks: QuotaShare,
     /// The share of the once keys of counters.
-    pub(crate) marks: Share,
+    pub(crate) marks: QuotaShare,
 }
 
 /// A part of the quota.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Share {
+pub(crate) struct QuotaShare {
     taken: u64,
     limit: u64,
 }
 
-impl Shares {
+impl QuotaShares {
     /// Returns the shares in this cluster version, if tasks and the once keys of counters take so many bytes.
     pub(crate) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
         if version < Version::V3 {
-            let all = Share { taken: 0, limit: u64::MAX };
+            let all = QuotaShare { taken: 0, limit: u64::MAX };
             return Self { tasks: all, marks: all };
         }
         Self {
-            tasks: Share { taken: tasks + marks, limit: quota.for_backlog() },
-            marks: Share { taken: marks, limit: quota.left(tasks) / 2 },
+            tasks: QuotaShare { taken: tasks + marks, limit: quota.for_backlog() },
+            marks: QuotaShare { taken: marks, limit: quota.left(tasks) / 2 },
         }
     }
 }
 
-impl Share {
+impl QuotaShare {
     /// Returns true if so many bytes can be added.
     pub(crate) fn has_room(self, bytes: u64) -> bool {
         bytes <= self.left()

@@ -43,7 +43,7 @@ impl Share {
 
 /// The free slots of a worker, by kind of task.
 #[derive(Clone, Debug, Default)]
-pub struct Room<'a> {
+pub struct FreeSlots<'a> {
     /// The place in `shares` for each kind that has one.
     places: BTreeMap<&'a str, usize>,
     /// The number of each share, and its free slots.
@@ -52,7 +52,7 @@ pub struct Room<'a> {
     rest: usize,
 }
 
-impl<'a> Room<'a> {
+impl<'a> FreeSlots<'a> {
     /// Returns the room of a worker without attempts.
     pub fn of(offer: &'a WorkerOffer) -> Self {
         let mut room = Self::default();
@@ -100,13 +100,13 @@ mod tests {
     fn each_kind_uses_the_slots_of_its_share_and_all_others_use_the_rest() {
         let share = |kinds: &[&str], slots| Share { kinds: kinds.iter().map(|&kind| kind.to_owned()).collect(), slots };
         let mut offer = WorkerOffer { slots: 1, kinds: ["exec".to_owned()].into(), ..WorkerOffer::default() };
-        assert!(!Room::of(&offer).is_shared());
+        assert!(!FreeSlots::of(&offer).is_shared());
         Share::add_all(&[share(&["crop", "resize"], 2), share(&["mail"], 1)], &mut offer);
         assert_eq!((offer.slots, offer.kinds.len()), (4, 4));
         assert_eq!(Offer::from(offer.clone()).labels["tenure.slots resize"], "0 2", "other releases read this form");
-        let mut room = Room::of(&offer);
+        let mut room = FreeSlots::of(&offer);
         ["crop", "exec"].into_iter().for_each(|kind| room.take(kind));
-        let free = |room: &Room<'_>| ["crop", "resize", "mail", "exec"].map(|kind| room.has(kind));
+        let free = |room: &FreeSlots<'_>| ["crop", "resize", "mail", "exec"].map(|kind| room.has(kind));
         assert_eq!(free(&room), [true, true, true, false]);
         room.take("resize");
         assert_eq!(free(&room), [false, false, true, false]);
@@ -116,6 +116,6 @@ mod tests {
     fn labels_that_say_nothing_are_ignored() {
         let labels = ["", "1", "1 x", "x -1"].map(|value| (format!("{}{value}", Share::LABEL), value.to_owned()));
         let offer = WorkerOffer::from(Offer { slots: 1, labels: labels.into(), ..Offer::default() });
-        assert!(!Room::of(&offer).is_shared() && Room::of(&offer).has("1"));
+        assert!(!FreeSlots::of(&offer).is_shared() && FreeSlots::of(&offer).has("1"));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use serde::{Deserialize, Serialize};
 
 use crate::mutants::{Bug, is_on};
-use crate::tasks::features::schedules::{AHEAD_MS, LATE_MS, Schedules, Submitter};
+use crate::tasks::features::schedules::{AHEAD_MS, LATE_MS, Schedules, TickSubmitter};
 use crate::types::{Revision, UnixTime};
 use crate::{MAX_TICKS, Missed, Overlap, Refused, ScheduleDefinition, ScheduleOperation, Submitted, Timing};
 
@@ -75,7 +75,7 @@ impl Schedules {
         &mut self,
         name: &str,
         (expected, ticks, mut next): (UnixTime, &[UnixTime], UnixTime),
-        to: &mut Submitter<'_, '_>,
+        to: &mut TickSubmitter<'_, '_>,
     ) -> Result<Vec<Submitted>, Refused> {
         let mut record = self.record(name)?;
         let ticks_twice = is_on(Bug::TicksTwice);

@@ -68,7 +68,7 @@ pub enum IdempotentWrite {
 /// The stored answers of all scopes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct IdempotencyKeys {
-    scopes: OrdMap<Arc<str>, Scope>,
+    scopes: OrdMap<Arc<str>, KeyScope>,
     /// The highest floor of the scopes that were removed. It applies to all scopes.
     floor: Revision,
     /// The earliest deadline of an answer.
@@ -78,7 +78,7 @@ pub(super) struct IdempotencyKeys {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Scope {
+struct KeyScope {
     answers: OrdMap<Arc<str>, Arc<StoredAnswer>>,
     deadlines: OrdSet<(ClusterTime, Arc<str>)>,
     /// All forgotten writes of this scope had a lower `since`.
@@ -279,11 +279,11 @@ impl IdempotencyKeys {
         self.bytes -= bytes;
         self.digest.remove(stored.fingerprint(name, &key));
         self.raise_floor(Some(name), stored.since.map_or(Revision(0), |since| Revision(since.0.saturating_add(1))));
-        if is_empty && let Some(Scope { floor, .. }) = self.scopes.remove(name) {
+        if is_empty && let Some(KeyScope { floor, .. }) = self.scopes.remove(name) {
             self.digest.remove(floor_fingerprint(Some(name), floor));
             self.raise_floor(None, floor);
         }
-        self.first_deadline = self.scopes.values().filter_map(Scope::first_deadline).min();
+        self.first_deadline = self.scopes.values().filter_map(KeyScope::first_deadline).min();
     }
 
     /// Computes sizes, hash and indexes again from the records, and compares them.
@@ -299,7 +299,7 @@ impl IdempotencyKeys {
     }
 }
 
-impl Scope {
+impl KeyScope {
     fn first_deadline(&self) -> Option<ClusterTime> {
         self.deadlines.get_min().map(|(until, _)| *until)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use super::{Keys, Stored};
+use super::{Keys, StoredValue};
 
 /// The index of hidden keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl Keys {
     pub(super) fn open_keys_from<'a>(
         &'a self,
         from: Bound<&str>,
-    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Stored)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a StoredValue)> + use<'a> {
         let mut rest = self.keys_from(from);
         std::iter::from_fn(move || {
             let (key, stored) = rest.next()?;
@@ -58,7 +58,7 @@ impl Keys {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keys::{Attributes, KeyEnd, Value, Writing};
+    use crate::keys::{Attributes, KeyEnd, PathWrite, Value};
     use crate::types::{ClusterTime, Revision};
     use crate::{AccessList, AccessRule, Permissions, Principal};
 
@@ -68,7 +68,7 @@ mod tests {
         let mut keys = Keys::default();
         for step in 0..2_000_u32 {
             let (key, value) = (Arc::<str>::from((step * 37 % 211).to_string()), Value::empty(Revision(1)));
-            let writing = &mut Writing { revision: Revision(1), time: ClusterTime(0), changes: &mut Vec::new() };
+            let writing = &mut PathWrite { revision: Revision(1), time: ClusterTime(0), changes: &mut Vec::new() };
             match step * step / 7 % 4 {
                 0 => keys.remove(&key, KeyEnd::Deleted, writing),
                 1 => keys.set(key, value, None),

@@ -24,7 +24,7 @@ pub(super) use self::paths::Attributes;
 pub use self::types::*;
 
 use self::hidden::Hidden;
-use self::paths::Writing;
+use self::paths::PathWrite;
 use self::savepoint::Savepoint;
 use super::bounds::{
     KEY_BYTES, MAX_ACCESS_BYTES, MAX_IDLE, MAX_OWNED, MAX_OWNED_BYTES, MAX_PAGE_BYTES, MAX_PATH, TreeLimits, check_key,
@@ -44,7 +44,7 @@ use crate::wire::MAX_VALUE;
 /// All keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Keys {
-    values: OrdMap<Arc<str>, Stored>,
+    values: OrdMap<Arc<str>, StoredValue>,
     /// The keys that each session owns.
     owned: OrdMap<SessionId, Owned>,
     expiries: OrdSet<(ClusterTime, Arc<str>)>,
@@ -73,7 +73,7 @@ pub(super) struct WriteContext<'a> {
 
 /// A key's value, with its hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Stored {
+struct StoredValue {
     value: Value,
     digest: u64,
     attributes: Option<Arc<Attributes>>,
@@ -110,7 +110,7 @@ impl Keys {
         let created = old.map_or(revision, |old| old.created);
         let expires = put.ttl.map(|ttl| context.time + ttl);
         let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
-        let writing = &mut Writing { revision, time: context.time, changes };
+        let writing = &mut PathWrite { revision, time: context.time, changes };
         let plain = || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, writing) };
         let attributes = self.has_tree().then(plain);
         self.check_room(&key, weight(&key, &value, attributes.as_ref()), context)?;
@@ -144,7 +144,7 @@ impl Keys {
         }
         self.require_open(&delete.key, Permissions::DELETE)?;
         expected(delete.expect, current)?;
-        self.remove(&delete.key, KeyEnd::Deleted, &mut Writing { revision, time: context.time, changes });
+        self.remove(&delete.key, KeyEnd::Deleted, &mut PathWrite { revision, time: context.time, changes });
         Ok(())
     }
 
@@ -158,7 +158,7 @@ impl Keys {
 
     /// Removes all keys of a session that has ended, under one revision.
     pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
-        let writing = &mut Writing { revision: step.grant(), time: step.time, changes: step.changes };
+        let writing = &mut PathWrite { revision: step.grant(), time: step.time, changes: step.changes };
         let Some(owned) = self.owned.get(&session).cloned() else { return };
         let spared = usize::from(is_on(Bug::EphemeralOutlivesSession));
         for key in owned.keys.iter().skip(spared) {
@@ -169,7 +169,7 @@ impl Keys {
     /// Gives all keys of a session to another one, and reports nothing.
     pub(super) fn transfer(&mut self, from: SessionId, to: SessionId) {
         for key in self.owned.get(&from).map(|owned| owned.keys.clone()).unwrap_or_default() {
-            let Stored { value, attributes, .. } = self.values[&key].clone();
+            let StoredValue { value, attributes, .. } = self.values[&key].clone();
             self.set(key, Value { owner: Some(to), ..value }, attributes.as_deref().cloned());
         }
     }
@@ -179,7 +179,7 @@ impl Keys {
         let Some((_, key)) = self.expiries.get_min().filter(|(expires, _)| *expires <= time).cloned() else {
             return false;
         };
-        let writing = &mut Writing { revision: step.grant(), time: step.time, changes: step.changes };
+        let writing = &mut PathWrite { revision: step.grant(), time: step.time, changes: step.changes };
         self.remove(&key, KeyEnd::Expired, writing);
         true
     }
@@ -320,7 +320,7 @@ impl Keys {
     }
 
     /// Sets a key, and reports the change to plain watches and to the tree.
-    fn store(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>, writing: &mut Writing<'_>) {
+    fn store(&mut self, key: Arc<str>, value: Value, attributes: Option<Attributes>, writing: &mut PathWrite<'_>) {
         let Some(attributes) = attributes else {
             self.set(key.clone(), value.clone(), None);
             let change = KeyChange { revision: writing.revision, key, what: KeyEvent::Put(value) };
@@ -333,7 +333,7 @@ impl Keys {
     }
 
     /// Reports the present value of a key to plain watches, or its end if they could see it and no longer can.
-    fn report(&self, key: Arc<str>, was_readable: bool, why: KeyEnd, writing: &mut Writing<'_>) {
+    fn report(&self, key: Arc<str>, was_readable: bool, why: KeyEnd, writing: &mut PathWrite<'_>) {
         let what = self.readable(&key).cloned().map(KeyEvent::Put).or(was_readable.then_some(KeyEvent::Deleted(why)));
         let change = what.map(|what| KeyChange { revision: writing.revision, key, what });
         writing.changes.extend(change.map(ClusterChange::Key));
@@ -348,7 +348,7 @@ impl Keys {
         let bytes = weight(&key, &value, attributes.as_ref());
         self.bytes += bytes;
         self.by_prefix.change(&key, |sum| *sum += bytes);
-        let stored = Stored { value, digest, attributes: attributes.map(Arc::new) };
+        let stored = StoredValue { value, digest, attributes: attributes.map(Arc::new) };
         self.hidden.count += usize::from(!stored.is_open());
         match self.values.insert(key.clone(), stored) {
             Some(earlier) => self.forget(&key, &earlier),
@@ -364,7 +364,7 @@ impl Keys {
         }
     }
 
-    fn remove(&mut self, key: &str, why: KeyEnd, writing: &mut Writing<'_>) {
+    fn remove(&mut self, key: &str, why: KeyEnd, writing: &mut PathWrite<'_>) {
         let Some((key, stored)) = self.values.remove_with_key(key) else { return };
         self.forget(&key, &stored);
         if self.has_tree() {
@@ -374,8 +374,8 @@ impl Keys {
     }
 
     /// Removes a value that has left the map from the indexes, the size and the hash.
-    fn forget(&mut self, key: &Arc<str>, stored: &Stored) {
-        let Stored { value, digest, attributes } = stored;
+    fn forget(&mut self, key: &Arc<str>, stored: &StoredValue) {
+        let StoredValue { value, digest, attributes } = stored;
         self.hidden.count -= usize::from(!stored.is_open());
         self.index_hidden(key);
         self.digest.remove(*digest);
@@ -401,7 +401,7 @@ impl Keys {
 impl Charged for Keys {
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         self.by_prefix = prefixes.zeroed();
-        for (key, Stored { value, attributes, .. }) in &self.values {
+        for (key, StoredValue { value, attributes, .. }) in &self.values {
             self.by_prefix.change(key, |sum| *sum += weight(key, value, attributes.as_deref()));
         }
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Keys, Stored, Value};
+use super::{Keys, StoredValue, Value};
 use crate::bounds::ATTRIBUTE_BYTES;
 use crate::digest::{Tag, fingerprint};
 use crate::mutants::{Bug, is_on};
@@ -45,7 +45,7 @@ pub(crate) struct Attributes {
 }
 
 /// The revision and the time of a write, and the receiver of its changes.
-pub(super) struct Writing<'a> {
+pub(super) struct PathWrite<'a> {
     pub(super) revision: Revision,
     pub(super) time: ClusterTime,
     pub(super) changes: &'a mut Vec<ClusterChange>,
@@ -53,7 +53,7 @@ pub(super) struct Writing<'a> {
 
 /// A child of a path.
 #[derive(Clone, Copy)]
-pub(crate) struct Child<'a> {
+pub(crate) struct PathChild<'a> {
     pub(crate) name: &'a str,
     is_folder: bool,
     /// The revision that created the key, or the first key in the folder.
@@ -77,8 +77,8 @@ impl Keys {
     /// Returns the history and the size of a path, if it exists.
     pub(crate) fn stat(&self, key: &str) -> Option<Stat> {
         match self.values.get(key) {
-            Some(Stored { value, attributes: Some(attributes), .. }) => Some(attributes.stat(value)),
-            Some(Stored { value, .. }) => Some(self.attributes_of(key).stat(value)),
+            Some(StoredValue { value, attributes: Some(attributes), .. }) => Some(attributes.stat(value)),
+            Some(StoredValue { value, .. }) => Some(self.attributes_of(key).stat(value)),
             None => self.exists(key).then(|| self.attributes_of(key).stat(&Value::empty(Revision(0)))),
         }
     }
@@ -91,7 +91,7 @@ impl Keys {
 
     /// Returns the access list of a path.
     pub(crate) fn access(&self, key: &str) -> &AccessList {
-        self.values.get(key).map_or(&OPEN, Stored::access)
+        self.values.get(key).map_or(&OPEN, StoredValue::access)
     }
 
     /// Returns true if the changes of the children of this path are recorded.
@@ -99,9 +99,9 @@ impl Keys {
         self.values.get(key).is_some_and(|stored| stored.attributes.is_some())
     }
 
-    /// Returns the children of a path that come after a [position](Child::position). The keys below a child are skipped
-    /// with one search.
-    pub(crate) fn children<'a>(&'a self, key: &str, after: &str) -> impl Iterator<Item = Child<'a>> + use<'a> {
+    /// Returns the children of a path that come after a [position](PathChild::position). The keys below a child are
+    /// skipped with one search.
+    pub(crate) fn children<'a>(&'a self, key: &str, after: &str) -> impl Iterator<Item = PathChild<'a>> + use<'a> {
         let prefix = if key.is_empty() { String::new() } else { format!("{key}/") };
         let mut rest = match after.strip_suffix('/') {
             Some(folder) => self.keys_from(Bound::Included(&after_folder(&prefix, folder))),
@@ -117,7 +117,7 @@ impl Keys {
                 }
                 // A key with children was returned before them.
                 if is_name(name) && !(is_folder && self.values.contains_key(&key[..prefix.len() + name.len()])) {
-                    return Some(Child { name, is_folder, created: stored.value.created });
+                    return Some(PathChild { name, is_folder, created: stored.value.created });
                 }
             }
         })
@@ -152,7 +152,7 @@ impl Keys {
     }
 
     /// Returns the attributes of a key after its value was set. The key may be new.
-    pub(super) fn rewritten(&self, key: &str, writing: &Writing<'_>) -> Attributes {
+    pub(super) fn rewritten(&self, key: &str, writing: &PathWrite<'_>) -> Attributes {
         let date = UnixTime(writing.time.0.wrapping_add(self.date_ahead_ms.unwrap_or_default()));
         let mut attributes = Attributes { modified_at: date, written: writing.time, ..self.attributes_of(key) };
         if self.values.contains_key(key) || attributes.children > 0 {
@@ -188,7 +188,7 @@ impl Keys {
     }
 
     /// Reports a key that is about to be stored, with the folders that begin with it, and counts it in its parent.
-    pub(super) fn before_store(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut Writing<'_>) {
+    pub(super) fn before_store(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
         if self.exists(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
         }
@@ -201,7 +201,7 @@ impl Keys {
     }
 
     /// Reports a key that was removed, with the folders that end with it, and counts it in its parent.
-    pub(super) fn after_removal(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut Writing<'_>) {
+    pub(super) fn after_removal(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
         if self.has_keys_below(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
         }
@@ -221,7 +221,7 @@ impl Keys {
         key
     }
 
-    fn count_in_parent(&mut self, key: &str, event: PathEvent, writing: &Writing<'_>) {
+    fn count_in_parent(&mut self, key: &str, event: PathEvent, writing: &PathWrite<'_>) {
         let (parent, name) = match key.rsplit_once('/') {
             // A key with a leading slash is in a child of the root that has no name.
             Some(("", _)) => return,
@@ -231,7 +231,7 @@ impl Keys {
         if !is_name(name) || !self.counts_children(parent) {
             return;
         }
-        let Some(Stored { value, attributes: Some(attributes), .. }) = self.values.get_mut(parent) else { return };
+        let Some(StoredValue { value, attributes: Some(attributes), .. }) = self.values.get_mut(parent) else { return };
         let attributes = Arc::make_mut(attributes);
         self.digest.remove(attributes.fingerprint(parent));
         attributes.count_child(event, writing.revision);
@@ -247,7 +247,7 @@ impl Keys {
     pub(super) fn keys_from<'a>(
         &'a self,
         from: Bound<&str>,
-    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Stored)> + use<'a> {
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a StoredValue)> + use<'a> {
         self.values.range::<(Bound<Arc<str>>, Bound<Arc<str>>), Arc<str>>((from.map(Arc::from), Bound::Unbounded))
     }
 }
@@ -301,7 +301,7 @@ impl Attributes {
     }
 }
 
-impl Stored {
+impl StoredValue {
     pub(super) fn access(&self) -> &AccessList {
         self.attributes.as_ref().map_or(&OPEN, |attributes| &attributes.access)
     }
@@ -312,7 +312,7 @@ impl Stored {
     }
 }
 
-impl Writing<'_> {
+impl PathWrite<'_> {
     fn report(&mut self, key: Arc<str>, event: PathEvent, access: &AccessList) {
         if is_path(&key) {
             self.changes.push(ClusterChange::Tree(TreeChange::Path { key, event, access: access.clone() }));
@@ -320,7 +320,7 @@ impl Writing<'_> {
     }
 }
 
-impl Child<'_> {
+impl PathChild<'_> {
     /// Returns the text after which a listing continues. A folder is listed where its keys are.
     pub(crate) fn position(self) -> String {
         format!("{}{}", self.name, if self.is_folder { "/" } else { "" })

@@ -9,12 +9,12 @@
 
 use std::sync::Arc;
 
-use super::{Keys, Stored};
+use super::{Keys, StoredValue};
 use crate::parent_of;
 
 /// The records from before some writes, oldest first. `None` stands for a key that did not exist.
 #[derive(Debug, Default)]
-pub(super) struct Savepoint(Vec<(Arc<str>, Option<Stored>)>);
+pub(super) struct Savepoint(Vec<(Arc<str>, Option<StoredValue>)>);
 
 impl Keys {
     /// Adds to a savepoint all that a write of this key may change.
@@ -29,7 +29,7 @@ impl Keys {
     /// Undoes the writes to all that was saved. The caller drops the changes that they have reported.
     pub(super) fn roll_back(&mut self, savepoint: Savepoint) {
         for (key, earlier) in savepoint.0.into_iter().rev() {
-            if let Some(Stored { value, attributes, .. }) = earlier {
+            if let Some(StoredValue { value, attributes, .. }) = earlier {
                 self.set(key, value, attributes.map(Arc::unwrap_or_clone));
             } else if let Some(added) = self.values.remove(&key) {
                 self.forget(&key, &added);
@@ -37,7 +37,7 @@ impl Keys {
         }
     }
 
-    fn saved(&self, key: &str) -> (Arc<str>, Option<Stored>) {
+    fn saved(&self, key: &str) -> (Arc<str>, Option<StoredValue>) {
         match self.values.get_key_value(key) {
             Some((key, stored)) => (key.clone(), Some(stored.clone())),
             None => (key.into(), None),

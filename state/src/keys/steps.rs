@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::paths::{Attributes, Writing};
+use super::paths::{Attributes, PathWrite};
 use super::{KeyChange, KeyEnd, KeyEvent, Keys, Value, WriteContext, weight};
 use crate::bounds::{MAX_ACCESS_BYTES, MAX_IDLE, MAX_PATH, TreeLimits};
 use crate::mutants::{Bug, is_on};
@@ -25,12 +25,12 @@ use crate::{
 };
 
 /// One transaction at work.
-struct Draft<'a, 'b> {
+struct TransactionDraft<'a, 'b> {
     keys: &'a mut Keys,
     caller: &'a Caller,
     context: &'a WriteContext<'a>,
     limits: TreeLimits,
-    writing: Writing<'b>,
+    writing: PathWrite<'b>,
 }
 
 impl Keys {
@@ -44,8 +44,8 @@ impl Keys {
     ) -> TreeResult {
         let before = (steps.len() > 1 && !is_on(Bug::KeepsHalfATransaction)).then(|| self.clone());
         let (revision, mut changes) = (step.upcoming(), Vec::new());
-        let writing = Writing { revision, time: context.time, changes: &mut changes };
-        let mut draft = Draft { keys: self, caller, context, limits, writing };
+        let writing = PathWrite { revision, time: context.time, changes: &mut changes };
+        let mut draft = TransactionDraft { keys: self, caller, context, limits, writing };
         let perform = |(step, what)| draft.perform(what).map_err(|why| TreeResult::Refused { step, why });
         let results = match (0..).zip(steps).map(perform).collect() {
             Ok(results) => results,
@@ -75,8 +75,8 @@ impl Keys {
         all_changes: &mut Vec<ClusterChange>,
     ) -> Result<(), Refused> {
         let (mut keys, mut changes) = (self.clone(), Vec::new());
-        let writing = Writing { revision, time: context.time, changes: &mut changes };
-        let mut draft = Draft { keys: &mut keys, caller: &Caller::ADMIN, context, limits, writing };
+        let writing = PathWrite { revision, time: context.time, changes: &mut changes };
+        let mut draft = TransactionDraft { keys: &mut keys, caller: &Caller::ADMIN, context, limits, writing };
         for one in imported {
             draft.import(one).map_err(|why| {
                 let message = format!("cannot import {:?}: {why}", one.key);
@@ -101,7 +101,7 @@ impl Keys {
     }
 }
 
-impl Draft<'_, '_> {
+impl TransactionDraft<'_, '_> {
     fn perform(&mut self, step: &TreeStep) -> Result<Stepped, TreeFault> {
         match step {
             TreeStep::Create { key, value, access, life, is_numbered } => {

@@ -26,24 +26,24 @@ use crate::{Capacity, NodeSession, Outside, Refused, Resource, WorkerOffer, Work
 /// The live node sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Nodes {
-    sessions: Sessions<Run>,
+    sessions: Sessions<NodeRun>,
     by_node: OrdMap<NodeId, SessionId>,
     defaults: Table<KindDefaults>,
-    of_nodes: Totals,
-    of_outside: Totals,
+    of_nodes: SessionTotals,
+    of_outside: SessionTotals,
     digest: Sum,
 }
 
 /// The number of some sessions, and the total size of their offers in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Totals {
+struct SessionTotals {
     count: usize,
     offered: usize,
 }
 
 /// One process of a node or an outside worker, as it described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Run {
+pub(super) struct NodeRun {
     /// The node.
     pub(super) node: NodeId,
     /// The node's incarnation.
@@ -57,14 +57,14 @@ pub(super) struct Run {
 impl Nodes {
     /// Refuses a process or time to live that is invalid, or for which there is no room. The offers of all nodes may
     /// take `most_offered` bytes.
-    pub(super) fn check(&self, run: &Run, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
+    pub(super) fn check(&self, run: &NodeRun, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
         self.check_within(run, ttl, MAX_NODES, most_offered)
     }
 
     /// Checks like [`Self::check`], with room for `most_nodes` nodes.
     pub(super) fn check_within(
         &self,
-        run: &Run,
+        run: &NodeRun,
         ttl: Duration,
         most_nodes: usize,
         most_offered: usize,
@@ -109,7 +109,7 @@ impl Nodes {
     }
 
     /// Opens a session for a process that has none. The revision becomes the session's id.
-    pub(super) fn open(&mut self, revision: Revision, now: ClusterTime, run: Run, ttl: Duration) -> SessionId {
+    pub(super) fn open(&mut self, revision: Revision, now: ClusterTime, run: NodeRun, ttl: Duration) -> SessionId {
         let (id, node) = (SessionId::from(revision), run.node);
         self.count(id, &run);
         self.sessions.open(id, ttl, now, run);
@@ -119,7 +119,7 @@ impl Nodes {
     }
 
     /// Replaces the description of a process that has a session already, and renews the session.
-    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, run: Run, ttl: Duration) {
+    pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, run: NodeRun, ttl: Duration) {
         self.sessions.revive(id, ttl, now);
         self.count(id, &run);
         let known = self.sessions.holder_mut(id).expect("the caller has found it");
@@ -128,7 +128,7 @@ impl Nodes {
     }
 
     /// Ends a session and returns its process.
-    pub(super) fn close(&mut self, id: SessionId) -> Option<Run> {
+    pub(super) fn close(&mut self, id: SessionId) -> Option<NodeRun> {
         let run = self.sessions.close(id)?.holder;
         self.by_node.remove(&run.node);
         self.defaults.remove(&id);
@@ -148,13 +148,13 @@ impl Nodes {
     }
 
     /// Returns the sessions of the processes with greater ids than this, in the order of these ids.
-    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<Run>)> {
+    pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<NodeRun>)> {
         let ids = self.by_node.range((Bound::Excluded(node), Bound::Unbounded));
         ids.filter_map(|(_, &id)| Some((id, self.sessions.get(id)?)))
     }
 
     /// Adds a session from a snapshot image. Returns false if it is invalid, or contradicts the sessions that exist.
-    pub(super) fn restore(&mut self, id: SessionId, ttl: Duration, deadline: ClusterTime, run: Run) -> bool {
+    pub(super) fn restore(&mut self, id: SessionId, ttl: Duration, deadline: ClusterTime, run: NodeRun) -> bool {
         let is_sound = check_offer(&run.offer).is_ok() && run.outside.iter().all(|it| it.program.check().is_ok());
         self.count(id, &run);
         let is_first = self.by_node.insert(run.node, id).is_none();
@@ -168,7 +168,7 @@ impl Nodes {
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let sessions = self.sessions.into_iter().map(|(id, session)| {
             let Session { ttl, deadline, holder } = Arc::unwrap_or_clone(session);
-            let Run { node, incarnation, offer, outside } = holder;
+            let NodeRun { node, incarnation, offer, outside } = holder;
             let offer = Box::new(offer);
             match outside {
                 None => Item::Node { id, ttl, deadline, node, incarnation, offer },
@@ -179,7 +179,7 @@ impl Nodes {
     }
 
     /// Returns the sessions with their deadlines.
-    pub(super) fn sessions(&self) -> &Sessions<Run> {
+    pub(super) fn sessions(&self) -> &Sessions<NodeRun> {
         &self.sessions
     }
 
@@ -188,24 +188,24 @@ impl Nodes {
         self.digest.value().wrapping_add(self.sessions.digest().value()).wrapping_add(self.defaults.digest())
     }
 
-    fn count(&mut self, id: SessionId, run: &Run) {
+    fn count(&mut self, id: SessionId, run: &NodeRun) {
         self.digest.add(run.digest(id));
         let totals = self.totals_of(run);
         (totals.count, totals.offered) = (totals.count + 1, totals.offered + run.offer.size());
     }
 
-    fn uncount(&mut self, id: SessionId, run: &Run) {
+    fn uncount(&mut self, id: SessionId, run: &NodeRun) {
         self.digest.remove(run.digest(id));
         let totals = self.totals_of(run);
         (totals.count, totals.offered) = (totals.count - 1, totals.offered - run.offer.size());
     }
 
-    fn totals_of(&mut self, run: &Run) -> &mut Totals {
+    fn totals_of(&mut self, run: &NodeRun) -> &mut SessionTotals {
         if run.outside.is_some() { &mut self.of_outside } else { &mut self.of_nodes }
     }
 }
 
-impl Run {
+impl NodeRun {
     /// Returns the node at which its attempts run.
     pub(super) fn location(&self) -> NodeId {
         self.outside.as_ref().map_or(self.node, |outside| outside.via)
@@ -217,16 +217,16 @@ impl Run {
     }
 }
 
-impl Session<Run> {
+impl Session<NodeRun> {
     /// Returns the session as the master sees it.
     pub(super) fn for_master(&self, id: SessionId) -> NodeSession {
-        let Run { node, incarnation, offer, outside } = self.holder.clone();
+        let NodeRun { node, incarnation, offer, outside } = self.holder.clone();
         NodeSession { node, incarnation, session: id, offer, ttl: self.ttl, deadline: self.deadline, outside }
     }
 
     /// Returns the session as users see it.
     pub(super) fn view(&self, id: SessionId, assigned: u32) -> WorkerView {
-        let Run { node, incarnation, ref offer, .. } = self.holder;
+        let NodeRun { node, incarnation, ref offer, .. } = self.holder;
         WorkerView { node, incarnation, session: id, offer: offer.clone(), ttl: self.ttl, assigned }
     }
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Charged, Usage};
+use super::{Charged, PrefixUsage};
 use crate::mutants::{Bug, is_on};
 use crate::{Refusal, RefusalCode, Refused};
 
 /// The quotas that bind a request, with their use by the parts of the state that the request does not change.
 #[derive(Clone, Copy)]
-pub(crate) struct Ceilings<'a>(Option<&'a Usage>);
+pub(crate) struct Ceilings<'a>(Option<&'a PrefixUsage>);
 
 /// The quota of one prefix and its use, in bytes.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ pub(crate) struct Ceiling<'a> {
     pub(crate) taken: u64,
 }
 
-impl Usage {
+impl PrefixUsage {
     /// Returns the ceilings for a request that changes only the part of the state that this usage leaves out.
     pub(crate) fn ceilings(&self) -> Ceilings<'_> {
         Ceilings(Some(self).filter(|usage| !usage.quotas.is_empty() && !is_on(Bug::IgnoresPrefixQuota)))

@@ -13,7 +13,7 @@
 
 use std::sync::Arc;
 
-use super::{Ceiling, Usage};
+use super::{Ceiling, PrefixUsage};
 use crate::bounds::{MAX_LINE, cut, full};
 use crate::mutants::{Bug, is_on};
 use crate::types::TaskId;
@@ -142,7 +142,7 @@ impl State {
 
     /// Returns the spare room, in bytes. It is at least a quarter of the free room, so that accepted work can end even
     /// if the quotas promise more than the cluster has.
-    fn spare_room(&self, usage: &Usage) -> u64 {
+    fn spare_room(&self, usage: &PrefixUsage) -> u64 {
         let free = self.quota.left(self.bytes()).min(self.share_of_tasks().left());
         free.saturating_sub(usage.iter().map(Ceiling::unused).sum()).max(free / 4)
     }

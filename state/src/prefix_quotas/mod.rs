@@ -1,8 +1,8 @@
 //! Quotas of prefixes: ceilings for all data whose names begin alike (D52).
 //!
-//! Only the quotas are stored. Each [`Charged`] part of the state keeps its own sums by prefix, and a [`Usage`] adds
-//! them up. `ceilings` checks requests for tasks and keys. `excess` has the room for all other data, and the bounds on
-//! accepted work.
+//! Only the quotas are stored. Each [`Charged`] part of the state keeps its own sums by prefix, and a [`PrefixUsage`]
+//! adds them up. `ceilings` checks requests for tasks and keys. `excess` has the room for all other data, and the
+//! bounds on accepted work.
 //!
 //! # Invariants
 //!
@@ -55,7 +55,7 @@ pub(crate) trait Charged {
 }
 
 /// The quotas of all prefixes, and the bytes that each prefix takes at one moment.
-pub(crate) struct Usage {
+pub(crate) struct PrefixUsage {
     quotas: PrefixBytes,
     taken: Vec<u64>,
 }
@@ -85,7 +85,7 @@ impl State {
     }
 
     /// Returns the usage by all parts of the state but one, which a request is about to change.
-    pub(super) fn usage_beside(&self, own: &dyn Charged) -> Usage {
+    pub(super) fn usage_beside(&self, own: &dyn Charged) -> PrefixUsage {
         let mut usage = self.usage();
         usage.taken.iter_mut().enumerate().for_each(|(index, taken)| *taken -= own.taken_by(index));
         usage
@@ -114,17 +114,17 @@ impl State {
         }
     }
 
-    pub(crate) fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> PrefixUsage {
         let parts: [&dyn Charged; 6] =
             [&self.tasks, &self.keys, &self.rights, &self.counters, &self.actors, &self.schedules];
         let parts = if self.version >= Version::V10 { &parts[..] } else { &parts[..2] };
         let quotas = self.prefix_quotas.quotas.clone();
         let taken = (0..quotas.iter().count()).map(|index| parts.iter().map(|part| part.taken_by(index)).sum());
-        Usage { taken: taken.collect(), quotas }
+        PrefixUsage { taken: taken.collect(), quotas }
     }
 }
 
-impl Usage {
+impl PrefixUsage {
     pub(crate) fn at(&self, index: usize) -> Ceiling<'_> {
         Ceiling { prefix: self.quotas.prefix_at(index), quota: self.quotas.at(index), taken: self.taken[index] }
     }

@@ -27,7 +27,7 @@ use imbl::OrdMap;
 pub use self::types::*;
 
 pub(super) use self::record::{Head, ItemKey, Standing};
-use self::record::{Held, Record, item_weight};
+use self::record::{Held, PrimitiveRecord, item_weight};
 use self::shards::Shards;
 use super::Step;
 use super::bounds::{
@@ -45,16 +45,16 @@ use crate::{Answer, ClusterChange, Refused};
 /// All rights that are in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
-    records: OrdMap<RightId, Arc<Record>>,
+    records: OrdMap<RightId, Arc<PrimitiveRecord>>,
     /// The claims of each session.
     owned: OrdMap<SessionId, OrdMap<ClaimId, RightId>>,
-    totals: Totals,
+    totals: PrimitiveTotals,
     pub(super) shards: Shards,
 }
 
 /// Total size and hash of all records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Totals {
+struct PrimitiveTotals {
     bytes: u64,
     by_prefix: PrefixBytes,
     digest: Sum,
@@ -185,7 +185,7 @@ impl Rights {
         }
         let id = ClaimId(step.revision.next().0);
         if !wait {
-            let mut trial = Record::clone(&record);
+            let mut trial = PrimitiveRecord::clone(&record);
             trial.insert(id, standing.clone());
             if !trial.next(right.kind).contains(&id) {
                 return Err(Refused::Held { fence: record.newest() });
@@ -350,14 +350,14 @@ impl Rights {
     }
 
     /// Takes a record out of the map for a change. Returns an empty record if there is none.
-    fn open(&mut self, right: &RightId) -> Record {
-        let Some(record) = self.records.remove(right) else { return Record::default() };
+    fn open(&mut self, right: &RightId) -> PrimitiveRecord {
+        let Some(record) = self.records.remove(right) else { return PrimitiveRecord::default() };
         self.totals.remove_head(right, &record.head);
         Arc::unwrap_or_clone(record)
     }
 
     /// Puts a changed record back into the map, unless it is empty.
-    fn put_back(&mut self, right: &RightId, mut record: Record, revision: Revision) {
+    fn put_back(&mut self, right: &RightId, mut record: PrimitiveRecord, revision: Revision) {
         if record.is_empty() {
             return;
         }
@@ -367,7 +367,12 @@ impl Rights {
     }
 
     /// Removes a claim from its record and its session, if it exists.
-    fn end_claim(&mut self, right: &RightId, record: &mut Record, id: ClaimId) -> Option<(ClaimId, SessionId)> {
+    fn end_claim(
+        &mut self,
+        right: &RightId,
+        record: &mut PrimitiveRecord,
+        id: ClaimId,
+    ) -> Option<(ClaimId, SessionId)> {
         let claim = record.remove(id)?;
         self.totals.remove_claim(right, id, &claim);
         if let Some(owned) = self.owned.get_mut(&claim.session) {
@@ -410,7 +415,7 @@ impl Rights {
 
     /// Returns true if a grant is live. Transactions use this as a condition for writes that must happen only under the grant.
     pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
-        let is_held = |record: &Arc<Record>| record.is_held(fence) || is_on(Bug::HeldByAnybody);
+        let is_held = |record: &Arc<PrimitiveRecord>| record.is_held(fence) || is_on(Bug::HeldByAnybody);
         self.records.get(right).is_some_and(is_held) || self.shards.is_held(right, fence)
     }
 
@@ -464,7 +469,7 @@ impl Rights {
             && !self.records.contains_key(&right)
             && is_settled.is_none_or(|outcome| right.kind == RightKind::Once && outcome.len() <= MAX_OUTCOME);
         self.totals.add_head(&right, &head);
-        self.records.insert(right, Arc::new(Record::new(head)));
+        self.records.insert(right, Arc::new(PrimitiveRecord::new(head)));
         is_sound
     }
 
@@ -520,7 +525,7 @@ impl Charged for Rights {
     }
 }
 
-impl Totals {
+impl PrimitiveTotals {
     fn add_head(&mut self, right: &RightId, head: &Head) {
         self.digest.add(fingerprint(Tag::Right, &(right, head)));
         self.grow(right, head.weight(&right.name));

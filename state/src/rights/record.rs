@@ -18,9 +18,9 @@ use crate::mutants::{Bug, is_on};
 use crate::types::{ClaimId, Fence, Revision, SessionId};
 use crate::{Grant, Item, Refused};
 
-/// One right with its claims and items. A record that becomes [empty](Record::is_empty) is removed.
+/// One right with its claims and items. A record that becomes [empty](PrimitiveRecord::is_empty) is removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Record {
+pub(super) struct PrimitiveRecord {
     pub(super) head: Head,
     claims: OrdMap<ClaimId, Standing>,
     items: OrdMap<ItemKey, Bytes>,
@@ -61,7 +61,7 @@ pub(crate) struct Held {
 /// The position of an item in its queue. Higher priorities come first, and older items before newer ones.
 pub(crate) type ItemKey = (Reverse<i32>, Revision);
 
-impl Record {
+impl PrimitiveRecord {
     /// Returns a right without claims and items.
     pub(super) fn new(head: Head) -> Self {
         Self { head, ..Self::default() }

@@ -11,13 +11,13 @@ use std::time::Duration;
 
 use crate::bounds::MAX_NODES;
 use crate::compat::joins::has_voter_reserve;
-use crate::nodes::Run;
+use crate::nodes::NodeRun;
 use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};
 
 impl State {
     /// Refuses the process of a node that is invalid, or for which there is no room.
-    pub(crate) fn check_node(&self, run: &Run, ttl: Duration) -> Result<(), Refused> {
+    pub(crate) fn check_node(&self, run: &NodeRun, ttl: Duration) -> Result<(), Refused> {
         match self.nodes.check(run, ttl, self.most_offered()) {
             Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {
                 let halves = self.reserve_halves(run);
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// Returns the number of halves of the reserve that this process may use.
-    fn reserve_halves(&self, run: &Run) -> usize {
+    fn reserve_halves(&self, run: &NodeRun) -> usize {
         let wished = self.roster.wished();
         if wished.contains(&run.node) {
             return 2;

@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use self::gpus::GpuSet;
 use self::hook::{FailureNotice, PackedHook};
-use self::owners::Owner;
+use self::owners::OptionOwner;
 use self::packed_options::PackedOptions;
 use self::parents::{Depth, Parent};
 use self::policy::PolicyChoices;
@@ -150,7 +150,7 @@ impl TaskDefinition {
     /// Returns the replay of a dead task with this definition. It has the options of the work.
     #[must_use]
     pub fn into_replay(self, dead: TaskId) -> Self {
-        let options = Options { replay_of: Some(dead), ..self.options.up_to(Owner::Work) };
+        let options = Options { replay_of: Some(dead), ..self.options.up_to(OptionOwner::Work) };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
     }
 

@@ -21,7 +21,7 @@ mod records;
 mod types;
 pub(super) mod views;
 
-use self::accounts::attachments::Attachments;
+use self::accounts::attachments::AttachmentSize;
 use self::archive::Archive;
 pub use self::definition::packed_options::PackedOptions;
 pub use self::definition::requirements::Requirements;
@@ -45,8 +45,8 @@ use self::features::reports::Reports;
 pub use self::features::reports::{AttemptReport, Progress};
 pub use self::features::runners::Runner;
 use self::features::runners::Runners;
-use self::features::stopping::Stopping;
 pub use self::features::stopping::StoppingAttempt;
+use self::features::stopping::StoppingAttempts;
 use self::features::undo::Undo;
 pub(super) use self::features::undo::Undoing;
 pub(super) use self::features::unmet::Unmet;
@@ -54,14 +54,14 @@ use self::features::unmet::UnmetNeeds;
 use self::features::uploads::Uploads;
 use self::features::workflows::Workflows;
 pub use self::life::declines::Decline;
-pub use self::life::losses::Loss;
+pub use self::life::losses::AttemptLoss;
 pub use self::life::purges::Purge;
 use self::life::queues::Queues;
 pub use self::life::replays::{Replay, ReplayChoice, Replayed};
 use self::life::retention::Removal;
 pub use self::life::returned::ReturnedTasks;
 pub use self::life::submission::Submission;
-pub use self::life::waiting::{Place, Queue, WaitingTasks};
+pub use self::life::waiting::{QueuePosition, TaskQueue, WaitingTasks};
 use self::records::Records;
 use self::records::counts::Counts;
 pub(super) use self::records::counts::Totals;
@@ -97,7 +97,7 @@ pub struct Tasks {
     plans: Plans,
     pins: Pins,
     undo: Undo,
-    stopping: Stopping,
+    stopping: StoppingAttempts,
     lineages: Lineages,
     dead_hooks: DeadHooks,
     unmet: UnmetNeeds,
@@ -111,7 +111,7 @@ pub struct Tasks {
     jobs: Jobs,
     workflows: Workflows,
     archive: Archive,
-    attachments: Table<Attachments>,
+    attachments: Table<AttachmentSize>,
 }
 
 impl Tasks {

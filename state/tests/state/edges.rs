@@ -96,7 +96,7 @@ fn import(keys: impl IntoIterator<Item = String>) -> Operation {
 }
 
 fn restored(state: &State) -> State {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     for chunk in state.image() {
         assert!(chunk.len() <= MAX_MESSAGE - 64, "a chunk of {} bytes fits into no message", chunk.len());
         restore.take(&chunk).unwrap();

@@ -6,7 +6,7 @@ use std::time::Duration;
 use state::configuration::ConfState;
 use state::types::{ClusterTime, Incarnation, NodeId, Seq};
 use state::version::{Build, Version};
-use state::{Answer, Command, MasterCommand, Operation, Restore, RosterChange, State, WorkerOffer};
+use state::{Answer, Command, ImageRestorer, MasterCommand, Operation, RosterChange, State, WorkerOffer};
 
 /// Changes the roster as a client would.
 fn change(state: &mut State, change: RosterChange) -> Answer {
@@ -54,7 +54,7 @@ fn f35_the_state_refuses_to_promote_a_node_that_never_votes() {
 fn a_promotion_survives_a_snapshot_and_ends_with_a_demotion() {
     let mut state = after(Version::V8, &[]);
     assert_eq!(change(&mut state, RosterChange::Promote(NodeId(2))), Answer::Ok);
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert_eq!(*restore.finish().unwrap().promoted_voters(), BTreeSet::from([NodeId(2)]));
     assert_eq!(change(&mut state, RosterChange::Demote(NodeId(2))), Answer::Ok);
@@ -66,7 +66,7 @@ fn a_line_is_bounded_and_survives_a_snapshot() {
     let steps: Vec<[u64; 3]> = (4..=20).map(|node| [1, 2, node]).collect();
     let state = after(Version::V8, &steps);
     assert_eq!(state.former_voters()[&NodeId(20)], (12..20).map(NodeId).collect::<Vec<_>>());
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert_eq!(restore.finish().unwrap().former_voters(), state.former_voters());
     assert!(after(Version::V7, &steps).former_voters().is_empty());

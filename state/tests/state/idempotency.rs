@@ -21,7 +21,7 @@ fn set(value: &'static str, expect: Expect) -> IdempotentWrite {
 }
 
 fn assert_restores(world: &World) {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     world.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert!(restore.finish().unwrap() == world.state);
 }

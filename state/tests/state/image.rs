@@ -113,7 +113,7 @@ fn chunk(records: &[Item]) -> Bytes {
 
 /// Returns the number of records that a restoration accepts before it refuses one.
 fn taken(mut record: impl FnMut(u64) -> Item) -> u64 {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     restore.take(&chunk(&records().0[..1])).unwrap();
     (1..).find(|&number| restore.take(&chunk(&[record(number)])).is_err()).unwrap() - 1
 }
@@ -154,7 +154,7 @@ impl World {
 }
 
 fn restore(chunks: &[Bytes]) -> Result<State, ImageError> {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     for chunk in chunks {
         restore.take(chunk)?;
     }

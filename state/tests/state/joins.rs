@@ -141,7 +141,7 @@ fn tokens_and_workers_are_in_snapshots() {
     create(&mut world, 1);
     create(&mut world, 2);
     join(&mut world, 100, Some(1), 5);
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     world.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert!(restore.finish().unwrap() == world.state);
 }

@@ -56,7 +56,7 @@ fn pass(world: &mut World, span: Duration) {
 
 /// Checks that a snapshot image restores the same state.
 fn check_image(world: &World) {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     world.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert_eq!(restore.finish().unwrap(), world.state);
 }

@@ -55,7 +55,7 @@ fn why(answer: Answer) -> String {
 
 /// Returns the state that a snapshot image of this one restores.
 fn restored(state: &State) -> State {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     restore.finish().unwrap()
 }

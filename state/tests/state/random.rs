@@ -45,7 +45,7 @@ fn replaying_any_part_of_the_log_gives_the_same_state() {
             if run.chance.one_in(50) {
                 assert_eq!(replica, run.state, "seed {seed}, step {step}");
                 // A replica that is restored from an image must continue like the others, with equal indexes and hashes.
-                let mut restore = Restore::default();
+                let mut restore = ImageRestorer::default();
                 run.state.image().for_each(|chunk| restore.take(&chunk).expect("an image is readable"));
                 copy = restore.finish().expect("an image is whole");
                 assert_eq!(copy, run.state, "seed {seed}, step {step}");

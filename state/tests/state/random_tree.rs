@@ -60,7 +60,7 @@ impl Run {
         let bytes = wire::encode(command, wire::MAX_COMMAND).unwrap();
         self.replica.apply(*now, &wire::decode(&bytes, wire::MAX_COMMAND).unwrap(), &mut Vec::new());
         if self.chance.one_in(20) {
-            let mut restore = Restore::default();
+            let mut restore = ImageRestorer::default();
             self.replica.image().try_for_each(|chunk| restore.take(&chunk)).map_err(|error| error.to_string())?;
             self.replica = restore.finish().map_err(|error| error.to_string())?;
         }

@@ -183,7 +183,7 @@ fn why(answer: Answer) -> String {
 }
 
 fn restored(state: &State) -> State {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     restore.finish().unwrap()
 }

@@ -50,7 +50,7 @@ fn undo_all(world: &mut World) {
 
 /// Returns the state that a snapshot image of this one restores.
 fn restored(state: &State) -> State {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     restore.finish().unwrap()
 }

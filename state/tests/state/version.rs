@@ -50,9 +50,9 @@ fn v4_an_image_of_a_later_version_is_refused_with_both_versions() {
     let version = state::wire::encode(&state::inspection::Item::Version(Version(99)), 100).unwrap();
     // A record of a kind that this build does not know.
     let unknown = [1, 200];
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     World::new().state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     let result = restore.take(&[record(&version), record(&unknown)].concat());
     assert_eq!(result, Err(ImageError::Version { found: Version(99), known: Version::NEWEST }));
-    assert!(matches!(Restore::default().take(&record(&unknown)), Err(ImageError::Unreadable(_))));
+    assert!(matches!(ImageRestorer::default().take(&record(&unknown)), Err(ImageError::Unreadable(_))));
 }

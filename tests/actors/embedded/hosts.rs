@@ -8,9 +8,9 @@ use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::{self, BoxFuture};
 use protocol::SessionId;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Answer, Host, OpenSession, Operation, Query};
-use sdk::actors::host::{Hosted, Hosts};
+use sdk::actors::host::{ActorHosts, Hosted};
 use sdk::client::{Backend, ClientInternals as _};
 use tenure::{Client, Error, Profile};
 
@@ -24,10 +24,12 @@ fn a_node_takes_no_shards_while_its_state_is_behind() {
         async |cluster| {
             let (client, looks) = (cluster.client(0).timeout(LONG), AtomicU32::new(0));
             let _hosts = host(&client, sdk::actors::durable(Counter), move |work| match work {
-                Work::Read(Query::Summary, Consistency::Stale) if looks.fetch_add(1, Ordering::SeqCst) < 3 => {
+                CallWork::Read(Query::Summary, Consistency::Stale) if looks.fetch_add(1, Ordering::SeqCst) < 3 => {
                     Some(future::ok(Answer::Summary(Default::default())).boxed())
                 }
-                Work::Write(Operation::Shards(_)) if looks.load(Ordering::SeqCst) <= 3 => panic!("it joins too early"),
+                CallWork::Write(Operation::Shards(_)) if looks.load(Ordering::SeqCst) <= 3 => {
+                    panic!("it joins too early")
+                }
                 _ => None,
             });
             assert_eq!(client.to::<Counter>("c").next(String::new()).await, Ok(1));
@@ -39,17 +41,17 @@ fn a_node_takes_no_shards_while_its_state_is_behind() {
 pub(super) fn host(
     client: &Client,
     kind: Hosted,
-    intercept: impl Fn(&Work) -> Intercepted + Send + Sync + 'static,
-) -> Hosts {
-    Hosts::start(&Client::new(Arc::new(Proxy(client.clone(), intercept)), Profile::LAN), "n1", [kind])
+    intercept: impl Fn(&CallWork) -> Intercepted + Send + Sync + 'static,
+) -> ActorHosts {
+    ActorHosts::start(&Client::new(Arc::new(Proxy(client.clone(), intercept)), Profile::LAN), "n1", [kind])
 }
 
 type Intercepted = Option<BoxFuture<'static, Result<Answer, Error>>>;
 
 struct Proxy<F>(Client, F);
 
-impl<F: Fn(&Work) -> Intercepted + Send + Sync + 'static> Backend for Proxy<F> {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+impl<F: Fn(&CallWork) -> Intercepted + Send + Sync + 'static> Backend for Proxy<F> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         self.1(&work).unwrap_or_else(|| self.0.backend().call(work, timeout))
     }
 

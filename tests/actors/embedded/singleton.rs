@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt as _, future};
 use parking_lot::Mutex;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{ActorAction, ActorOperation, Operation, Query, Stalls, StuckCause};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
 use ractor_cluster::RactorClusterMessage;
@@ -208,7 +208,7 @@ fn a_singleton_works_while_the_note_of_its_start_is_pending() {
             let client = cluster.client(0).timeout(LONG);
             let scribe = sdk::actors::singleton::hosted("scribe".into(), |cx| (Scribe::default(), cx.fence()));
             let _hosts = hosts::host(&client, scribe, |work| {
-                let Work::Write(Operation::Actors(ActorOperation { action, .. })) = work else { return None };
+                let CallWork::Write(Operation::Actors(ActorOperation { action, .. })) = work else { return None };
                 matches!(action, ActorAction::NoteStart { .. }).then(|| future::pending().boxed())
             });
             client.call_singleton("scribe", Request::Fence).await.unwrap();

@@ -18,9 +18,9 @@ use crate::znodes::Znodes;
 
 /// The requests of a call that have no reply yet.
 #[derive(Debug, Default)]
-pub(super) struct Batch {
+pub(super) struct RequestBatch {
     /// One turn for each transaction.
-    turns: VecDeque<Turn>,
+    turns: VecDeque<BatchTurn>,
     results: VecDeque<TreeResult>,
     /// The reads that set watches, for each read point that the news have not reached.
     unreached: VecDeque<Vec<Request>>,
@@ -33,15 +33,15 @@ pub(super) struct Batch {
 }
 
 #[derive(Debug)]
-enum Turn {
-    Write(Pending),
+enum BatchTurn {
+    Write(PendingWrite),
     /// Reads that follow each other.
     Reads(VecDeque<Arrival>),
 }
 
 /// A write in a call.
 #[derive(Debug)]
-pub(super) struct Pending {
+pub(super) struct PendingWrite {
     pub(super) xid: i32,
     pub(super) at: Nanos,
     pub(super) write: Write,
@@ -55,28 +55,28 @@ struct ReadPoint {
 }
 
 /// The next thing to send for a batch.
-pub(super) enum Next {
+pub(super) enum NextSend {
     /// The reply to a write. If a read point follows, the client may not learn of a revision after that one yet.
-    Write(Pending, TreeResult, Option<Revision>),
+    Write(PendingWrite, TreeResult, Option<Revision>),
     Read(Arrival, Znodes),
     Events(BytesMut),
 }
 
 /// The limits of one batch.
 #[derive(Clone, Copy)]
-pub(super) struct Room {
+pub(super) struct BatchLimits {
     /// The greatest size of its first write in the log, in bytes.
     pub(super) first_write: usize,
     pub(super) read_points: usize,
 }
 
-impl Batch {
+impl RequestBatch {
     /// Removes requests from the front of a queue, up to the last write that fits into one call. Returns them with their
     /// transactions, unless there is no such write.
     pub(super) fn gather(
         requests: &mut Requests,
         (caller, session): (&Caller, SessionId),
-        room: Room,
+        room: BatchLimits,
     ) -> Option<(Self, Vec<Vec<TreeStep>>)> {
         let (mut batch, mut transactions, mut total) = (Self::default(), Vec::new(), 0);
         while requests.has_writes() {
@@ -90,13 +90,13 @@ impl Batch {
             // A `multi` without parts would be taken for a read point.
             let Some((write, steps, size)) = planned.filter(|(_, steps, _)| !steps.is_empty()) else { break };
             // The parts after an invalid one have no step, but a place in the reply.
-            let (pending, bytes) = (Pending { xid: next.xid, at: next.at, write }, size.max(next.frame.len()));
+            let (pending, bytes) = (PendingWrite { xid: next.xid, at: next.at, write }, size.max(next.frame.len()));
             if reads > 0 {
                 batch.add_reads(std::iter::from_fn(|| requests.pop()).take(reads).collect());
                 transactions.push(Vec::new());
             }
             requests.pop();
-            batch.turns.push_back(Turn::Write(pending));
+            batch.turns.push_back(BatchTurn::Write(pending));
             transactions.push(steps);
             (total, batch.bytes, batch.outstanding) = (total + size, batch.bytes + bytes, batch.outstanding + 1);
         }
@@ -108,7 +108,7 @@ impl Batch {
         self.unreached.push_back(decoded.filter(|read| watched_path(read).is_some()).collect());
         self.outstanding += reads.len();
         self.bytes += READ_POINT_BYTES + reads.iter().map(|read| 2 * read.bytes()).sum::<usize>();
-        self.turns.push_back(Turn::Reads(reads));
+        self.turns.push_back(BatchTurn::Reads(reads));
     }
 
     /// Records the results of the transactions. Returns false if they belong to another batch.
@@ -125,18 +125,18 @@ impl Batch {
     }
 
     /// Removes the next thing to send. The caller has waited for the results and for all read points.
-    pub(super) fn next(&mut self) -> Option<Next> {
-        if let Some(Turn::Reads(reads)) = self.turns.front_mut()
+    pub(super) fn next(&mut self) -> Option<NextSend> {
+        if let Some(BatchTurn::Reads(reads)) = self.turns.front_mut()
             && let Some(read) = reads.pop_front()
         {
             self.outstanding -= 1;
-            return Some(Next::Read(read, self.reached.front()?.znodes.clone()));
+            return Some(NextSend::Read(read, self.reached.front()?.znodes.clone()));
         }
         match (self.turns.pop_front()?, self.results.pop_front()?) {
-            (Turn::Reads(_), _) => Some(Next::Events(self.reached.pop_front()?.events)),
-            (Turn::Write(pending), result) => {
+            (BatchTurn::Reads(_), _) => Some(NextSend::Events(self.reached.pop_front()?.events)),
+            (BatchTurn::Write(pending), result) => {
                 self.outstanding -= 1;
-                Some(Next::Write(pending, result, self.reached.front().map(|point| point.znodes.tree.revision())))
+                Some(NextSend::Write(pending, result, self.reached.front().map(|point| point.znodes.tree.revision())))
             }
         }
     }

@@ -10,28 +10,28 @@ use protocol::text::hex;
 use protocol::{Nanos, Revision, SessionId};
 use sha2::{Digest as _, Sha256};
 
-use super::batch::Batch;
-use super::freshness::Ticket;
-use super::lease::Lease;
-use crate::acl::Identity;
-use crate::wire::{Code, Event, Hello, Password, Reply, Request};
+use super::batch::RequestBatch;
+use super::freshness::ArrivalTicket;
+use super::session_renewals::SessionRenewals;
+use crate::acl::AuthIdentity;
+use crate::wire::{Code, ConnectRequest, Password, Reply, Request, WatchNotification};
 use crate::words::Traffic;
 
 /// A connection of a client.
 #[derive(Debug)]
-pub(super) struct Connection {
+pub(super) struct GatewayConnection {
     pub(super) peer: SocketAddr,
     pub(super) caller: Caller,
     pub(super) login: Login,
     /// The password of its session, or of the one that it may open.
     pub(super) password: Password,
-    pub(super) phase: Phase,
-    pub(super) session: Option<Session>,
+    pub(super) phase: ConnectionPhase,
+    pub(super) session: Option<GatewaySession>,
     /// Received bytes that are no complete frame yet.
     pub(super) received: BytesMut,
     pub(super) requests: Requests,
     /// The requests of the present call.
-    pub(super) batch: Batch,
+    pub(super) batch: RequestBatch,
     /// The number of pings without a reply. They do not wait behind other requests.
     pub(super) pings: usize,
     /// Replies and events of the present step.
@@ -54,11 +54,11 @@ pub(super) struct Connection {
 
 /// The session of a connection.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct GatewaySession {
     pub(super) id: SessionId,
     /// The connection as the cluster knows it. `None` if the client only reads old data, which the cluster never learns.
     pub(super) current: Option<state::Connection>,
-    pub(super) lease: Lease,
+    pub(super) lease: SessionRenewals,
     /// True if the client has asked for less than linearizable reads.
     pub(super) accepts_old_data: bool,
 }
@@ -85,39 +85,39 @@ pub(super) struct Arrival {
     pub(super) xid: i32,
     pub(super) op: i32,
     pub(super) frame: Bytes,
-    pub(super) ticket: Ticket,
+    pub(super) ticket: ArrivalTicket,
     pub(super) at: Nanos,
 }
 
 /// The event that a connection waits for. A connection has one call at a time, because the log could apply two in
 /// another order.
 #[derive(Debug)]
-pub(super) enum Phase {
+pub(super) enum ConnectionPhase {
     /// The first frame.
     Greeting,
     /// A request.
     Ready,
     /// The answer of the cluster.
-    Calling(Call),
+    Calling(ClusterCall),
     /// The copy of the tree at this revision. The events of a write must come before its reply.
-    Settling(Revision, Outcome),
+    Settling(Revision, ClusterCallOutcome),
 }
 
 /// A call of a connection.
 #[derive(Debug)]
-pub(super) enum Call {
+pub(super) enum ClusterCall {
     /// Opens or resumes the session, as it was asked at this time.
-    Connect(Hello, Duration, Nanos),
+    Connect(ConnectRequest, Duration, Nanos),
     /// Executes the batch.
     Write,
     /// Ends the session, for the request with this number.
     Close(i32),
 }
 
-/// The answer to a [`Call`].
+/// The answer to a [`ClusterCall`].
 #[derive(Debug)]
-pub(super) enum Outcome {
-    Connected(Hello, Lease, state::Connection),
+pub(super) enum ClusterCallOutcome {
+    Connected(ConnectRequest, SessionRenewals, state::Connection),
     Written,
     Closed(i32),
 }
@@ -154,7 +154,7 @@ impl Arrival {
     }
 }
 
-impl Connection {
+impl GatewayConnection {
     pub(super) fn new(peer: SocketAddr, password: Password, now: Nanos) -> Self {
         // The nonce is sent in the clear, and must not show the password.
         let nonce = hex(&Sha256::digest([b"nonce", &password[..]].concat()));
@@ -163,11 +163,11 @@ impl Connection {
             login: Login::Possible(nonce),
             caller: Caller::at(peer.ip()),
             password,
-            phase: Phase::Greeting,
+            phase: ConnectionPhase::Greeting,
             session: None,
             received: BytesMut::new(),
             requests: Requests::default(),
-            batch: Batch::default(),
+            batch: RequestBatch::default(),
             pings: 0,
             out: BytesMut::new(),
             unsent: 0,
@@ -187,12 +187,12 @@ impl Connection {
     }
 
     /// Returns the users that the client has proven to be.
-    pub(super) fn identities(&self) -> impl Iterator<Item = Identity<'_>> {
-        self.caller.digests.iter().map(|stored| Identity::of(stored))
+    pub(super) fn identities(&self) -> impl Iterator<Item = AuthIdentity<'_>> {
+        self.caller.digests.iter().map(|stored| AuthIdentity::of(stored))
     }
 
     /// Appends an event. Returns the size of the buffer that has taken it, in bytes.
-    pub(super) fn notify(&mut self, event: &Event) -> usize {
+    pub(super) fn notify(&mut self, event: &WatchNotification) -> usize {
         let out = self.batch.held_events().unwrap_or(&mut self.out);
         event.encode(out);
         self.traffic.sent += 1;

@@ -6,10 +6,10 @@ use protocol::replica::TreeNews;
 use protocol::state::{self, AccessList, PathEvent, Permissions, Tree, TreeChange, parent_of};
 
 use super::batch::watched_path;
-use super::connection::{Call, Connection, Outcome, Phase};
-use super::{ConnectionId, Ensemble, Gateway, Service};
-use crate::watches::Kinds;
-use crate::wire::{Code, Event, EventKind, Reply, Request, Watches};
+use super::connection::{ClusterCall, ClusterCallOutcome, ConnectionPhase, GatewayConnection};
+use super::{ConnectionId, EnsembleView, Gateway, Service};
+use crate::watches::WatchKinds;
+use crate::wire::{Code, EventKind, Reply, Request, WatchNotification, Watches};
 use crate::znodes::{CONFIG, is_reserved, key_of, path_of};
 
 impl Gateway {
@@ -39,12 +39,12 @@ impl Gateway {
     }
 
     /// Closes the connections that this node can no longer serve as they were promised.
-    pub(super) fn on_ensemble(&mut self, ensemble: Ensemble) {
+    pub(super) fn on_ensemble(&mut self, ensemble: EnsembleView) {
         let service = ensemble.service;
         if service != self.ensemble.service {
-            let is_for = |connection: &Connection| match &connection.session {
+            let is_for = |connection: &GatewayConnection| match &connection.session {
                 Some(session) if session.current.is_none() => Service::ReadOnly,
-                _ if matches!(connection.phase, Phase::Greeting) => service,
+                _ if matches!(connection.phase, ConnectionPhase::Greeting) => service,
                 _ => Service::Full,
             };
             self.hang_up_if(|connection| is_for(connection) != service);
@@ -64,8 +64,8 @@ impl Gateway {
     pub(super) fn watch_after(&mut self, id: ConnectionId, read: &Request, result: Result<&Reply, Code>) {
         let (path, kinds) = match (read, result) {
             (Request::Exists { path, watch: true }, Ok(_) | Err(Code::NO_NODE))
-            | (Request::GetData { path, watch: true }, Ok(_)) => (path, Kinds::DATA),
-            (Request::GetChildren { path, watch: true, .. }, Ok(_)) => (path, Kinds::CHILDREN),
+            | (Request::GetData { path, watch: true }, Ok(_)) => (path, WatchKinds::DATA),
+            (Request::GetChildren { path, watch: true, .. }, Ok(_)) => (path, WatchKinds::CHILDREN),
             (Request::MultiRead(reads), Ok(Reply::Multi(parts))) => {
                 for (read, part) in reads.iter().zip(parts) {
                     self.watch_after(id, read, part.as_ref().map(|(_, reply)| reply).map_err(|code| *code));
@@ -81,8 +81,8 @@ impl Gateway {
 
     pub(super) fn add_watch(&mut self, id: ConnectionId, path: &str, mode: i32) -> Result<Reply, Code> {
         let kinds = match mode {
-            0 => Kinds::PERSISTENT,
-            1 => Kinds::RECURSIVE,
+            0 => WatchKinds::PERSISTENT,
+            1 => WatchKinds::RECURSIVE,
             _ => return Err(Code::BAD_ARGUMENTS),
         };
         self.watches.add(id, key_of(path).ok_or(Code::BAD_ARGUMENTS)?, kinds);
@@ -96,7 +96,7 @@ impl Gateway {
         kind: i32,
         only_checks: bool,
     ) -> Result<Reply, Code> {
-        let kinds = Kinds::numbered(kind).ok_or(Code::BAD_ARGUMENTS)?;
+        let kinds = WatchKinds::numbered(kind).ok_or(Code::BAD_ARGUMENTS)?;
         let key = key_of(path).filter(|key| self.watches.has(id, key, kinds)).ok_or(Code::NO_WATCHER)?;
         if !only_checks {
             self.watches.remove(id, key, kinds);
@@ -108,32 +108,32 @@ impl Gateway {
     /// get no events for the time in between, as in ZooKeeper.
     pub(super) fn restore_watches(
         &mut self,
-        (id, connection): (ConnectionId, &mut Connection),
+        (id, connection): (ConnectionId, &mut GatewayConnection),
         watches: &Watches,
     ) -> Result<Reply, Code> {
         let Watches { zxid, data, absent, children, persistent, recursive } = watches;
         let Self { znodes, watches: table, .. } = self;
-        let mut restore = |paths: &[String], kinds: Kinds, missed: &dyn Fn(&str) -> Option<EventKind>| {
+        let mut restore = |paths: &[String], kinds: WatchKinds, missed: &dyn Fn(&str) -> Option<EventKind>| {
             for key in paths.iter().filter_map(|path| key_of(path)) {
                 match missed(key) {
-                    Some(kind) => _ = connection.notify(&Event { kind, path: path_of(key) }),
+                    Some(kind) => _ = connection.notify(&WatchNotification { kind, path: path_of(key) }),
                     None => table.add(id, key, kinds),
                 }
             }
         };
-        restore(data, Kinds::DATA, &|key| match znodes.stat(key) {
+        restore(data, WatchKinds::DATA, &|key| match znodes.stat(key) {
             None => Some(EventKind::Deleted),
             Some(stat) => (stat.mzxid > *zxid).then_some(EventKind::DataChanged),
         });
-        restore(absent, Kinds::DATA, &|key| znodes.stat(key).map(|_| EventKind::Created));
+        restore(absent, WatchKinds::DATA, &|key| znodes.stat(key).map(|_| EventKind::Created));
         // A folder does not know when it lost a child.
         let is_unknown = |key: &str| !is_reserved(key) && !znodes.tree.counts_children(key);
-        restore(children, Kinds::CHILDREN, &|key| match znodes.stat(key) {
+        restore(children, WatchKinds::CHILDREN, &|key| match znodes.stat(key) {
             None => Some(EventKind::Deleted),
             Some(stat) => (stat.pzxid > *zxid || is_unknown(key)).then_some(EventKind::ChildrenChanged),
         });
-        restore(persistent, Kinds::PERSISTENT, &|_| None);
-        restore(recursive, Kinds::RECURSIVE, &|_| None);
+        restore(persistent, WatchKinds::PERSISTENT, &|_| None);
+        restore(recursive, WatchKinds::RECURSIVE, &|_| None);
         Ok(Reply::Empty)
     }
 
@@ -172,7 +172,7 @@ impl Gateway {
         if fired.is_empty() {
             return;
         }
-        let event = Event { kind, path: path_of(key) };
+        let event = WatchNotification { kind, path: path_of(key) };
         for id in fired {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
             self.touched.insert(id);
@@ -184,14 +184,17 @@ impl Gateway {
 }
 
 /// Returns true if the client has asked to end its session, and waits for the reply.
-fn is_closing(connection: &Connection) -> bool {
-    matches!(connection.phase, Phase::Calling(Call::Close(_)) | Phase::Settling(_, Outcome::Closed(_)))
+fn is_closing(connection: &GatewayConnection) -> bool {
+    matches!(
+        connection.phase,
+        ConnectionPhase::Calling(ClusterCall::Close(_)) | ConnectionPhase::Settling(_, ClusterCallOutcome::Closed(_))
+    )
 }
 
 /// Returns the data of `/zookeeper/config`. It has no addresses for clients, like the static configuration of
 /// ZooKeeper. Curator would replace its own list by them, and they may be wrong behind a proxy. There is no second port
 /// for elections, and Curator refuses a line that names one port twice.
-fn config_of(ensemble: &Ensemble) -> String {
+fn config_of(ensemble: &EnsembleView) -> String {
     let mut config = String::new();
     for (number, address) in (1..).zip(&ensemble.voters) {
         let _ = writeln!(config, "server.{number}={address}:0:participant");

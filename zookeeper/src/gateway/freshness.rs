@@ -15,32 +15,32 @@ use protocol::mutants::{Bug, is_on};
 
 /// The place of a request in the order of arrival, over all connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Ticket(u64);
+pub(super) struct ArrivalTicket(u64);
 
 /// The tickets for which the copy is new enough.
 #[derive(Debug, Default)]
-pub(super) struct Freshness {
-    last: Ticket,
-    proven: Ticket,
+pub(super) struct FreshTickets {
+    last: ArrivalTicket,
+    proven: ArrivalTicket,
     /// The newest ticket of a read that waits.
-    wanted: Ticket,
+    wanted: ArrivalTicket,
     /// The newest ticket for which a query was sent and has not failed.
-    asked: Ticket,
+    asked: ArrivalTicket,
     /// Tickets that are proven as soon as the copy has reached a revision.
-    pending: BTreeMap<Revision, Ticket>,
+    pending: BTreeMap<Revision, ArrivalTicket>,
     /// True if a proof has arrived while a read waited, and the reads have not been continued since.
     has_progress: bool,
 }
 
-impl Freshness {
+impl FreshTickets {
     /// Returns the ticket of a request that has just arrived.
-    pub(super) fn issue(&mut self) -> Ticket {
+    pub(super) fn issue(&mut self) -> ArrivalTicket {
         self.last.0 += 1;
         self.last
     }
 
     /// Returns the ticket of the last request that has arrived.
-    pub(super) fn last(&self) -> Ticket {
+    pub(super) fn last(&self) -> ArrivalTicket {
         self.last
     }
 
@@ -50,7 +50,7 @@ impl Freshness {
     }
 
     /// Records that the cluster was at most at this revision when the request with this ticket arrived.
-    pub(super) fn prove_at(&mut self, revision: Revision, ticket: Ticket) {
+    pub(super) fn prove_at(&mut self, revision: Revision, ticket: ArrivalTicket) {
         let pending = self.pending.entry(revision).or_default();
         *pending = ticket.max(*pending);
     }
@@ -69,12 +69,12 @@ impl Freshness {
     }
 
     /// Returns true if a read with this ticket may be answered.
-    pub(super) fn has_proven(&self, ticket: Ticket) -> bool {
+    pub(super) fn has_proven(&self, ticket: ArrivalTicket) -> bool {
         ticket <= self.proven || is_on(Bug::ReadsOldTree)
     }
 
     /// Records that a read with this ticket waits, so that the gateway asks for a proof.
-    pub(super) fn want(&mut self, ticket: Ticket) {
+    pub(super) fn want(&mut self, ticket: ArrivalTicket) {
         self.wanted = self.wanted.max(ticket);
     }
 
@@ -89,7 +89,7 @@ impl Freshness {
     }
 
     /// Records that a query is sent, and returns the ticket that it will prove.
-    pub(super) fn ask(&mut self) -> Ticket {
+    pub(super) fn ask(&mut self) -> ArrivalTicket {
         self.asked = self.last;
         self.asked
     }
@@ -99,7 +99,7 @@ impl Freshness {
         self.asked = self.proven;
     }
 
-    fn prove(&mut self, ticket: Ticket) {
+    fn prove(&mut self, ticket: ArrivalTicket) {
         self.has_progress |= self.proven < ticket.min(self.wanted);
         self.proven = self.proven.max(ticket);
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::replica::TreeNews;
 use protocol::state::Answer;
 use protocol::version::Version;
@@ -28,7 +28,7 @@ pub struct Config {
     pub max_reply: usize,
     /// True if a client must log in by SASL before any other request.
     pub needs_sasl: bool,
-    /// The [stored](crate::acl::Identity::stored) identities that pass every access list.
+    /// The [stored](crate::acl::AuthIdentity::stored) identities that pass every access list.
     pub supers: Vec<String>,
     /// The greatest number of connections.
     pub max_connections: usize,
@@ -84,7 +84,7 @@ pub enum Input<'a> {
     /// A call has ended: with an answer, or with an unknown outcome.
     Answered(u64, Option<Answer>),
     /// The node reports its place in the cluster.
-    Ensemble(Ensemble),
+    Ensemble(EnsembleView),
     /// These are the users of SASL from now on. Connections keep their identities.
     Users(Users),
     /// A deadline may have passed.
@@ -107,7 +107,7 @@ pub enum Effect {
         /// The number of the call.
         call: u64,
         /// The work.
-        work: Work,
+        work: CallWork,
         /// The time after which the caller gives up.
         timeout: Duration,
     },
@@ -117,13 +117,13 @@ pub enum Effect {
 
 /// The place of this node in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ensemble {
+pub struct EnsembleView {
     /// The requests that this node can serve.
     pub service: Service,
     /// The version of the cluster.
     pub version: Version,
     /// Its role.
-    pub mode: Mode,
+    pub mode: ServerMode,
     /// The addresses at which the voters reach each other.
     pub voters: Vec<SocketAddr>,
     /// On the leader, the number of other voters that keep up.
@@ -150,7 +150,7 @@ pub enum Service {
 
 /// The role of a node, in ZooKeeper's words.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
+pub enum ServerMode {
     /// The only voter.
     Standalone,
     /// The master among several voters.

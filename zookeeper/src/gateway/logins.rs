@@ -4,22 +4,27 @@
 
 use bytes::Bytes;
 
-use super::connection::{Connection, Login};
+use super::connection::{GatewayConnection, Login};
 use super::{Effect, Gateway};
-use crate::acl::{self, Identity};
+use crate::acl::{self, AuthIdentity};
 use crate::sasl;
 use crate::wire::{Code, Reply, op};
 
 impl Gateway {
     /// Adds the identity of an `auth` request. Any password is accepted: a wrong one gives an identity that no list names.
-    pub(super) fn authenticate(&self, connection: &mut Connection, scheme: &str, secret: &[u8]) -> Result<Reply, Code> {
-        let has_certificate = || connection.identities().any(|identity| matches!(identity, Identity::X509(_)));
+    pub(super) fn authenticate(
+        &self,
+        connection: &mut GatewayConnection,
+        scheme: &str,
+        secret: &[u8],
+    ) -> Result<Reply, Code> {
+        let has_certificate = || connection.identities().any(|identity| matches!(identity, AuthIdentity::X509(_)));
         match scheme {
             // A connection has these identities from its beginning.
             "ip" => {}
             "x509" if has_certificate() => {}
             "digest" => {
-                acl::admit(&mut connection.caller, Identity::Digest(&acl::digest_of(secret)), &self.config.supers)?
+                acl::admit(&mut connection.caller, AuthIdentity::Digest(&acl::digest_of(secret)), &self.config.supers)?
             }
             _ => return Err(Code::AUTH_FAILED),
         }
@@ -27,7 +32,7 @@ impl Gateway {
     }
 
     /// Takes the next step of a login by SASL.
-    pub(super) fn log_in(&mut self, connection: &mut Connection, token: &[u8]) -> Result<Reply, Code> {
+    pub(super) fn log_in(&mut self, connection: &mut GatewayConnection, token: &[u8]) -> Result<Reply, Code> {
         let next = match std::mem::replace(&mut connection.login, Login::Done) {
             _ if self.users.is_empty() => Err("this node has no users; name them with --zookeeper-jaas".to_owned()),
             Login::Possible(nonce) if token.is_empty() => {
@@ -38,7 +43,7 @@ impl Gateway {
             // Only in other mechanisms, the client speaks first.
             Login::Possible(_) => Err("the mechanism is not DIGEST-MD5, and Kerberos is not supported".to_owned()),
             Login::Challenged(nonce) => sasl::verify(token, &nonce, &self.users).and_then(|(user, proof)| {
-                let admitted = acl::admit(&mut connection.caller, Identity::Sasl(&user), &self.config.supers);
+                let admitted = acl::admit(&mut connection.caller, AuthIdentity::Sasl(&user), &self.config.supers);
                 admitted.map(|()| proof).map_err(|_| "it has too many identities".to_owned())
             }),
             Login::Done => Err("it has logged in before".to_owned()),
@@ -50,7 +55,7 @@ impl Gateway {
     }
 
     /// Returns true if a connection must log in before this operation. A failed login closes it.
-    pub(super) fn lacks_login(&self, connection: &Connection, op: i32) -> bool {
+    pub(super) fn lacks_login(&self, connection: &GatewayConnection, op: i32) -> bool {
         self.config.needs_sasl
             && connection.login != Login::Done
             && ![op::SASL, op::AUTH, op::CLOSE_SESSION].contains(&op)

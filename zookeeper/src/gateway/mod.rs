@@ -19,44 +19,44 @@ mod connection;
 mod events;
 mod freshness;
 mod io;
-mod lease;
 mod logins;
 mod requests;
+mod session_renewals;
 mod sessions;
 
-pub use io::{Config, ConnectionId, Effect, Ensemble, Input, Mode, Service};
+pub use io::{Config, ConnectionId, Effect, EnsembleView, Input, ServerMode, Service};
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Answer, Query};
 use protocol::{Nanos, SessionId, UnixTime};
 
-use self::connection::{Arrival, Connection, Phase};
-use self::freshness::{Freshness, Ticket};
-use crate::acl::{self, Identity};
+use self::connection::{Arrival, ConnectionPhase, GatewayConnection};
+use self::freshness::{ArrivalTicket, FreshTickets};
+use crate::acl::{self, AuthIdentity};
 use crate::jaas::Users;
 use crate::watches::WatchTable;
 use crate::wire::{Request, op, take_frame};
-use crate::words::{self, Client, Counts, Latency, Stats};
+use crate::words::{self, ConnectionInfo, GatewayCounts, Latency, ServerStats};
 use crate::znodes::Znodes;
 
 /// The ZooKeeper server of one node.
 #[derive(Debug, Default)]
 pub struct Gateway {
     config: Config,
-    ensemble: Ensemble,
+    ensemble: EnsembleView,
     users: Users,
     znodes: Znodes,
     /// The end of the lease that vouches for the copy of the tree.
     current_until: Nanos,
-    freshness: Freshness,
+    freshness: FreshTickets,
     watches: WatchTable,
     /// The time until which the gateway expects watches, because it has had some, or read points.
     watched_until: Nanos,
-    connections: BTreeMap<ConnectionId, Connection>,
+    connections: BTreeMap<ConnectionId, GatewayConnection>,
     /// The connection of each session that is known to the cluster.
     sessions: BTreeMap<SessionId, ConnectionId>,
     /// Connections that wait for a newer copy of the tree, or for the proof that it is new enough.
@@ -66,14 +66,14 @@ pub struct Gateway {
     deadlines: BTreeSet<(Nanos, ConnectionId)>,
     /// The memory of all connections, in bytes.
     bytes: usize,
-    calls: BTreeMap<u64, Purpose>,
+    calls: BTreeMap<u64, CallReason>,
     last_call: u64,
     /// Sessions for the next renewal.
     due: BTreeSet<SessionId>,
     /// The earliest times of the next renewal and the next query; never while one is in flight.
     renew_at: Nanos,
     query_at: Nanos,
-    counts: Counts,
+    counts: GatewayCounts,
     latency: Latency,
     /// The time since which this node has had its service and its role.
     serves_since: Nanos,
@@ -85,11 +85,11 @@ pub struct Gateway {
 
 /// The reason for a call.
 #[derive(Debug)]
-enum Purpose {
+enum CallReason {
     /// A connection waits for it. It was sent after the request with this ticket had arrived.
-    Connection(ConnectionId, Ticket),
+    Connection(ConnectionId, ArrivalTicket),
     /// It proves the freshness of the copy up to this ticket.
-    Query(Ticket),
+    Query(ArrivalTicket),
     /// It renews these sessions, and was sent at this time.
     Renewal(Vec<SessionId>, Nanos),
 }
@@ -110,7 +110,7 @@ impl Gateway {
         self.on_time();
         match input {
             Input::Opened { id, peer, password, subject } => {
-                self.on_opened(id, Connection::new(peer, password, now), subject)
+                self.on_opened(id, GatewayConnection::new(peer, password, now), subject)
             }
             Input::Received(id, bytes) => {
                 self.with(id, |gateway, connection| gateway.on_received(id, connection, bytes))
@@ -177,9 +177,10 @@ impl Gateway {
         }
     }
 
-    fn on_opened(&mut self, id: ConnectionId, mut connection: Connection, subject: Option<String>) {
+    fn on_opened(&mut self, id: ConnectionId, mut connection: GatewayConnection, subject: Option<String>) {
         let is_full = self.connections.len() >= self.config.max_connections;
-        let admit = |subject: String| acl::admit(&mut connection.caller, Identity::X509(&subject), &self.config.supers);
+        let admit =
+            |subject: String| acl::admit(&mut connection.caller, AuthIdentity::X509(&subject), &self.config.supers);
         let admitted = subject.filter(|subject| !subject.is_empty()).map_or(Ok(()), admit);
         self.connections.insert(id, connection);
         self.touched.insert(id);
@@ -191,11 +192,16 @@ impl Gateway {
         }
     }
 
-    fn on_received(&mut self, id: ConnectionId, connection: &mut Connection, bytes: &[u8]) -> Result<(), HangUp> {
+    fn on_received(
+        &mut self,
+        id: ConnectionId,
+        connection: &mut GatewayConnection,
+        bytes: &[u8],
+    ) -> Result<(), HangUp> {
         connection.received.extend_from_slice(bytes);
         self.counts.bytes_received += bytes.len() as u64;
         let len = connection.received.len();
-        if matches!(connection.phase, Phase::Greeting) {
+        if matches!(connection.phase, ConnectionPhase::Greeting) {
             if let Some(word) = connection.received.first_chunk().and_then(words::parse) {
                 let answer = words::answer(word, &self.stats(connection));
                 if word == words::RESET {
@@ -227,7 +233,7 @@ impl Gateway {
         Ok(())
     }
 
-    fn take_request(&mut self, connection: &mut Connection) -> Result<Option<Bytes>, HangUp> {
+    fn take_request(&mut self, connection: &mut GatewayConnection) -> Result<Option<Bytes>, HangUp> {
         take_frame(&mut connection.received, self.config.max_request).map_err(|error| {
             self.counts.too_large += 1;
             HangUp(Some(format!("{error}; --zookeeper-max-request sets it")))
@@ -236,25 +242,25 @@ impl Gateway {
 
     fn on_answered(&mut self, call: u64, answer: Option<Answer>) {
         match (self.calls.remove(&call), answer) {
-            (Some(Purpose::Connection(id, ticket)), answer) => {
+            (Some(CallReason::Connection(id, ticket)), answer) => {
                 self.with(id, |gateway, connection| gateway.on_outcome(connection, ticket, answer));
             }
-            (Some(Purpose::Query(ticket)), Some(Answer::Summary(summary))) => {
+            (Some(CallReason::Query(ticket)), Some(Answer::Summary(summary))) => {
                 self.query_at = self.now;
                 self.freshness.prove_at(summary.revision, ticket);
                 self.wake_waiting();
             }
-            (Some(Purpose::Query(_)), _) => {
+            (Some(CallReason::Query(_)), _) => {
                 self.query_at = self.now + RETRY_PAUSE;
                 self.freshness.ask_again();
             }
-            (Some(Purpose::Renewal(sessions, sent)), answer) => self.on_renewed(&sessions, sent, answer),
+            (Some(CallReason::Renewal(sessions, sent)), answer) => self.on_renewed(&sessions, sent, answer),
             (None, _) => {}
         }
     }
 
     /// Changes a connection, and then executes its requests as far as possible.
-    fn with(&mut self, id: ConnectionId, change: impl FnOnce(&mut Self, &mut Connection) -> Result<(), HangUp>) {
+    fn with(&mut self, id: ConnectionId, change: impl FnOnce(&mut Self, &mut GatewayConnection) -> Result<(), HangUp>) {
         let Some(mut connection) = self.connections.remove(&id) else { return };
         let result = change(self, &mut connection).and_then(|()| self.advance(id, &mut connection));
         self.connections.insert(id, connection);
@@ -289,7 +295,7 @@ impl Gateway {
     }
 
     /// Closes the connections that meet a condition.
-    fn hang_up_if(&mut self, is_meant: impl Fn(&Connection) -> bool) {
+    fn hang_up_if(&mut self, is_meant: impl Fn(&GatewayConnection) -> bool) {
         let meant = self.connections.iter().filter(|(_, connection)| is_meant(connection));
         meant.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.hang_up(id, None));
     }
@@ -329,12 +335,12 @@ impl Gateway {
     fn query(&mut self) {
         if self.freshness.needs_query() && self.query_at <= self.now {
             self.query_at = Nanos::NEVER;
-            let purpose = Purpose::Query(self.freshness.ask());
-            self.call(purpose, Work::Read(Query::Summary, Consistency::Linearizable), TIMEOUT);
+            let purpose = CallReason::Query(self.freshness.ask());
+            self.call(purpose, CallWork::Read(Query::Summary, Consistency::Linearizable), TIMEOUT);
         }
     }
 
-    fn call(&mut self, purpose: Purpose, work: Work, timeout: Duration) {
+    fn call(&mut self, purpose: CallReason, work: CallWork, timeout: Duration) {
         self.last_call += 1;
         self.calls.insert(self.last_call, purpose);
         self.effects.push(Effect::Call { call: self.last_call, work, timeout });
@@ -345,8 +351,8 @@ impl Gateway {
         self.connections.values_mut().for_each(|connection| connection.traffic = words::Traffic::default());
     }
 
-    fn stats<'a>(&'a self, asker: &'a Connection) -> Stats<'a> {
-        let client = |(id, connection): (&ConnectionId, &Connection)| Client {
+    fn stats<'a>(&'a self, asker: &'a GatewayConnection) -> ServerStats<'a> {
+        let client = |(id, connection): (&ConnectionId, &GatewayConnection)| ConnectionInfo {
             id: *id,
             peer: connection.peer,
             traffic: connection.traffic,
@@ -354,7 +360,7 @@ impl Gateway {
             is_local: connection.session.as_ref().is_some_and(|session| session.current.is_none()),
             session: connection.session.as_ref().map(|session| (session.id, session.lease.timeout())),
         };
-        Stats {
+        ServerStats {
             config: &self.config,
             ensemble: &self.ensemble,
             tree: &self.znodes.tree,

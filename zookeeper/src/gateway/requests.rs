@@ -7,18 +7,18 @@ use protocol::state::{Answer, Refused, TreeBatch, TreeOperation, TreeResult};
 use protocol::text::{MAX_QUOTE, abridged};
 use protocol::{Revision, SessionId, state};
 
-use super::batch::{Batch, Next, Pending, Room};
-use super::connection::{Arrival, Call, Connection, Outcome, Phase};
-use super::freshness::Ticket;
-use super::lease::Lease;
+use super::batch::{BatchLimits, NextSend, PendingWrite, RequestBatch};
+use super::connection::{Arrival, ClusterCall, ClusterCallOutcome, ConnectionPhase, GatewayConnection};
+use super::freshness::ArrivalTicket;
+use super::session_renewals::SessionRenewals;
 use super::{ConnectionId, Effect, Gateway, HangUp, WATCH_AGAIN, sessions};
 use crate::wire::{Code, PING_XID, Reply, Request, op};
 use crate::writes::is_unheard_of;
-use crate::znodes::{Reading, Znodes};
+use crate::znodes::{ReadContext, Znodes};
 
 impl Gateway {
     /// Executes the requests of a connection until one has to wait.
-    pub(super) fn advance(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<(), HangUp> {
+    pub(super) fn advance(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<(), HangUp> {
         connection.rests_until.take_if(|until| *until <= self.now);
         while !connection.is_congested() && connection.rests_until.is_none() && self.take_turn(id, connection)? {}
         if let Some(session) = &mut connection.session
@@ -32,27 +32,27 @@ impl Gateway {
     /// Records the answer to the call of a connection. Its replies may have to wait for the copy of the tree.
     pub(super) fn on_outcome(
         &mut self,
-        connection: &mut Connection,
-        ticket: Ticket,
+        connection: &mut GatewayConnection,
+        ticket: ArrivalTicket,
         answer: Option<Answer>,
     ) -> Result<(), HangUp> {
-        let Phase::Calling(call) = std::mem::replace(&mut connection.phase, Phase::Ready) else {
+        let ConnectionPhase::Calling(call) = std::mem::replace(&mut connection.phase, ConnectionPhase::Ready) else {
             return Err(HangUp(None));
         };
         let (revision, outcome) = match (call, answer) {
-            (Call::Connect(hello, timeout, asked), Some(Answer::Connected(current))) => {
-                (current.since, Outcome::Connected(hello, Lease::new(timeout, asked), current))
+            (ClusterCall::Connect(hello, timeout, asked), Some(Answer::Connected(current))) => {
+                (current.since, ClusterCallOutcome::Connected(hello, SessionRenewals::new(timeout, asked), current))
             }
-            (Call::Connect(hello, ..), Some(Answer::Refused(Refused::NoSession(_)))) => {
+            (ClusterCall::Connect(hello, ..), Some(Answer::Refused(Refused::NoSession(_)))) => {
                 return Err(sessions::expired(connection, hello));
             }
-            (Call::Write, Some(Answer::TreeChanged(done))) => {
+            (ClusterCall::Write, Some(Answer::TreeChanged(done))) => {
                 if !connection.batch.finish(done.results) {
                     return Err(HangUp(Some("the cluster has answered other writes".into())));
                 }
-                (done.revision, Outcome::Written)
+                (done.revision, ClusterCallOutcome::Written)
             }
-            (Call::Close(xid), Some(Answer::Written(revision))) => (revision, Outcome::Closed(xid)),
+            (ClusterCall::Close(xid), Some(Answer::Written(revision))) => (revision, ClusterCallOutcome::Closed(xid)),
             // The session has ended or moved.
             (_, Some(Answer::Refused(Refused::NoSession(_)))) => return Err(HangUp(None)),
             (_, Some(Answer::Refused(why))) => return Err(why.into()),
@@ -60,12 +60,12 @@ impl Gateway {
         };
         self.freshness.prove_at(revision, ticket);
         self.freshness.reach(self.znodes.tree.revision());
-        connection.phase = Phase::Settling(revision, outcome);
+        connection.phase = ConnectionPhase::Settling(revision, outcome);
         Ok(())
     }
 
     /// Sends one kind of reply, or starts one call. Returns false if the connection has to wait.
-    fn take_turn(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<bool, HangUp> {
+    fn take_turn(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let newest = self.znodes.tree.revision();
         if connection.pings > 0 && connection.session.is_some() && connection.may_reply(self.now) {
             connection.pings -= 1;
@@ -75,22 +75,22 @@ impl Gateway {
             return Ok(true);
         }
         let has_moved = match connection.phase {
-            Phase::Greeting | Phase::Calling(_) => false,
-            Phase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
+            ConnectionPhase::Greeting | ConnectionPhase::Calling(_) => false,
+            ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
             // Without watches, no event can belong before the replies.
-            Phase::Settling(revision, Outcome::Written) if self.watches.bytes_of(id) == 0 => {
+            ConnectionPhase::Settling(revision, ClusterCallOutcome::Written) if self.watches.bytes_of(id) == 0 => {
                 self.settle(id, connection, revision)?
             }
-            Phase::Settling(revision, _) if revision > newest => self.wait_for_commit(id, connection)?,
-            Phase::Settling(revision, _) => self.settle(id, connection, revision)?,
-            Phase::Ready => self.execute_next(id, connection)?,
+            ConnectionPhase::Settling(revision, _) if revision > newest => self.wait_for_commit(id, connection)?,
+            ConnectionPhase::Settling(revision, _) => self.settle(id, connection, revision)?,
+            ConnectionPhase::Ready => self.execute_next(id, connection)?,
         };
         connection.waits_since.take_if(|_| has_moved);
         Ok(has_moved)
     }
 
     /// Lets a connection wait for a commit that this node has not heard of. A node with watches hears of each at once.
-    fn wait_for_commit(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<bool, HangUp> {
+    fn wait_for_commit(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         if connection.waits_since.is_none() && self.watches.is_empty() {
             self.freshness.hurry();
         }
@@ -99,7 +99,7 @@ impl Gateway {
 
     /// Lets a connection wait for the copy of the tree, and returns false. The wait is bounded, because a client whose
     /// pings are answered never tries another node.
-    fn wait(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<bool, HangUp> {
+    fn wait(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let waited = self.now.since(*connection.waits_since.get_or_insert(self.now));
         if connection.session.as_ref().is_some_and(|session| waited >= session.lease.timeout()) {
             return Err(HangUp(Some(format!("this node has been behind the cluster for {waited:.1?}"))));
@@ -109,17 +109,25 @@ impl Gateway {
     }
 
     /// Sends the replies for a call that was answered with this revision.
-    fn settle(&mut self, id: ConnectionId, connection: &mut Connection, revision: Revision) -> Result<bool, HangUp> {
+    fn settle(
+        &mut self,
+        id: ConnectionId,
+        connection: &mut GatewayConnection,
+        revision: Revision,
+    ) -> Result<bool, HangUp> {
         if !connection.batch.is_empty() {
             return Ok(self.reply_in_batch(connection, revision));
         }
-        let Phase::Settling(_, outcome) = std::mem::replace(&mut connection.phase, Phase::Ready) else {
+        let ConnectionPhase::Settling(_, outcome) = std::mem::replace(&mut connection.phase, ConnectionPhase::Ready)
+        else {
             return Ok(false);
         };
         match outcome {
-            Outcome::Connected(hello, lease, current) => self.on_connected((id, connection), hello, lease, current)?,
-            Outcome::Written => connection.batch = Batch::default(),
-            Outcome::Closed(xid) => {
+            ClusterCallOutcome::Connected(hello, lease, current) => {
+                self.on_connected((id, connection), hello, lease, current)?
+            }
+            ClusterCallOutcome::Written => connection.batch = RequestBatch::default(),
+            ClusterCallOutcome::Closed(xid) => {
                 connection.reply(xid, revision, &Ok(Reply::Empty));
                 return Err(HangUp(None));
             }
@@ -128,12 +136,12 @@ impl Gateway {
     }
 
     /// Sends the next reply of a batch that was answered with this revision. Returns false if it has to wait.
-    fn reply_in_batch(&mut self, connection: &mut Connection, revision: Revision) -> bool {
+    fn reply_in_batch(&mut self, connection: &mut GatewayConnection, revision: Revision) -> bool {
         if !connection.may_reply(self.now) {
             return false;
         }
         match connection.batch.next() {
-            Some(Next::Write(Pending { xid, at, write }, result, before)) => {
+            Some(NextSend::Write(PendingWrite { xid, at, write }, result, before)) => {
                 if let TreeResult::Refused { why, .. } = result
                     && is_unheard_of(why)
                 {
@@ -142,36 +150,43 @@ impl Gateway {
                 connection.reply(xid, before.unwrap_or(revision), &write.reply(result, &self.znodes));
                 self.latency.record(self.now.since(at));
             }
-            Some(Next::Read(Arrival { xid, at, frame, .. }, znodes)) => {
+            Some(NextSend::Read(Arrival { xid, at, frame, .. }, znodes)) => {
                 let read = Request::decode(&frame).map_err(|_| Code::MARSHALLING);
                 let result = read.and_then(|read| self.read(connection, Some(&znodes), &read));
                 connection.reply(xid, znodes.tree.revision(), &result);
                 self.latency.record(self.now.since(at));
             }
-            Some(Next::Events(events)) => connection.out.extend_from_slice(&events),
+            Some(NextSend::Events(events)) => connection.out.extend_from_slice(&events),
             None => return false,
         }
         true
     }
 
     /// Sends the requests at the front of the queue to the log, if a write is among them. Returns false if it is not.
-    fn call_with_batch(&mut self, id: ConnectionId, connection: &mut Connection, current: state::Connection) -> bool {
+    fn call_with_batch(
+        &mut self,
+        id: ConnectionId,
+        connection: &mut GatewayConnection,
+        current: state::Connection,
+    ) -> bool {
         let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_ROOM;
         // Read points save time and cost memory, and no connection is to be closed because of them.
         let read_points = if self.bytes < self.config.max_bytes / 4 { READ_POINTS_MAX } else { 0 };
-        let (from, room) = ((&connection.caller, current.session), Room { first_write, read_points });
-        let Some((batch, transactions)) = Batch::gather(&mut connection.requests, from, room) else { return false };
+        let (from, room) = ((&connection.caller, current.session), BatchLimits { first_write, read_points });
+        let Some((batch, transactions)) = RequestBatch::gather(&mut connection.requests, from, room) else {
+            return false;
+        };
         if batch.lacks_read_points() {
             self.watched_until = self.now + WATCH_AGAIN;
         }
-        (connection.batch, connection.phase) = (batch, Phase::Calling(Call::Write));
+        (connection.batch, connection.phase) = (batch, ConnectionPhase::Calling(ClusterCall::Write));
         let batch =
             TreeBatch { caller: connection.caller.clone(), connection: Some(current), date: self.date, transactions };
         self.call_for(id, TreeOperation::Change(batch), call_timeout(connection));
         true
     }
 
-    fn execute_next(&mut self, id: ConnectionId, connection: &mut Connection) -> Result<bool, HangUp> {
+    fn execute_next(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let (Some(&Arrival { xid, op, ticket, at, .. }), Some(session)) = (connection.next(), &connection.session)
         else {
             return Ok(false);
@@ -184,7 +199,7 @@ impl Gateway {
         if let Some(current) = current {
             if op == op::CLOSE_SESSION {
                 self.watches.forget(id);
-                connection.phase = Phase::Calling(Call::Close(xid));
+                connection.phase = ConnectionPhase::Calling(ClusterCall::Close(xid));
                 self.call_for(id, TreeOperation::Close(current), call_timeout(connection));
                 return Ok(false);
             }
@@ -237,7 +252,7 @@ impl Gateway {
     /// Answers a request that needs no entry in the log.
     fn answer_here(
         &mut self,
-        (id, connection): (ConnectionId, &mut Connection),
+        (id, connection): (ConnectionId, &mut GatewayConnection),
         request: Request,
     ) -> Result<Reply, Code> {
         match request {
@@ -272,13 +287,13 @@ impl Gateway {
     }
 
     /// Answers a read from the znodes of a read point, or else from the newest ones.
-    fn read(&mut self, connection: &mut Connection, at: Option<&Znodes>, read: &Request) -> Result<Reply, Code> {
+    fn read(&mut self, connection: &mut GatewayConnection, at: Option<&Znodes>, read: &Request) -> Result<Reply, Code> {
         let znodes = at.unwrap_or(&self.znodes);
         // A few bytes can ask for the same long list many times.
         let most = if matches!(read, Request::MultiRead(_)) { MULTI_READ_MAX } else { usize::MAX };
         let (limit, session) =
             (self.config.max_reply.min(most), connection.session.as_ref().map_or(SessionId(0), |own| own.id));
-        let result = znodes.read(read, &mut Reading { caller: &connection.caller, session, room: limit });
+        let result = znodes.read(read, &mut ReadContext { caller: &connection.caller, session, room: limit });
         if result == Err(Code::MARSHALLING) {
             let (peer, what) = (connection.peer, describe(read));
             let remedy = if limit < most { "raise --zookeeper-max-reply" } else { "it has to ask for fewer" };
@@ -294,7 +309,7 @@ impl Gateway {
 }
 
 /// Returns the time after which the client of a connection would give up a call.
-fn call_timeout(connection: &Connection) -> Duration {
+fn call_timeout(connection: &GatewayConnection) -> Duration {
     connection.session.as_ref().map_or(Duration::ZERO, |session| session.lease.timeout() * 2 / 3)
 }
 

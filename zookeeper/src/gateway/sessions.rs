@@ -2,26 +2,26 @@
 
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::bounds::MAX_RENEWED;
 use protocol::state::{self, Answer, Connect, Operation, TokenHash, TreeOperation};
 use protocol::{Nanos, SessionId};
 use sha2::{Digest as _, Sha256};
 
-use super::connection::{Call, Connection, Phase, Session};
-use super::lease::Lease;
-use super::{ConnectionId, Gateway, HangUp, Purpose, RETRY_PAUSE, Service, TIMEOUT};
-use crate::wire::{Hello, Password, Welcome};
+use super::connection::{ClusterCall, ConnectionPhase, GatewayConnection, GatewaySession};
+use super::session_renewals::SessionRenewals;
+use super::{CallReason, ConnectionId, Gateway, HangUp, RETRY_PAUSE, Service, TIMEOUT};
+use crate::wire::{ConnectRequest, Password, Welcome};
 
 impl Gateway {
     /// Handles the first frame. A client whose connection is closed without an answer tries another server.
     pub(super) fn on_hello(
         &mut self,
         id: ConnectionId,
-        connection: &mut Connection,
+        connection: &mut GatewayConnection,
         frame: &[u8],
     ) -> Result<(), HangUp> {
-        let hello = Hello::decode(frame)?;
+        let hello = ConnectRequest::decode(frame)?;
         let wanted = Duration::from_millis(hello.timeout_ms.max(0).cast_unsigned().into());
         let timeout = wanted.min(self.config.max_timeout).max(self.config.min_timeout);
         let resumes = (hello.session != 0).then(|| SessionId(hello.session.cast_unsigned()));
@@ -42,7 +42,7 @@ impl Gateway {
         }
         let label = format!("zookeeper {}", connection.peer);
         let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
-        connection.phase = Phase::Calling(Call::Connect(hello, timeout, self.now));
+        connection.phase = ConnectionPhase::Calling(ClusterCall::Connect(hello, timeout, self.now));
         self.call_for(id, TreeOperation::Connect(connect), timeout * 2 / 3);
         Ok(())
     }
@@ -50,9 +50,9 @@ impl Gateway {
     /// Welcomes a client whose session the copy of the tree has reached.
     pub(super) fn on_connected(
         &mut self,
-        (id, connection): (ConnectionId, &mut Connection),
-        hello: Hello,
-        mut lease: Lease,
+        (id, connection): (ConnectionId, &mut GatewayConnection),
+        hello: ConnectRequest,
+        mut lease: SessionRenewals,
         current: state::Connection,
     ) -> Result<(), HangUp> {
         self.require_seen(&hello)?;
@@ -62,21 +62,25 @@ impl Gateway {
         }
         self.sessions.insert(current.session, id);
         let accepts_old_data = hello.read_only == Some(true);
-        welcome(connection, hello, Session { id: current.session, current: Some(current), lease, accepts_old_data });
+        welcome(
+            connection,
+            hello,
+            GatewaySession { id: current.session, current: Some(current), lease, accepts_old_data },
+        );
         Ok(())
     }
 
     /// Records that a client has sent a request.
-    pub(super) fn note_sign_of_life(&self, connection: &mut Connection) {
+    pub(super) fn note_sign_of_life(&self, connection: &mut GatewayConnection) {
         match &mut connection.session {
-            Some(Session { current: Some(_), lease, .. }) => lease.want(),
-            Some(Session { current: None, lease, .. }) => lease.confirm(self.now),
+            Some(GatewaySession { current: Some(_), lease, .. }) => lease.want(),
+            Some(GatewaySession { current: None, lease, .. }) => lease.confirm(self.now),
             None => {}
         }
     }
 
     /// Passes on the last sign of life of a connection that ends, so that its client has the whole timeout to return.
-    pub(super) fn leave_session(&mut self, id: ConnectionId, connection: &Connection) {
+    pub(super) fn leave_session(&mut self, id: ConnectionId, connection: &GatewayConnection) {
         let Some(session) = &connection.session else { return };
         if self.sessions.get(&session.id) == Some(&id) {
             self.sessions.remove(&session.id);
@@ -91,7 +95,7 @@ impl Gateway {
         }
         self.renew_at = Nanos::NEVER;
         let sessions: Vec<_> = std::iter::from_fn(|| self.due.pop_first()).take(MAX_RENEWED).collect();
-        self.call(Purpose::Renewal(sessions.clone(), self.now), Work::RenewAll(sessions), TIMEOUT);
+        self.call(CallReason::Renewal(sessions.clone(), self.now), CallWork::RenewAll(sessions), TIMEOUT);
     }
 
     pub(super) fn on_renewed(&mut self, sessions: &[SessionId], sent: Nanos, answer: Option<Answer>) {
@@ -114,15 +118,19 @@ impl Gateway {
 
     /// Calls the cluster for a connection.
     pub(super) fn call_for(&mut self, id: ConnectionId, operation: TreeOperation, timeout: Duration) {
-        self.call(Purpose::Connection(id, self.freshness.last()), Work::Write(Operation::Tree(operation)), timeout);
+        self.call(
+            CallReason::Connection(id, self.freshness.last()),
+            CallWork::Write(Operation::Tree(operation)),
+            timeout,
+        );
     }
 
     /// Welcomes a client that accepts old data while there is no master. The cluster never learns of the connection.
     fn admit_reader(
         &self,
         id: ConnectionId,
-        connection: &mut Connection,
-        hello: Hello,
+        connection: &mut GatewayConnection,
+        hello: ConnectRequest,
         timeout: Duration,
     ) -> Result<(), HangUp> {
         self.require_seen(&hello)?;
@@ -131,13 +139,13 @@ impl Gateway {
         if session.0 & LOCAL == 0 && !self.znodes.tree.has_password(session, &hash(&hello.password)) {
             return Err(HangUp(None));
         }
-        let lease = Lease::new(timeout, self.now);
-        welcome(connection, hello, Session { id: session, current: None, lease, accepts_old_data: true });
+        let lease = SessionRenewals::new(timeout, self.now);
+        welcome(connection, hello, GatewaySession { id: session, current: None, lease, accepts_old_data: true });
         Ok(())
     }
 
     /// Refuses a client that has seen a newer tree than this node has.
-    fn require_seen(&self, hello: &Hello) -> Result<(), HangUp> {
+    fn require_seen(&self, hello: &ConnectRequest) -> Result<(), HangUp> {
         let (seen, ours) = (hello.last_zxid, self.znodes.tree.revision().0.cast_signed());
         if seen <= ours {
             Ok(())
@@ -148,12 +156,12 @@ impl Gateway {
 }
 
 /// Tells a client that its session has expired, or that its password is wrong.
-pub(super) fn expired(connection: &mut Connection, hello: Hello) -> HangUp {
+pub(super) fn expired(connection: &mut GatewayConnection, hello: ConnectRequest) -> HangUp {
     Welcome { read_only: hello.read_only.map(|_| false), ..Welcome::default() }.encode(&mut connection.out);
     HangUp(None)
 }
 
-fn welcome(connection: &mut Connection, hello: Hello, session: Session) {
+fn welcome(connection: &mut GatewayConnection, hello: ConnectRequest, session: GatewaySession) {
     let welcome = Welcome {
         timeout_ms: i32::try_from(session.lease.timeout().as_millis()).unwrap_or(i32::MAX),
         session: session.id.0.cast_signed(),
@@ -161,7 +169,8 @@ fn welcome(connection: &mut Connection, hello: Hello, session: Session) {
         read_only: hello.read_only.map(|_| session.current.is_none()),
     };
     welcome.encode(&mut connection.out);
-    (connection.phase, connection.session, connection.zxid) = (Phase::Ready, Some(session), hello.last_zxid.max(0));
+    (connection.phase, connection.session, connection.zxid) =
+        (ConnectionPhase::Ready, Some(session), hello.last_zxid.max(0));
 }
 
 fn hash(password: &Password) -> TokenHash {

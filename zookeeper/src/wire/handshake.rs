@@ -2,14 +2,14 @@
 
 use bytes::BytesMut;
 
-use super::jute::{Malformed, Reader, Writer};
+use super::jute::{JuteReader, JuteWriter, Malformed};
 
 /// The password of a session.
 pub type Password = [u8; 16];
 
 /// The request to open or resume a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Hello {
+pub struct ConnectRequest {
     /// The newest zxid that the client has seen.
     pub last_zxid: i64,
     /// The session timeout that the client wants, in milliseconds.
@@ -22,7 +22,7 @@ pub struct Hello {
     pub read_only: Option<bool>,
 }
 
-/// The answer to a [`Hello`]. A timeout of zero says that the session has expired.
+/// The answer to a [`ConnectRequest`]. A timeout of zero says that the session has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Welcome {
     /// The session timeout, in milliseconds.
@@ -35,10 +35,10 @@ pub struct Welcome {
     pub read_only: Option<bool>,
 }
 
-impl Hello {
+impl ConnectRequest {
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
-        Writer::frame(out, |out| {
+        JuteWriter::frame(out, |out| {
             out.int(0).long(self.last_zxid).int(self.timeout_ms);
             write_session(out, self.session, &self.password, self.read_only);
         });
@@ -59,7 +59,7 @@ impl Hello {
 impl Welcome {
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
-        Writer::frame(out, |out| {
+        JuteWriter::frame(out, |out| {
             write_session(out.int(0).int(self.timeout_ms), self.session, &self.password, self.read_only)
         });
     }
@@ -76,16 +76,16 @@ impl Welcome {
     }
 }
 
-fn versioned(frame: &[u8]) -> Result<Reader<'_>, Malformed> {
-    let mut fields = Reader(frame);
+fn versioned(frame: &[u8]) -> Result<JuteReader<'_>, Malformed> {
+    let mut fields = JuteReader(frame);
     if fields.int()? == 0 { Ok(fields) } else { Err(Malformed) }
 }
 
-fn password(fields: &mut Reader<'_>) -> Result<Password, Malformed> {
+fn password(fields: &mut JuteReader<'_>) -> Result<Password, Malformed> {
     Ok(fields.buffer()?.and_then(|bytes| Password::try_from(&*bytes).ok()).unwrap_or_default())
 }
 
-fn write_session(out: &mut Writer<'_>, session: i64, password: &Password, read_only: Option<bool>) {
+fn write_session(out: &mut JuteWriter<'_>, session: i64, password: &Password, read_only: Option<bool>) {
     out.long(session).buffer(Some(password));
     if let Some(read_only) = read_only {
         out.flag(read_only);

@@ -39,9 +39,9 @@ pub fn take_frame(received: &mut BytesMut, limit: usize) -> Result<Option<Bytes>
 }
 
 /// Reads the fields of a frame in order.
-pub(super) struct Reader<'a>(pub(super) &'a [u8]);
+pub(super) struct JuteReader<'a>(pub(super) &'a [u8]);
 
-impl<'a> Reader<'a> {
+impl<'a> JuteReader<'a> {
     pub(super) fn int(&mut self) -> Result<i32, Malformed> {
         self.0.try_get_i32().map_err(|_| Malformed)
     }
@@ -81,14 +81,14 @@ impl<'a> Reader<'a> {
 }
 
 /// Writes the fields of a frame in order.
-pub(super) struct Writer<'a>(&'a mut BytesMut);
+pub(super) struct JuteWriter<'a>(&'a mut BytesMut);
 
-impl Writer<'_> {
+impl JuteWriter<'_> {
     /// Appends a frame with the fields that `fields` writes.
-    pub(super) fn frame(out: &mut BytesMut, fields: impl FnOnce(&mut Writer<'_>)) {
+    pub(super) fn frame(out: &mut BytesMut, fields: impl FnOnce(&mut JuteWriter<'_>)) {
         let begin = out.len();
         out.put_i32(0);
-        fields(&mut Writer(out));
+        fields(&mut JuteWriter(out));
         let len = count(out.len() - begin - 4);
         out[begin..begin + 4].copy_from_slice(&len.to_be_bytes());
     }

@@ -1,7 +1,8 @@
 //! The messages of ZooKeeper 3.8 and their encoding, which ZooKeeper calls Jute.
 //!
-//! A frame is a length and that many bytes. The first frame of a connection is a [`Hello`], and its answer is a
-//! [`Welcome`]. Each further frame of a client is a [`Request`]. A server sends a [`Reply`] for each, and [`Event`]s.
+//! A frame is a length and that many bytes. The first frame of a connection is a [`ConnectRequest`], and its answer is
+//! a [`Welcome`]. Each further frame of a client is a [`Request`]. A server sends a [`Reply`] for each, and
+//! [`WatchNotification`]s.
 //!
 //! # Invariants
 //!
@@ -15,9 +16,9 @@ mod reply;
 mod request;
 
 pub use code::Code;
-pub use handshake::{Hello, Password, Welcome};
+pub use handshake::{ConnectRequest, Password, Welcome};
 pub use jute::{FRAME_MAX, FrameError, Malformed, take_frame};
-pub use reply::{Event, EventKind, Header, Part, Reply, Stat};
+pub use reply::{EventKind, Header, MultiResult, Reply, Stat, WatchNotification};
 pub use request::{Acl, Create, Request, Watches, op};
 
 /// The number in place of a request's own in an event.

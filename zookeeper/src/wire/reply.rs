@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::jute::{Malformed, Reader, Writer};
+use super::jute::{JuteReader, JuteWriter, Malformed};
 use super::{AUTH_XID, Acl, Code, EVENT_XID, op};
 
 /// The beginning of every frame of a server after the first.
@@ -38,12 +38,12 @@ pub enum Reply {
     /// The next message of the server in a login by SASL.
     Token(Option<Bytes>),
     /// The results of the parts of a `multi`.
-    Multi(Vec<Part>),
+    Multi(Vec<MultiResult>),
 }
 
 /// The result of one part of a `multi`: its operation and its reply, or its error. The parts before a failed one have
 /// [`Code::OK`] as their error.
-pub type Part = Result<(i32, Reply), Code>;
+pub type MultiResult = Result<(i32, Reply), Code>;
 
 /// The history and the size of a znode. Times are milliseconds since 1970.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -74,7 +74,7 @@ pub struct Stat {
 
 /// The message that a watch has fired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
+pub struct WatchNotification {
     /// The kind of change.
     pub kind: EventKind,
     /// The path of the znode that has changed.
@@ -101,7 +101,7 @@ impl Header {
     ///
     /// [`Malformed`].
     pub fn decode(frame: &[u8]) -> Result<(Self, &[u8]), Malformed> {
-        let mut from = Reader(frame);
+        let mut from = JuteReader(frame);
         Ok((Self { xid: from.int()?, zxid: from.long()?, code: Code(from.int()?) }, from.0))
     }
 }
@@ -109,7 +109,7 @@ impl Header {
 impl Reply {
     /// Appends the frame with a reply or an error.
     pub fn encode(result: Result<&Self, Code>, xid: i32, zxid: i64, out: &mut BytesMut) {
-        Writer::frame(out, |out| {
+        JuteWriter::frame(out, |out| {
             out.int(xid).long(zxid).int(result.err().unwrap_or(Code::OK).0);
             match result {
                 Ok(reply) => reply.write(out),
@@ -126,7 +126,7 @@ impl Reply {
     ///
     /// [`Malformed`].
     pub fn decode(op: i32, body: &[u8]) -> Result<Self, Malformed> {
-        let from = &mut Reader(body);
+        let from = &mut JuteReader(body);
         if op != op::MULTI && op != op::MULTI_READ {
             return Self::read(op, from);
         }
@@ -140,14 +140,14 @@ impl Reply {
         }
     }
 
-    fn read(op: i32, from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(op: i32, from: &mut JuteReader<'_>) -> Result<Self, Malformed> {
         Ok(match op {
             op::CREATE | op::SYNC => Self::Path(from.text()?, None),
             op::CREATE2 | op::CREATE_CONTAINER | op::CREATE_TTL => Self::Path(from.text()?, Some(Stat::read(from)?)),
             op::EXISTS | op::SET_DATA | op::SET_ACL => Self::Stat(Stat::read(from)?),
             op::GET_DATA => Self::Data(from.buffer()?, Stat::read(from)?),
-            op::GET_CHILDREN | op::GET_EPHEMERALS => Self::Names(from.list(Reader::text)?, None),
-            op::GET_CHILDREN2 => Self::Names(from.list(Reader::text)?, Some(Stat::read(from)?)),
+            op::GET_CHILDREN | op::GET_EPHEMERALS => Self::Names(from.list(JuteReader::text)?, None),
+            op::GET_CHILDREN2 => Self::Names(from.list(JuteReader::text)?, Some(Stat::read(from)?)),
             op::GET_ACL => Self::Acl(from.list(Acl::read)?, Stat::read(from)?),
             op::GET_ALL_CHILDREN_NUMBER | op::ADD_WATCH => Self::Number(from.int()?),
             op::SASL => Self::Token(from.buffer()?),
@@ -156,7 +156,7 @@ impl Reply {
         })
     }
 
-    fn write(&self, out: &mut Writer<'_>) {
+    fn write(&self, out: &mut JuteWriter<'_>) {
         match self {
             Self::Empty => out,
             Self::Path(path, stat) => stat.iter().fold(out.text(path), Stat::write),
@@ -187,7 +187,7 @@ impl Stat {
         self.cversion.wrapping_add(self.num_children).cast_unsigned() / 2
     }
 
-    fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(from: &mut JuteReader<'_>) -> Result<Self, Malformed> {
         Ok(Self {
             czxid: from.long()?,
             mzxid: from.long()?,
@@ -203,17 +203,17 @@ impl Stat {
         })
     }
 
-    fn write<'w, 'a>(out: &'w mut Writer<'a>, stat: &Self) -> &'w mut Writer<'a> {
+    fn write<'w, 'a>(out: &'w mut JuteWriter<'a>, stat: &Self) -> &'w mut JuteWriter<'a> {
         out.long(stat.czxid).long(stat.mzxid).long(stat.ctime).long(stat.mtime);
         out.int(stat.version).int(stat.cversion).int(stat.aversion).long(stat.ephemeral_owner);
         out.int(stat.data_length).int(stat.num_children).long(stat.pzxid)
     }
 }
 
-impl Event {
+impl WatchNotification {
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
-        Writer::frame(out, |out| {
+        JuteWriter::frame(out, |out| {
             _ = out.int(EVENT_XID).long(-1).int(0).int(self.kind as i32).int(CONNECTED).text(&self.path)
         });
     }
@@ -225,7 +225,7 @@ impl Event {
     /// [`Malformed`].
     pub fn decode(body: &[u8]) -> Result<Self, Malformed> {
         use EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
-        let mut from = Reader(body);
+        let mut from = JuteReader(body);
         let (number, _state, path) = (from.int()?, from.int()?, from.text()?);
         let kind = [Created, Deleted, DataChanged, ChildrenChanged].into_iter().find(|kind| *kind as i32 == number);
         Ok(Self { kind: kind.ok_or(Malformed)?, path })

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::{Bytes, BytesMut};
 use protocol::state::bounds::{MAX_ACCESS_RULES, MAX_TREE_STEPS};
 
-use super::jute::{Malformed, Reader, Writer};
+use super::jute::{JuteReader, JuteWriter, Malformed};
 
 /// The numbers of the operations.
 #[allow(missing_docs, reason = "the names are those of ZooKeeper")]
@@ -146,7 +146,7 @@ impl Request {
     ///
     /// [`Malformed`] if the frame is too short for them.
     pub fn header(frame: &[u8]) -> Result<(i32, i32), Malformed> {
-        let mut fields = Reader(frame);
+        let mut fields = JuteReader(frame);
         Ok((fields.int()?, fields.int()?))
     }
 
@@ -156,14 +156,14 @@ impl Request {
     ///
     /// [`Malformed`].
     pub fn decode(frame: &[u8]) -> Result<Self, Malformed> {
-        let mut fields = Reader(frame);
+        let mut fields = JuteReader(frame);
         let (_xid, op) = (fields.int()?, fields.int()?);
         Self::read(op, &mut fields)
     }
 
     /// Appends the frame. `xid` is the client's number for the request.
     pub fn encode(&self, xid: i32, out: &mut BytesMut) {
-        Writer::frame(out, |out| self.write(out.int(xid).int(self.op())));
+        JuteWriter::frame(out, |out| self.write(out.int(xid).int(self.op())));
     }
 
     /// Returns the number of the operation.
@@ -207,7 +207,7 @@ impl Request {
         IN_MULTI.contains(&op) || op == op::MULTI || op == op::SET_ACL
     }
 
-    fn read(op: i32, from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(op: i32, from: &mut JuteReader<'_>) -> Result<Self, Malformed> {
         Ok(match op {
             op::CREATE | op::CREATE2 | op::CREATE_CONTAINER | op::CREATE_TTL => Self::Create(Create {
                 op,
@@ -250,7 +250,7 @@ impl Request {
     }
 
     /// Reads up to `most` parts of a `multi`. None of the allowed operations has parts itself, so the depth is bounded.
-    fn read_parts(from: &mut Reader<'_>, allowed: &[i32], most: usize) -> Result<Vec<Self>, Malformed> {
+    fn read_parts(from: &mut JuteReader<'_>, allowed: &[i32], most: usize) -> Result<Vec<Self>, Malformed> {
         let mut parts = Vec::new();
         loop {
             match (from.int()?, from.flag()?, from.int()?) {
@@ -261,7 +261,7 @@ impl Request {
         }
     }
 
-    fn write(&self, out: &mut Writer<'_>) {
+    fn write(&self, out: &mut JuteWriter<'_>) {
         match self {
             Self::Create(Create { path, data, acl, flags, ttl_ms, .. }) => {
                 out.text(path).buffer(data.as_deref()).list(acl, Acl::write).int(*flags);
@@ -306,12 +306,12 @@ impl Acl {
         vec![Self { permissions: 31, scheme: "world".into(), id: "anyone".into() }]
     }
 
-    pub(super) fn read(from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    pub(super) fn read(from: &mut JuteReader<'_>) -> Result<Self, Malformed> {
         Ok(Self { permissions: from.int()?, scheme: from.text()?, id: from.text()? })
     }
 
     /// Reads an access list. Of a list that is too long, it keeps only enough rules for the tree to refuse it.
-    fn read_list(from: &mut Reader<'_>) -> Result<Vec<Self>, Malformed> {
+    fn read_list(from: &mut JuteReader<'_>) -> Result<Vec<Self>, Malformed> {
         let count = usize::try_from(from.int()?).unwrap_or_default();
         if count <= MAX_ACCESS_RULES {
             return (0..count).map(|_| Self::read(from)).collect();
@@ -327,15 +327,15 @@ impl Acl {
         Ok(rules.into_iter().collect())
     }
 
-    pub(super) fn write<'w, 'a>(out: &'w mut Writer<'a>, rule: &Self) -> &'w mut Writer<'a> {
+    pub(super) fn write<'w, 'a>(out: &'w mut JuteWriter<'a>, rule: &Self) -> &'w mut JuteWriter<'a> {
         out.int(rule.permissions).text(&rule.scheme).text(&rule.id)
     }
 }
 
 impl Watches {
-    fn read(op: i32, from: &mut Reader<'_>) -> Result<Self, Malformed> {
+    fn read(op: i32, from: &mut JuteReader<'_>) -> Result<Self, Malformed> {
         let zxid = from.long()?;
-        let mut paths = || from.list(Reader::text);
+        let mut paths = || from.list(JuteReader::text);
         let (data, absent, children) = (paths()?, paths()?, paths()?);
         let (persistent, recursive) = if op == op::SET_WATCHES2 { (paths()?, paths()?) } else { Default::default() };
         Ok(Self { zxid, data, absent, children, persistent, recursive })

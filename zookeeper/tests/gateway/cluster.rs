@@ -12,13 +12,15 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::replica::TreeNews;
 use protocol::state::{Answer, ClusterChange, Command, State, TreeChange};
 use protocol::version::Version;
 use protocol::{ClusterTime, Nanos, Seq, SessionId, UnixTime};
-use zookeeper::wire::{Code, EVENT_XID, Event, Header, Hello, PING_XID, Reply, Request, Welcome, op, take_frame};
-use zookeeper::{Config, ConnectionId, Effect, Ensemble, Gateway, Input, Service};
+use zookeeper::wire::{
+    Code, ConnectRequest, EVENT_XID, Header, PING_XID, Reply, Request, WatchNotification, Welcome, op, take_frame,
+};
+use zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
 
 /// The state, the gateways and their clients.
 pub struct Cluster {
@@ -38,7 +40,7 @@ pub struct Cluster {
 /// A call of a gateway.
 #[derive(Debug)]
 pub struct Call {
-    pub work: Work,
+    pub work: CallWork,
     node: usize,
     number: u64,
 }
@@ -60,7 +62,7 @@ pub struct Socket {
 #[derive(Debug, PartialEq, Eq)]
 pub enum Seen {
     Reply(i32, Result<Reply, Code>),
-    Event(Event),
+    Event(WatchNotification),
     Pong,
 }
 
@@ -117,7 +119,10 @@ impl Cluster {
     }
 
     pub fn serve(&mut self, node: usize, service: Service) {
-        self.step(node, Input::Ensemble(Ensemble { service, version: self.state.version(), ..Ensemble::default() }));
+        self.step(
+            node,
+            Input::Ensemble(EnsembleView { service, version: self.state.version(), ..EnsembleView::default() }),
+        );
     }
 
     /// Opens a connection, and sends nothing.
@@ -135,7 +140,7 @@ impl Cluster {
     }
 
     /// Opens a connection, and sends its first frame.
-    pub fn greet(&mut self, node: usize, hello: Hello) -> ConnectionId {
+    pub fn greet(&mut self, node: usize, hello: ConnectRequest) -> ConnectionId {
         let (id, mut frame) = (self.open(node), BytesMut::new());
         hello.encode(&mut frame);
         self.send_bytes(id, &frame);
@@ -143,7 +148,7 @@ impl Cluster {
     }
 
     /// Completes a handshake.
-    pub fn connect_with(&mut self, node: usize, hello: Hello) -> (ConnectionId, Welcome) {
+    pub fn connect_with(&mut self, node: usize, hello: ConnectRequest) -> (ConnectionId, Welcome) {
         let id = self.greet(node, hello);
         self.settle();
         (id, self.welcome(id).expect("the gateway answers the first frame"))
@@ -198,7 +203,7 @@ impl Cluster {
         let decode = |frame: bytes::Bytes| {
             let (Header { xid, zxid, code }, body) = Header::decode(&frame).unwrap();
             let seen = match (xid, code) {
-                (EVENT_XID, _) => Seen::Event(Event::decode(body).unwrap()),
+                (EVENT_XID, _) => Seen::Event(WatchNotification::decode(body).unwrap()),
                 (PING_XID, _) => Seen::Pong,
                 (_, Code::OK) => Seen::Reply(xid, Ok(Reply::decode(ops[xid as usize - 1], body).unwrap())),
                 _ => Seen::Reply(xid, Err(code)),
@@ -237,9 +242,9 @@ impl Cluster {
     /// Executes a call. No gateway learns of it.
     pub fn execute(&mut self, call: &Call) -> Answer {
         match call.work.clone() {
-            Work::Read(query, _) => self.state.query(&query),
-            Work::RenewAll(sessions) => self.apply(&Command::Renew { sessions }),
-            Work::Write(operation) => {
+            CallWork::Read(query, _) => self.state.query(&query),
+            CallWork::RenewAll(sessions) => self.apply(&Command::Renew { sessions }),
+            CallWork::Write(operation) => {
                 self.writer.1 += 1;
                 let (session, seq) = (self.writer.0, Seq(self.writer.1));
                 self.apply(&Command::Client { session, seq, first_incomplete: seq, operation })
@@ -352,15 +357,15 @@ impl Cluster {
 pub const TIMEOUT: Duration = Duration::from_secs(6);
 
 /// The first frame of an ordinary client.
-pub const HELLO: Hello =
-    Hello { last_zxid: 0, timeout_ms: 6000, session: 0, password: [0; 16], read_only: Some(false) };
+pub const HELLO: ConnectRequest =
+    ConnectRequest { last_zxid: 0, timeout_ms: 6000, session: 0, password: [0; 16], read_only: Some(false) };
 
 /// The first frame of a client that accepts old data.
-pub const READER: Hello = Hello { read_only: Some(true), ..HELLO };
+pub const READER: ConnectRequest = ConnectRequest { read_only: Some(true), ..HELLO };
 
 /// Returns the first frame that resumes a session.
-pub fn resume(welcome: Welcome) -> Hello {
-    Hello { session: welcome.session, password: welcome.password, ..HELLO }
+pub fn resume(welcome: Welcome) -> ConnectRequest {
+    ConnectRequest { session: welcome.session, password: welcome.password, ..HELLO }
 }
 
 const DATE: UnixTime = UnixTime(1_700_000_000_000);

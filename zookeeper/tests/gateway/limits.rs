@@ -155,7 +155,7 @@ fn a_large_znode_needs_the_setting_and_an_upgraded_cluster() {
     let client = cluster.connect(0);
     cluster.ask(client, set("/", size)).unwrap();
     assert!(matches!(cluster.ask(client, get("/")), Ok(Reply::Data(Some(data), _)) if data.len() == size));
-    let mut restore = protocol::state::Restore::default();
+    let mut restore = protocol::state::ImageRestorer::default();
     cluster.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
     assert!(restore.finish().unwrap() == cluster.state);
 }

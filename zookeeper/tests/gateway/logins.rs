@@ -1,7 +1,7 @@
 //! Logins by SASL and by certificates.
 
 use bytes::{Bytes, BytesMut};
-use zookeeper::sasl::Response;
+use zookeeper::sasl::SaslResponse;
 use zookeeper::wire::{Acl, Code, Create, Reply, Request};
 use zookeeper::{Config, ConnectionId, Input};
 
@@ -77,7 +77,7 @@ fn with_users(config: Config) -> Cluster {
 
 fn log_in(cluster: &mut Cluster, client: ConnectionId, user: &str, password: &str) -> Result<(), Code> {
     let Reply::Token(Some(challenge)) = cluster.ask(client, Request::Sasl { token: Bytes::new() })? else { panic!() };
-    let (response, expected) = Response::to(&challenge, user, password, "nonce").unwrap();
+    let (response, expected) = SaslResponse::to(&challenge, user, password, "nonce").unwrap();
     let proof = cluster.ask(client, Request::Sasl { token: response.into() })?;
     assert_eq!(proof, Reply::Token(Some(expected.into())));
     Ok(())

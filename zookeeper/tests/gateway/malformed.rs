@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
-use zookeeper::wire::{Code, Create, EVENT_XID, FRAME_MAX, Header, Hello, Reply, Request, op, take_frame};
+use zookeeper::wire::{Code, ConnectRequest, Create, EVENT_XID, FRAME_MAX, Header, Reply, Request, op, take_frame};
 use zookeeper::{Config, ConnectionId};
 
 use crate::cluster::{Cluster, HELLO};
@@ -50,7 +50,7 @@ fn a_damaged_first_frame_gets_a_response_or_closes_the_connection() {
         for _ in 0..30 {
             let (client, mut frame) = (cluster.open(0), BytesMut::new());
             let [last_zxid, session] = [(); 2].map(|()| if rng.random() { 0 } else { long(rng) });
-            Hello { last_zxid, session, timeout_ms: int(rng), ..HELLO }.encode(&mut frame);
+            ConnectRequest { last_zxid, session, timeout_ms: int(rng), ..HELLO }.encode(&mut frame);
             let mut frame = frame[4..].to_vec();
             (0..rng.random_range(0..2)).for_each(|_| damage(&mut frame, 0, rng));
             send_in_pieces(cluster, client, &[&(frame.len() as u32).to_be_bytes(), &frame[..]].concat(), rng);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::replica::TreeNews;
 use protocol::state::{Operation, TreeOperation};
-use zookeeper::wire::{Code, EVENT_XID, Event, EventKind, Hello, Reply, Request, Watches};
+use zookeeper::wire::{Code, ConnectRequest, EVENT_XID, EventKind, Reply, Request, WatchNotification, Watches};
 
 use crate::cluster::{Cluster, HELLO, READER, Seen, TIMEOUT, resume};
 use crate::messages::{auth, create, get, set, watch};
@@ -100,7 +100,7 @@ fn a_write_serves_the_reads_that_arrived_before_it_was_sent() {
     cluster.tell(0);
     cluster.answer(&call, Some(answer));
     assert_eq!(cluster.take_xids(client), [1, 2]);
-    assert!(matches!(cluster.next_call().work, Work::Read(..)));
+    assert!(matches!(cluster.next_call().work, CallWork::Read(..)));
 }
 
 #[test]
@@ -112,7 +112,7 @@ fn without_watches_a_write_is_answered_before_the_copy_has_it_and_the_next_read_
     assert!(cluster.take_xids(client) == [1] && !cluster.gateway(0).is_eager());
     cluster.send(client, &[get("/a")]);
     assert!(cluster.take(client).is_empty() && cluster.gateway(0).is_eager());
-    assert!(matches!(cluster.next_call().work, Work::Read(..)), "the answer brings the commit index");
+    assert!(matches!(cluster.next_call().work, CallWork::Read(..)), "the answer brings the commit index");
     cluster.tell(0);
     assert_eq!(cluster.take_xids(client), [2]);
 }
@@ -227,7 +227,7 @@ fn no_newer_zxid_overtakes_set_watches() {
     cluster.ask(writer, create("/a")).unwrap();
     let zxid = cluster.state.revision().0.cast_signed();
     cluster.ask(writer, set("/a", 1)).unwrap();
-    let client = cluster.connect_with(0, Hello { last_zxid: zxid, ..resume(welcome) }).0;
+    let client = cluster.connect_with(0, ConnectRequest { last_zxid: zxid, ..resume(welcome) }).0;
     let watches = Request::SetWatches(Watches { zxid, data: vec!["/a".into()], ..Watches::default() });
     cluster.send(client, &[auth("a:b"), watches, Request::Ping]);
     assert_eq!(cluster.take_with_zxids(client), [(Seen::Pong, zxid), (Seen::Reply(1, Ok(Reply::Empty)), zxid)]);
@@ -267,7 +267,7 @@ fn short_waits_for_the_copy_do_not_add_up() {
 }
 
 fn created(path: &str) -> Seen {
-    Seen::Event(Event { kind: EventKind::Created, path: path.into() })
+    Seen::Event(WatchNotification { kind: EventKind::Created, path: path.into() })
 }
 
 /// Answers the calls one by one, each of which must be the only one. Returns the number of writes in each batch.
@@ -275,7 +275,7 @@ fn batches(cluster: &mut Cluster) -> Vec<usize> {
     let mut sizes = Vec::new();
     while let Some(call) = cluster.calls.pop_front() {
         assert!(cluster.calls.is_empty());
-        if let Work::Write(Operation::Tree(TreeOperation::Change(batch))) = &call.work {
+        if let CallWork::Write(Operation::Tree(TreeOperation::Change(batch))) = &call.work {
             sizes.push(batch.transactions.len());
         }
         let answer = cluster.execute(&call);

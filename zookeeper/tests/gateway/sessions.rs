@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use protocol::SessionId;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::profile::shortened;
 use zookeeper::Service;
-use zookeeper::wire::{Code, Hello, PING_XID, Reply, Request, Welcome};
+use zookeeper::wire::{Code, ConnectRequest, PING_XID, Reply, Request, Welcome};
 
 use crate::cluster::{Cluster, HELLO, READER, Seen, TIMEOUT, resume};
 use crate::messages::{create, get, set, watch};
@@ -76,7 +76,7 @@ fn a_thin_lease_holds_every_reply_until_a_renewal_is_confirmed() {
         let client = cluster.connect(0);
         cluster.pass(TIMEOUT / 3);
         cluster.send(client, &[request]);
-        let renewal = cluster.calls.iter().position(|call| matches!(call.work, Work::RenewAll(_))).unwrap();
+        let renewal = cluster.calls.iter().position(|call| matches!(call.work, CallWork::RenewAll(_))).unwrap();
         let renewal = cluster.calls.remove(renewal).unwrap();
         cluster.settle();
         assert_eq!(cluster.take(client), []);
@@ -182,8 +182,8 @@ fn a_node_without_a_master_checks_the_password_and_reports_no_expiry() {
     let mut cluster = Cluster::new();
     let welcome = cluster.connect_with(1, HELLO).1;
     cluster.serve(0, Service::ReadOnly);
-    let hello = Hello { read_only: Some(true), ..resume(welcome) };
-    let (right, wrong) = (cluster.greet(0, hello), cluster.greet(0, Hello { password: [9; 16], ..hello }));
+    let hello = ConnectRequest { read_only: Some(true), ..resume(welcome) };
+    let (right, wrong) = (cluster.greet(0, hello), cluster.greet(0, ConnectRequest { password: [9; 16], ..hello }));
     assert_eq!(cluster.welcome(right), Some(Welcome { read_only: Some(true), ..welcome }));
     assert!(cluster.is_closed(wrong) && cluster.welcome(wrong).is_none());
 }

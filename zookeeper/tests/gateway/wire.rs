@@ -4,8 +4,8 @@ use bytes::{Bytes, BytesMut};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use zookeeper::wire::{
-    Code, EVENT_XID, Event, EventKind, FRAME_MAX, FrameError, Header, Hello, Malformed, Reply, Request, Stat, Welcome,
-    op, take_frame,
+    Code, ConnectRequest, EVENT_XID, EventKind, FRAME_MAX, FrameError, Header, Malformed, Reply, Request, Stat,
+    WatchNotification, Welcome, op, take_frame,
 };
 
 use crate::messages::{acl, data, int, list, long, path, requests};
@@ -52,10 +52,13 @@ fn an_error_has_no_body() {
 fn events_survive() {
     use EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
     for (mut rng, kind) in seeds().zip([Created, Deleted, DataChanged, ChildrenChanged].into_iter().cycle()) {
-        let event = Event { kind, path: path(&mut rng) };
+        let event = WatchNotification { kind, path: path(&mut rng) };
         let frame = frame(|out| event.encode(out));
         let (header, body) = Header::decode(&frame).unwrap();
-        assert_eq!((header, Event::decode(body)), (Header { xid: EVENT_XID, zxid: -1, code: Code::OK }, Ok(event)));
+        assert_eq!(
+            (header, WatchNotification::decode(body)),
+            (Header { xid: EVENT_XID, zxid: -1, code: Code::OK }, Ok(event))
+        );
     }
 }
 
@@ -63,8 +66,8 @@ fn events_survive() {
 fn handshakes_survive() {
     for (mut rng, read_only) in seeds().zip([None, Some(false), Some(true)].into_iter().cycle()) {
         let (timeout_ms, session, password) = (int(&mut rng), long(&mut rng), rng.random());
-        let hello = Hello { last_zxid: long(&mut rng), timeout_ms, session, password, read_only };
-        assert_eq!(Hello::decode(&frame(|out| hello.encode(out))), Ok(hello));
+        let hello = ConnectRequest { last_zxid: long(&mut rng), timeout_ms, session, password, read_only };
+        assert_eq!(ConnectRequest::decode(&frame(|out| hello.encode(out))), Ok(hello));
         let welcome = Welcome { timeout_ms, session, password, read_only };
         assert_eq!(Welcome::decode(&frame(|out| welcome.encode(out))), Ok(welcome));
     }

@@ -15,12 +15,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 
-use super::handshakes::{Handshakes, Turn};
+use super::handshakes::{HandshakeTurn, Handshakes};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
 use super::{Shared, credentials, files, output, stored, stream};
 use crate::links::counts::Dropped;
-use crate::links::{Refusal, Role};
+use crate::links::{LinkRole, Refusal};
 
 /// Accepts connections until the links are shut down.
 pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
@@ -50,7 +50,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
 }
 
 /// Exchanges hellos. If both sides want a link, it gets a task of its own.
-async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: Turn) {
+async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: HandshakeTurn) {
     let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from, turn)).await {
         Ok(Ok(Some((stream, ours, theirs)))) => {
             let _admission = shared.admission.lock().await;
@@ -94,7 +94,7 @@ async fn exchange(
     shared: &Shared,
     mut stream: TcpStream,
     from: SocketAddr,
-    turn: Turn,
+    turn: HandshakeTurn,
 ) -> io::Result<Option<(HelloStream, Hello, Hello)>> {
     stream::tune(&stream)?;
     let mut first = [0; 4];
@@ -131,7 +131,7 @@ async fn exchange(
     }
     let is_possible = refusal.is_none() && theirs.node != ours.node;
     hello::write(&mut stream, &Answer { hello: ours.clone(), refusal }).await?;
-    if !is_possible || ours.role == Role::Client {
+    if !is_possible || ours.role == LinkRole::Client {
         return Ok(None);
     }
     let decision: Decision = hello::read(&mut stream).await?;

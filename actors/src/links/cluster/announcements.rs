@@ -22,17 +22,17 @@ use tokio::io::{AsyncRead, ReadBuf};
 use super::gateway::PeerGateway;
 
 /// Reads the frames of a peer, without its announcements.
-pub(super) struct Filter<R> {
+pub(super) struct AnnouncementFilter<R> {
     reader: R,
     gateway: Arc<PeerGateway>,
     has_found_gateway: bool,
     /// The beginning of the current frame, with its length.
     head: Vec<u8>,
-    stage: Stage,
+    stage: AnnouncementStage,
 }
 
 #[derive(Clone, Copy)]
-enum Stage {
+enum AnnouncementStage {
     ReadHead,
     /// Passes on the head from the position `from`, and then `rest` further bytes.
     Pass {
@@ -44,9 +44,9 @@ enum Stage {
     },
 }
 
-impl<R: AsyncRead + Unpin> Filter<R> {
+impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
     pub(super) fn new(reader: R, gateway: Arc<PeerGateway>) -> Self {
-        Self { reader, gateway, has_found_gateway: false, head: Vec::new(), stage: Stage::ReadHead }
+        Self { reader, gateway, has_found_gateway: false, head: Vec::new(), stage: AnnouncementStage::ReadHead }
     }
 
     /// Returns the length that the head must have before the frame can be judged.
@@ -57,57 +57,61 @@ impl<R: AsyncRead + Unpin> Filter<R> {
     }
 
     /// Decides on the frame whose head is complete.
-    fn judge(&mut self) -> Stage {
+    fn judge(&mut self) -> AnnouncementStage {
         let (length, message) = self.head.split_first_chunk().expect("a complete head has the length");
         let rest = u64::from_be_bytes(*length) - message.len() as u64;
-        let Some(control) = content(CONTROL, message) else { return Stage::Pass { from: 0, rest } };
+        let Some(control) = content(CONTROL, message) else { return AnnouncementStage::Pass { from: 0, rest } };
         if [PING, PONG, READY].iter().any(|field| content(*field, control).is_some()) {
-            return Stage::Pass { from: 0, rest };
+            return AnnouncementStage::Pass { from: 0, rest };
         }
-        let Some((group, actor)) = content(JOIN, control).and_then(first_member) else { return Stage::Skip { rest } };
+        let Some((group, actor)) = content(JOIN, control).and_then(first_member) else {
+            return AnnouncementStage::Skip { rest };
+        };
         self.gateway.note_group(group);
         if rest > 0 || self.has_found_gateway || group != self.gateway.name.as_bytes() {
-            return Stage::Skip { rest };
+            return AnnouncementStage::Skip { rest };
         }
         self.has_found_gateway = true;
         self.head = frame(&field(CONTROL, &field(SPAWN, &field(SPAWNED_ACTOR, actor))));
-        Stage::Pass { from: 0, rest }
+        AnnouncementStage::Pass { from: 0, rest }
     }
 }
 
-impl<R: AsyncRead + Unpin> AsyncRead for Filter<R> {
+impl<R: AsyncRead + Unpin> AsyncRead for AnnouncementFilter<R> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, out: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         loop {
             this.stage = match this.stage {
-                Stage::ReadHead if this.head.len() == this.head_len() => this.judge(),
-                Stage::ReadHead => {
+                AnnouncementStage::ReadHead if this.head.len() == this.head_len() => this.judge(),
+                AnnouncementStage::ReadHead => {
                     let (mut buffer, missing) = ([0; HEAD_MAX], this.head_len() - this.head.len());
                     let count = ready!(read(&mut this.reader, cx, &mut buffer[..missing]))?;
                     this.head.extend_from_slice(&buffer[..count]);
-                    Stage::ReadHead
+                    AnnouncementStage::ReadHead
                 }
-                Stage::Pass { from, rest } if from < this.head.len() => {
+                AnnouncementStage::Pass { from, rest } if from < this.head.len() => {
                     let end = this.head.len().min(from + out.remaining());
                     out.put_slice(&this.head[from..end]);
-                    this.stage = Stage::Pass { from: end, rest };
+                    this.stage = AnnouncementStage::Pass { from: end, rest };
                     return Poll::Ready(Ok(()));
                 }
-                Stage::Pass { rest: 0, .. } | Stage::Skip { rest: 0 } => {
+                AnnouncementStage::Pass { rest: 0, .. } | AnnouncementStage::Skip { rest: 0 } => {
                     this.head.clear();
-                    Stage::ReadHead
+                    AnnouncementStage::ReadHead
                 }
-                Stage::Pass { from, rest } => {
+                AnnouncementStage::Pass { from, rest } => {
                     let buffer = out.initialize_unfilled_to(at_most(out.remaining(), rest));
                     let count = ready!(read(&mut this.reader, cx, buffer))?;
                     out.advance(count);
-                    this.stage = Stage::Pass { from, rest: rest - count as u64 };
+                    this.stage = AnnouncementStage::Pass { from, rest: rest - count as u64 };
                     return Poll::Ready(Ok(()));
                 }
-                Stage::Skip { rest } => {
+                AnnouncementStage::Skip { rest } => {
                     let mut buffer = [0; 4096];
                     let len = at_most(buffer.len(), rest);
-                    Stage::Skip { rest: rest - ready!(read(&mut this.reader, cx, &mut buffer[..len]))? as u64 }
+                    AnnouncementStage::Skip {
+                        rest: rest - ready!(read(&mut this.reader, cx, &mut buffer[..len]))? as u64,
+                    }
                 }
             };
         }
@@ -203,7 +207,7 @@ mod tests {
         let (mut writer, reader) = tokio::io::duplex(piece);
         tokio::spawn(async move { writer.write_all(&stream).await });
         let mut passed = Vec::new();
-        let end = Filter::new(reader, gateway.clone()).read_to_end(&mut passed).await;
+        let end = AnnouncementFilter::new(reader, gateway.clone()).read_to_end(&mut passed).await;
         assert_eq!(end.unwrap_err().kind(), ErrorKind::UnexpectedEof);
         passed
     }

@@ -25,10 +25,10 @@ use tokio::time::timeout;
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
 use super::{Shared, cookie, stream};
-use crate::links::{Identity, Refusal, Role};
+use crate::links::{LinkIdentity, LinkRole, Refusal};
 
 /// The result of asking an address.
-enum Found {
+enum ProbeResult {
     /// A process that uses our protocol answered.
     Process(Box<Answer>),
     /// No process listens at the address.
@@ -41,7 +41,7 @@ enum Found {
 /// can tell. A node calls this before it opens its links, so that a copy does not disturb the cluster. It calls this
 /// again while no other node is linked, because at the start maybe no process could answer.
 pub async fn find_original(
-    identity: &Identity,
+    identity: &LinkIdentity,
     listen: SocketAddr,
     secret: Option<&str>,
     tls: Option<&Arc<Tls>>,
@@ -54,9 +54,9 @@ pub async fn find_original(
         questions.spawn(async move { (addr, ask(addr, tls.as_deref(), &hello).await) });
     }
     while let Some(answered) = questions.join_next().await {
-        let Ok((addr, Found::Process(answer))) = answered else { continue };
+        let Ok((addr, ProbeResult::Process(answer))) = answered else { continue };
         // A worker may speak only about itself. Otherwise, it could keep other nodes from starting.
-        let is_gossip = answer.hello.role == Role::Worker && answer.hello.node != identity.node;
+        let is_gossip = answer.hello.role == LinkRole::Worker && answer.hello.node != identity.node;
         if answer.hello.cluster_name != identity.cluster_name || is_gossip {
             continue;
         }
@@ -79,13 +79,14 @@ impl Shared {
     pub(super) async fn refuse_copy(&self, theirs: &Hello, from: SocketAddr) -> Option<Refusal> {
         let link = self.table.link(theirs.node)?;
         let old = link.peer;
-        if theirs.role == Role::Client || old.incarnation >= theirs.incarnation || old.addr == theirs.address(from) {
+        if theirs.role == LinkRole::Client || old.incarnation >= theirs.incarnation || old.addr == theirs.address(from)
+        {
             return None;
         }
         let is_alive = match self.find(old.addr).await {
-            Found::Process(answer) => is_run(&answer.hello, old.node, old.incarnation),
-            Found::Nobody => false,
-            Found::Unknown => !link.is_closed() && link.silent_for() < TIMEOUT,
+            ProbeResult::Process(answer) => is_run(&answer.hello, old.node, old.incarnation),
+            ProbeResult::Nobody => false,
+            ProbeResult::Unknown => !link.is_closed() && link.silent_for() < TIMEOUT,
         };
         is_alive.then_some(Refusal::RunsElsewhere { node: old.node, at: old.addr })
     }
@@ -94,23 +95,23 @@ impl Shared {
     /// process is the copy, unless other nodes have links to it: then they have given up the earlier one.
     pub(super) fn refuse_double(&self, theirs: &Hello, addr: SocketAddr) -> Refusal {
         let us = &self.table.identity;
-        let is_linked = self.table.peers().iter().any(|peer| peer.role == Role::Node);
+        let is_linked = self.table.peers().iter().any(|peer| peer.role == LinkRole::Node);
         if theirs.incarnation < us.incarnation && !is_linked {
             return Refusal::RunsElsewhere { node: us.node, at: addr };
         }
         Refusal::OldIncarnation { newer: theirs.incarnation.max(us.incarnation) }
     }
 
-    async fn find(&self, addr: SocketAddr) -> Found {
+    async fn find(&self, addr: SocketAddr) -> ProbeResult {
         if !self.may_dial(addr) {
-            return Found::Unknown;
+            return ProbeResult::Unknown;
         }
         ask(addr, self.tls.as_deref(), &self.hello()).await
     }
 }
 
 /// Asks which process is at an address, without making a link.
-async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> Found {
+async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> ProbeResult {
     let talk = async {
         let stream = partition::connect(addr).await?;
         stream::tune(&stream)?;
@@ -125,9 +126,9 @@ async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> Found {
         Ok::<_, std::io::Error>(answer)
     };
     match timeout(TIMEOUT, talk).await {
-        Ok(Ok(answer)) => Found::Process(Box::new(answer)),
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Found::Nobody,
-        Ok(Err(_)) | Err(_) => Found::Unknown,
+        Ok(Ok(answer)) => ProbeResult::Process(Box::new(answer)),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ProbeResult::Nobody,
+        Ok(Err(_)) | Err(_) => ProbeResult::Unknown,
     }
 }
 

@@ -15,7 +15,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use platform::partition;
-use security::{Grant, Newcomer};
+use security::{IssuedCredentials, Newcomer};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -37,7 +37,7 @@ pub struct CredentialsRequest {
     /// The hash of the join token, or `None` for a renewal.
     pub token: Option<[u8; 32]>,
     /// Receives the credentials, or the reason why there are none.
-    pub answer: oneshot::Sender<Result<Grant, CredentialsError>>,
+    pub answer: oneshot::Sender<Result<IssuedCredentials, CredentialsError>>,
 }
 
 /// The reason why a worker got no credentials.
@@ -113,7 +113,7 @@ pub async fn ask_for_credentials(
     addr: SocketAddr,
     name: &str,
     token: Option<[u8; 32]>,
-) -> Result<Grant, CredentialsError> {
+) -> Result<IssuedCredentials, CredentialsError> {
     let question = Question { cluster_name: newcomer.cluster().to_owned(), name: name.to_owned(), token };
     let ask = async {
         let mut stream = partition::connect(addr).await?;
@@ -125,7 +125,7 @@ pub async fn ask_for_credentials(
     };
     let no_answer = |why: String| CredentialsError::NoAnswer(format!("{addr}: {why}"));
     match timeout(TIMEOUT, ask).await {
-        Ok(Ok(Reply::Granted(text))) => Grant::parse(&text).map_err(|error| no_answer(error.to_string())),
+        Ok(Ok(Reply::Granted(text))) => IssuedCredentials::parse(&text).map_err(|error| no_answer(error.to_string())),
         Ok(Ok(Reply::Refused(why))) => Err(CredentialsError::Refused(why)),
         Ok(Ok(Reply::NoAnswer(why))) => Err(no_answer(why)),
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {

@@ -36,10 +36,10 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
 use super::{Shared, stream};
-use crate::links::{Closed, LinkEvent, LinkFault, Refusal, Role};
+use crate::links::{Closed, LinkEvent, LinkFault, LinkRole, Refusal};
 
 /// The result of one attempt.
-enum Outcome {
+enum DialOutcome {
     /// There is a link to the node at this address, or will be in a moment, or it is this node itself.
     Settled(NodeId),
     /// No process listens at this address, or there is no route to it. Try again.
@@ -52,7 +52,7 @@ enum Outcome {
     Foreign,
 }
 
-impl Outcome {
+impl DialOutcome {
     /// The outcome of a handshake in which one side refuses the other.
     const INVALID: Self = Self::Failed(LinkFault::Invalid);
 
@@ -66,7 +66,7 @@ impl Outcome {
 }
 
 /// The next action for a target.
-enum Need {
+enum DialAction {
     /// Wait until something changes.
     Rest,
     /// Dial, but first give the other node this time to dial.
@@ -86,14 +86,14 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     loop {
         changes.mark_unchanged();
         match need(&shared, addr, dialler) {
-            Need::Gone => return,
-            Need::Rest => {
+            DialAction::Gone => return,
+            DialAction::Rest => {
                 shared.note_dial(addr, None);
                 if changes.changed().await.is_err() {
                     return;
                 }
             }
-            Need::Dial(handicap) => {
+            DialAction::Dial(handicap) => {
                 // Dial again at once after a long link, and almost at once after a short one. If the last dial led to
                 // no link, the pause grows.
                 if dialled.elapsed() > CALM {
@@ -106,15 +106,15 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                 let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
                 wait(&shared, addr, handicap + pause, &mut changes).await;
                 // The other node may have dialled meanwhile.
-                if matches!(need(&shared, addr, dialler), Need::Dial(_)) {
+                if matches!(need(&shared, addr, dialler), DialAction::Dial(_)) {
                     let outcome = dial(&shared, addr).await;
                     shared.note_dial(addr, outcome.fault());
                     attempt += 1;
                     dialled = Instant::now();
-                    is_foreign = matches!(outcome, Outcome::Foreign);
-                    is_busy = matches!(outcome, Outcome::Busy);
-                    closed_since = matches!(outcome, Outcome::Closed(_)).then(|| closed_since.unwrap_or(dialled));
-                    if let Outcome::Settled(node) = outcome {
+                    is_foreign = matches!(outcome, DialOutcome::Foreign);
+                    is_busy = matches!(outcome, DialOutcome::Busy);
+                    closed_since = matches!(outcome, DialOutcome::Closed(_)).then(|| closed_since.unwrap_or(dialled));
+                    if let DialOutcome::Settled(node) = outcome {
                         shared.identified(addr, node);
                     }
                 }
@@ -123,23 +123,23 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     }
 }
 
-fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> Need {
+fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> DialAction {
     let (expected, found) = match shared.targets.lock().get(&addr) {
         Some(target) if target.dialler == dialler => (target.expected, target.found),
-        _ => return Need::Gone,
+        _ => return DialAction::Gone,
     };
     if shared.refuse_outside(addr) {
-        return Need::Rest;
+        return DialAction::Rest;
     }
     let us = &shared.table.identity;
     match expected.or(found) {
         // The other node may have nothing to send, and would then not notice the stall.
-        Some(node) if shared.table.link(node).is_some_and(|link| link.is_stalled()) => Need::Dial(Duration::ZERO),
-        Some(node) if node == us.node || shared.table.link(node).is_some() => Need::Rest,
-        Some(node) if expected.is_some() && us.role == Role::Node && us.node < node && !shared.lacks_log() => {
-            Need::Dial(HANDICAP)
+        Some(node) if shared.table.link(node).is_some_and(|link| link.is_stalled()) => DialAction::Dial(Duration::ZERO),
+        Some(node) if node == us.node || shared.table.link(node).is_some() => DialAction::Rest,
+        Some(node) if expected.is_some() && us.role == LinkRole::Node && us.node < node && !shared.lacks_log() => {
+            DialAction::Dial(HANDICAP)
         }
-        _ => Need::Dial(Duration::ZERO),
+        _ => DialAction::Dial(Duration::ZERO),
     }
 }
 
@@ -155,45 +155,47 @@ pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, cha
     let _ = timeout(pause, somebody).await;
 }
 
-async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> Outcome {
+async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
     let started = Instant::now();
     let deadline = started + hello::DEADLINE;
     let stream = match timeout_at(deadline, connect(addr)).await {
         Ok(Ok(stream)) => stream,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return Outcome::Closed(LinkFault::Refused),
-        Ok(Err(_)) => return Outcome::Closed(LinkFault::Unanswered),
-        Err(_) => return Outcome::Failed(LinkFault::Unanswered),
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => {
+            return DialOutcome::Closed(LinkFault::Refused);
+        }
+        Ok(Err(_)) => return DialOutcome::Closed(LinkFault::Unanswered),
+        Err(_) => return DialOutcome::Failed(LinkFault::Unanswered),
     };
     let outcome = timeout_at(deadline, shake_hands(shared, addr, stream, started)).await;
-    outcome.unwrap_or(Outcome::Failed(LinkFault::Handshake))
+    outcome.unwrap_or(DialOutcome::Failed(LinkFault::Handshake))
 }
 
-async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, started: Instant) -> Outcome {
+async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, started: Instant) -> DialOutcome {
     let ours = shared.hello();
     let (mut stream, answer) = match talk(shared, stream, &ours).await {
         Ok(talked) => talked,
         Err(error) => {
-            let Some(why) = hello::refusal(&error) else { return Outcome::Busy };
+            let Some(why) = hello::refusal(&error) else { return DialOutcome::Busy };
             shared.refused(addr, why);
-            return Outcome::INVALID;
+            return DialOutcome::INVALID;
         }
     };
     let theirs = answer.hello;
     if let Some(why) = stream.contradicts(&theirs) {
         shared.refused(addr, why);
-        return Outcome::INVALID;
+        return DialOutcome::INVALID;
     }
     // The refusal of a worker is not reported, because a node may stop for some reasons.
     let is_unwanted = answer.refusal.is_some() || shared.refuse_role(&theirs).is_some();
-    if theirs.role == Role::Worker && ours.role.is_node() && is_unwanted {
-        return Outcome::Foreign;
+    if theirs.role == LinkRole::Worker && ours.role.is_node() && is_unwanted {
+        return DialOutcome::Foreign;
     }
     if theirs.node == ours.node && theirs.incarnation == ours.incarnation {
-        return Outcome::Settled(theirs.node);
+        return DialOutcome::Settled(theirs.node);
     }
     if theirs.node == ours.node && theirs.cluster_name == ours.cluster_name {
         shared.refused(addr, shared.refuse_double(&theirs, addr));
-        return Outcome::INVALID;
+        return DialOutcome::INVALID;
     }
     // Our reason describes the other side. The reason in its answer describes us, so it comes second.
     let why = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs)).or(answer.refusal);
@@ -201,11 +203,11 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
     if let Some(why) = why {
         let is_foreign = matches!(why, Refusal::OtherCluster { .. });
         shared.refused(addr, why);
-        return if is_foreign { Outcome::Foreign } else { Outcome::INVALID };
+        return if is_foreign { DialOutcome::Foreign } else { DialOutcome::INVALID };
     }
     if let Some(why) = shared.refuse_copy(&theirs, addr).await {
         shared.refused(addr, why);
-        return Outcome::INVALID;
+        return DialOutcome::INVALID;
     }
     let node = theirs.node;
     // The decision is a few bytes on an idle stream, so no peer can make its write wait under this lock.
@@ -213,10 +215,10 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
     let old = shared.table.link(node).filter(|link| link.peer.incarnation >= theirs.incarnation);
     if old.as_ref().is_some_and(|old| old.peer.incarnation > theirs.incarnation || !old.is_stalled()) {
         let _ = hello::write(&mut stream, &Decision::Leave).await;
-        return Outcome::Settled(node);
+        return DialOutcome::Settled(node);
     }
     if hello::write(&mut stream, &Decision::Link).await.is_err() {
-        return Outcome::INVALID;
+        return DialOutcome::INVALID;
     }
     if let Some(stalled) = old {
         // If the very first connection has worked, the path was never down.
@@ -227,7 +229,7 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
         shared.table.close(&stalled, Closed::Stalled);
     }
     shared.begin(stream, addr, &ours, theirs, true);
-    Outcome::Settled(node)
+    DialOutcome::Settled(node)
 }
 
 /// Starts one connection after the other, without waiting for the earlier ones. The first result counts.
@@ -332,7 +334,7 @@ const CALM: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// The factor of the pause after [`Outcome::Busy`], for a node without the log.
+/// The factor of the pause after [`DialOutcome::Busy`], for a node without the log.
 const BUSY_FACTOR: u32 = 4;
 
 /// The first pause at an address where no process listens. Such an attempt costs only two packets.

@@ -21,7 +21,7 @@ use crate::links::{LinkEvent, Peer};
 
 /// The result of a connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answered {
+pub(super) enum DialEvidence {
     /// No process listens at the address.
     Refused,
     /// A process listens there, or there was no clear answer.
@@ -62,10 +62,10 @@ impl Suspects {
 }
 
 /// Connects once and returns the result.
-pub(super) async fn ask(addr: SocketAddr) -> Answered {
+pub(super) async fn ask(addr: SocketAddr) -> DialEvidence {
     match timeout(ASK_DEADLINE, partition::connect(addr)).await {
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => Answered::Refused,
-        _ => Answered::Otherwise,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => DialEvidence::Refused,
+        _ => DialEvidence::Otherwise,
     }
 }
 
@@ -90,7 +90,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
             if shared.table.link(peer.node).is_some() || shared.suspects.lock().of(peer.node) != Some(peer) {
                 return;
             }
-            if ask(peer.addr).await == Answered::Refused {
+            if ask(peer.addr).await == DialEvidence::Refused {
                 return conclude(&shared, peer);
             }
             sleep(Duration::from_millis(pause_ms)).await;

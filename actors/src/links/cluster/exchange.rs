@@ -36,7 +36,7 @@ use super::hello::{self, Answer, Hello};
 use super::hello_stream::HelloStream;
 use super::pool::Pool;
 use super::{FileQuestion, LogView, OutputQuestion, Shared, StoredQuestion, stream};
-use crate::links::{Refusal, Role};
+use crate::links::{LinkRole, Refusal};
 
 /// The exchange of logs, outputs and files with other nodes.
 #[derive(Clone)]
@@ -61,7 +61,7 @@ pub(super) trait Request: Sized + Send + Sync + 'static {
     const REUSES_CONNECTION: bool = true;
 
     /// Returns the roles that may send such requests to a process with the role `own`.
-    fn callers(own: Role) -> &'static [Role];
+    fn callers(own: LinkRole) -> &'static [LinkRole];
 
     /// Returns the first bytes of a connection for this request.
     fn magic(&self) -> [u8; 4];
@@ -232,7 +232,7 @@ pub(super) async fn connect(
 }
 
 /// Exchanges hellos with a caller. Returns its connection if it belongs to the cluster and has one of these roles.
-async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[Role]) -> io::Result<Option<Connection>> {
+async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[LinkRole]) -> io::Result<Option<Connection>> {
     let mut magic = [0; 4];
     stream.read_exact(&mut magic).await?;
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
@@ -243,7 +243,8 @@ async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[Role]) -> io::Re
     let refusal = untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie));
     let is_accepted = refusal.is_none();
     hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
-    let caller = Caller { node: theirs.node, incarnation: theirs.incarnation, is_member: theirs.role == Role::Node };
+    let caller =
+        Caller { node: theirs.node, incarnation: theirs.incarnation, is_member: theirs.role == LinkRole::Node };
     let long_requests = shared.exchanges.long_requests.clone();
     Ok(is_accepted.then_some(Connection { stream, magic, caller, long_requests, permit: None }))
 }

@@ -14,7 +14,7 @@ use crate::task_history::{HistoryReply, HistoryRequest};
 /// A question of one node to another. It may arrive twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileQuestion {
-    /// Sends a part of a file. The answer is `Taken`, or `Held` as soon as the node has the whole file.
+    /// Sends a part of a file. The answer is `Taken`, or `FileLocation` as soon as the node has the whole file.
     Put {
         /// The file.
         file: FileRef,
@@ -27,7 +27,7 @@ pub enum FileQuestion {
         /// At most [`PUT_MAX`] bytes.
         part: Bytes,
     },
-    /// Asks which of these files the node has. The answer is `Held`.
+    /// Asks which of these files the node has. The answer is `FileLocation`.
     Have {
         /// At most 100 files.
         files: Vec<FileRef>,
@@ -58,7 +58,7 @@ pub enum FileAnswer {
     /// The node has the part, and waits for the next one.
     Taken,
     /// The place of each file of the question.
-    Held(Vec<Held>),
+    Held(Vec<FileLocation>),
     /// A part of a file. It is empty at the end.
     Part(Bytes),
     /// The node has no such file.
@@ -121,7 +121,7 @@ pub enum Intent {
 
 /// The place at which a node has found a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Held {
+pub enum FileLocation {
     /// Nowhere.
     No,
     /// On its disk.

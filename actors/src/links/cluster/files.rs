@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use super::exchange::{Caller, Connection, MESSAGE_MAX, Output, Request, TIMEOUT};
 use super::file_messages::{FileAnswer, FileKind, FileQuestion};
 use super::hello_stream::long_frame;
-use crate::links::Role;
+use crate::links::LinkRole;
 
 impl Output {
     /// Answers questions about files with this function. Only the first call counts.
@@ -42,8 +42,8 @@ impl Output {
 impl Request for FileQuestion {
     type Response = FileAnswer;
 
-    fn callers(_: Role) -> &'static [Role] {
-        &[Role::Node, Role::Worker]
+    fn callers(_: LinkRole) -> &'static [LinkRole] {
+        &[LinkRole::Node, LinkRole::Worker]
     }
 
     fn magic(&self) -> [u8; 4] {

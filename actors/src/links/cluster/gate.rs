@@ -16,7 +16,7 @@ use super::credentials::CredentialsRequest;
 use super::hello::Hello;
 use super::{ClusterLinks, Shared};
 use crate::links::link::Link;
-use crate::links::{Closed, Refusal, Role};
+use crate::links::{Closed, LinkRole, Refusal};
 
 /// The knowledge of a member about workers that have joined with a token.
 #[derive(Debug)]
@@ -53,9 +53,12 @@ impl Shared {
     /// Returns the reason why processes with the roles of this one and of the other one have no link, if there is one.
     pub(super) fn refuse_role(&self, theirs: &Hello) -> Option<Refusal> {
         match (self.table.identity.role, theirs.role) {
-            (Role::Node, Role::Worker) => self.refuse_worker(theirs.node),
-            (Role::Worker, Role::Worker | Role::Client) | (Role::Client, Role::Worker) => Some(Refusal::MembersOnly),
-            (Role::Worker, Role::Node) | (Role::Node | Role::Client, Role::Node | Role::Client) => None,
+            (LinkRole::Node, LinkRole::Worker) => self.refuse_worker(theirs.node),
+            (LinkRole::Worker, LinkRole::Worker | LinkRole::Client) | (LinkRole::Client, LinkRole::Worker) => {
+                Some(Refusal::MembersOnly)
+            }
+            (LinkRole::Worker, LinkRole::Node)
+            | (LinkRole::Node | LinkRole::Client, LinkRole::Node | LinkRole::Client) => None,
         }
     }
 
@@ -76,10 +79,10 @@ impl Shared {
 
     /// Closes those of these links whose workers may not have one any more.
     pub(super) fn end_removed(&self, links: &[Arc<Link>]) {
-        if self.table.identity.role != Role::Node {
+        if self.table.identity.role != LinkRole::Node {
             return;
         }
-        for link in links.iter().filter(|link| link.peer.role == Role::Worker) {
+        for link in links.iter().filter(|link| link.peer.role == LinkRole::Worker) {
             if let Some(why) = self.refuse_worker(link.peer.node) {
                 tracing::info!(peer = %link.peer.node, %why, "the link to a worker ends");
                 self.table.close(link, Closed::BySelf);

@@ -18,16 +18,16 @@ use protocol::{Incarnation, NodeId};
 use ractor::message::{BoxedDowncastErr, SerializedMessage};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SpawnErr};
 
-use super::stream::{Ending, Guard};
+use super::stream::{StreamEnd, StreamGuard};
 use crate::links::link::Wire;
-use crate::links::table::Table;
+use crate::links::table::LinkTable;
 
 /// One encoded envelope for a gateway.
-pub(super) struct Frame(Vec<u8>);
+pub(super) struct GatewayFrame(Vec<u8>);
 
 /// The actor that all peers of this process write to.
 pub(super) struct LinkGateway {
-    table: Arc<Table>,
+    table: Arc<LinkTable>,
 }
 
 /// The gateway at the other end of one link.
@@ -42,12 +42,12 @@ pub(super) struct PeerGateway {
 /// The connection of a link.
 pub(super) struct GatewayWire {
     pub(super) peer: Arc<PeerGateway>,
-    pub(super) guard: Arc<Guard>,
+    pub(super) guard: Arc<StreamGuard>,
 }
 
 impl LinkGateway {
     /// Starts the gateway, which ends with its supervisor.
-    pub(super) async fn spawn(table: Arc<Table>, supervisor: ActorCell) -> Result<ActorCell, SpawnErr> {
+    pub(super) async fn spawn(table: Arc<LinkTable>, supervisor: ActorCell) -> Result<ActorCell, SpawnErr> {
         Ok(Actor::spawn_linked(None, Self { table }, (), supervisor).await?.0.get_cell())
     }
 }
@@ -97,7 +97,7 @@ impl Wire for GatewayWire {
     }
 
     fn cut(&self) {
-        self.guard.end(Ending::Cut);
+        self.guard.end(StreamEnd::Cut);
     }
 
     fn silent_for(&self) -> Duration {
@@ -109,7 +109,7 @@ impl Wire for GatewayWire {
     }
 }
 
-impl ractor::Message for Frame {
+impl ractor::Message for GatewayFrame {
     fn serializable() -> bool {
         true
     }
@@ -128,15 +128,20 @@ impl ractor::Message for Frame {
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for LinkGateway {
-    type Msg = Frame;
+    type Msg = GatewayFrame;
     type State = ();
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<Frame>, _: ()) -> Result<(), ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<GatewayFrame>, _: ()) -> Result<(), ActorProcessingErr> {
         Ok(())
     }
 
-    async fn handle(&self, _: ActorRef<Frame>, frame: Frame, _: &mut ()) -> Result<(), ActorProcessingErr> {
+    async fn handle(
+        &self,
+        _: ActorRef<GatewayFrame>,
+        frame: GatewayFrame,
+        _: &mut (),
+    ) -> Result<(), ActorProcessingErr> {
         self.table.receive(&frame.0);
         Ok(())
     }

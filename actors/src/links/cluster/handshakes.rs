@@ -25,33 +25,33 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// The pending connections of one listener.
 pub(super) struct Handshakes {
     /// The connections, oldest first.
-    pending: Vec<Pending>,
+    pending: Vec<PendingHandshakes>,
     capacity: usize,
-    of_targets: Queue,
-    of_others: Queue,
+    of_targets: HandshakeQueue,
+    of_others: HandshakeQueue,
 }
 
 /// The earliest time of the next handshake. Callers get the lock in the order of their arrival.
-type Queue = Arc<Mutex<Instant>>;
+type HandshakeQueue = Arc<Mutex<Instant>>;
 
-struct Pending {
+struct PendingHandshakes {
     /// Shared by the connections of one address, so its reference count is their number.
-    source: Arc<Source>,
+    source: Arc<HandshakeSource>,
     is_target: bool,
     has_begun: Arc<AtomicBool>,
     task: AbortHandle,
 }
 
-struct Source {
+struct HandshakeSource {
     ip: IpAddr,
     /// Held by the one connection of this address that is in a queue.
     head: Arc<Mutex<()>>,
 }
 
 /// The place of one connection among the waiting ones.
-pub(super) struct Turn {
+pub(super) struct HandshakeTurn {
     head: Arc<Mutex<()>>,
-    queue: Queue,
+    queue: HandshakeQueue,
     has_begun: Arc<AtomicBool>,
 }
 
@@ -65,16 +65,21 @@ impl Handshakes {
     }
 
     /// Adds a connection, whose task `spawn` starts. Returns true if a connection was closed because there are too many.
-    pub(super) fn add(&mut self, ip: IpAddr, is_target: bool, spawn: impl FnOnce(Turn) -> AbortHandle) -> bool {
+    pub(super) fn add(
+        &mut self,
+        ip: IpAddr,
+        is_target: bool,
+        spawn: impl FnOnce(HandshakeTurn) -> AbortHandle,
+    ) -> bool {
         self.pending.retain(|pending| !pending.task.is_finished());
         let source = match self.pending.iter().find(|pending| pending.source.ip == ip) {
             Some(same) => same.source.clone(),
-            None => Arc::new(Source { ip, head: Arc::default() }),
+            None => Arc::new(HandshakeSource { ip, head: Arc::default() }),
         };
         let queue = Arc::clone(if is_target { &self.of_targets } else { &self.of_others });
         let has_begun = Arc::new(AtomicBool::new(false));
-        let task = spawn(Turn { head: source.head.clone(), queue, has_begun: has_begun.clone() });
-        self.pending.push(Pending { source, is_target, has_begun, task });
+        let task = spawn(HandshakeTurn { head: source.head.clone(), queue, has_begun: has_begun.clone() });
+        self.pending.push(PendingHandshakes { source, is_target, has_begun, task });
         let Some(victim) = self.victim() else { return false };
         self.pending.remove(victim).task.abort();
         true
@@ -99,13 +104,13 @@ impl Handshakes {
     }
 }
 
-impl Pending {
+impl PendingHandshakes {
     fn has_begun(&self) -> bool {
         self.has_begun.load(Ordering::Relaxed)
     }
 }
 
-impl Turn {
+impl HandshakeTurn {
     /// Waits until the handshake may begin. Returns false if that takes too long.
     pub(super) async fn wait(self) -> bool {
         let turn = async {
@@ -142,7 +147,7 @@ mod tests {
         IpAddr::from([192, 0, 2, last])
     }
 
-    fn call(handshakes: &mut Handshakes, from: u8, is_target: bool) -> Turn {
+    fn call(handshakes: &mut Handshakes, from: u8, is_target: bool) -> HandshakeTurn {
         let mut given = None;
         handshakes.add(ip(from), is_target, |turn| {
             given = Some(turn);

@@ -18,14 +18,14 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use protocol::{ClusterId, Incarnation, NodeId, wire};
-use security::Name;
+use security::CertificateName;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::hello_stream::HelloStream;
 use crate::links::table::are_compatible;
-use crate::links::{Identity, Refusal, Role};
+use crate::links::{LinkIdentity, LinkRole, Refusal};
 
 /// The identity of one side.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -41,7 +41,7 @@ pub(super) struct Hello {
     /// Its incarnation.
     pub incarnation: Incarnation,
     /// Node or client.
-    pub role: Role,
+    pub role: LinkRole,
     /// The address at which it listens. If the IP is unspecified, the source address of the stream is used.
     pub addr: SocketAddr,
     /// The random part of its gateway's name. It differs in every process, so a gateway is never confused with another
@@ -73,8 +73,8 @@ pub(super) enum Decision {
 
 impl Hello {
     /// Creates the hello of a process that listens at `addr`, with a new random number for the link.
-    pub(super) fn new(identity: &Identity, addr: SocketAddr, gateway: u64, cookie: &str) -> Self {
-        let Identity { cluster_name, cluster, node, incarnation, role } = identity.clone();
+    pub(super) fn new(identity: &LinkIdentity, addr: SocketAddr, gateway: u64, cookie: &str) -> Self {
+        let LinkIdentity { cluster_name, cluster, node, incarnation, role } = identity.clone();
         let link = rand::random();
         let proof = proof(cookie, node, link);
         Self { version: VERSION, cluster_name, cluster, node, incarnation, role, addr, gateway, link, proof }
@@ -83,16 +83,16 @@ impl Hello {
     /// Returns the address of the sender, if its hello came from `from`.
     pub(super) fn address(&self, from: SocketAddr) -> SocketAddr {
         match self.role {
-            Role::Client => from,
-            Role::Node | Role::Worker if self.addr.ip().is_unspecified() => {
+            LinkRole::Client => from,
+            LinkRole::Node | LinkRole::Worker if self.addr.ip().is_unspecified() => {
                 SocketAddr::new(from.ip(), self.addr.port())
             }
-            Role::Node | Role::Worker => self.addr,
+            LinkRole::Node | LinkRole::Worker => self.addr,
         }
     }
 
     /// Returns the name that the certificate of the sender must have.
-    pub(super) fn name(&self) -> Name {
+    pub(super) fn name(&self) -> CertificateName {
         name(&self.cluster_name, self.node, self.role)
     }
 
@@ -123,13 +123,13 @@ impl Hello {
 }
 
 /// Returns the name of a process in its certificate.
-pub(super) fn name(cluster: &str, node: NodeId, role: Role) -> Name {
+pub(super) fn name(cluster: &str, node: NodeId, role: LinkRole) -> CertificateName {
     let role = match role {
-        Role::Node => "member",
-        Role::Client => "client",
-        Role::Worker => "worker",
+        LinkRole::Node => "member",
+        LinkRole::Client => "client",
+        LinkRole::Worker => "worker",
     };
-    Name::new(cluster, node, role)
+    CertificateName::new(cluster, node, role)
 }
 
 /// Returns a hash that shows that a node was started with the same name and secret. It keeps a wrongly configured node

@@ -8,7 +8,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
-use platform::partition::Gate;
+use platform::partition::PartitionGate;
 use protocol::wire;
 use ractor_cluster::NetworkStream;
 use security::{Newcomer, Tls};
@@ -18,10 +18,10 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Bu
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 
-use super::announcements::Filter;
+use super::announcements::AnnouncementFilter;
 use super::gateway::PeerGateway;
 use super::hello::Hello;
-use super::stream::{Ending, Guard, Reader, Writer};
+use super::stream::{StreamEnd, StreamGuard, StreamReader, StreamWriter};
 use crate::links::Refusal;
 
 /// A stream that is not a link yet.
@@ -32,18 +32,18 @@ pub(super) enum HelloStream {
 
 /// An encrypted stream. The guard is below TLS, and already in use.
 pub(super) struct Secure {
-    tls: security::Stream<Guarded>,
-    guard: Arc<Guard>,
-    ended: mpsc::Receiver<Ending>,
+    tls: security::Stream<GuardedStream>,
+    guard: Arc<StreamGuard>,
+    ended: mpsc::Receiver<StreamEnd>,
 }
 
-type Guarded = Join<BufReader<Reader>, Writer>;
+type GuardedStream = Join<BufReader<StreamReader>, StreamWriter>;
 
 /// The parts of a stream that has become a link.
 pub(super) struct LinkStream {
-    pub guard: Arc<Guard>,
+    pub guard: Arc<StreamGuard>,
     /// Gets the reason why the stream ended, once.
-    pub ended: mpsc::Receiver<Ending>,
+    pub ended: mpsc::Receiver<StreamEnd>,
     /// The halves for ractor_cluster.
     pub halves: NetworkStream,
 }
@@ -75,11 +75,11 @@ impl HelloStream {
         Self::secure(stream, |stream| newcomer.connect(stream)).await
     }
 
-    async fn secure<F>(stream: TcpStream, handshake: impl FnOnce(Guarded) -> F) -> io::Result<Self>
+    async fn secure<F>(stream: TcpStream, handshake: impl FnOnce(GuardedStream) -> F) -> io::Result<Self>
     where
-        F: Future<Output = io::Result<security::Stream<Guarded>>>,
+        F: Future<Output = io::Result<security::Stream<GuardedStream>>>,
     {
-        let (guard, reader, writer, mut ended) = Guard::new(stream);
+        let (guard, reader, writer, mut ended) = StreamGuard::new(stream);
         // TLS reads little at once, so a buffer saves system calls.
         let stream = tokio::io::join(BufReader::with_capacity(READ_BUFFER, reader), writer);
         let tls = or_end(&mut ended, handshake(stream)).await?;
@@ -90,7 +90,7 @@ impl HelloStream {
         match self {
             Self::Plain(stream) => {
                 stream.read_exact(bytes).await?;
-                Gate::of(stream).opened().await;
+                PartitionGate::of(stream).opened().await;
                 Ok(())
             }
             Self::Secure(secure) => or_end(&mut secure.ended, secure.tls.read_exact(bytes)).await.map(drop),
@@ -100,7 +100,7 @@ impl HelloStream {
     pub(super) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             Self::Plain(stream) => {
-                Gate::of(stream).opened().await;
+                PartitionGate::of(stream).opened().await;
                 stream.write_all(bytes).await
             }
             Self::Secure(secure) => {
@@ -169,14 +169,14 @@ impl HelloStream {
     pub(super) fn into_link(self, peer: Arc<PeerGateway>) -> LinkStream {
         match self {
             Self::Plain(stream) => {
-                let (guard, reader, writer, ended) = Guard::new(stream);
+                let (guard, reader, writer, ended) = StreamGuard::new(stream);
                 let reader = BufReader::with_capacity(READ_BUFFER, reader);
-                LinkStream { guard, ended, halves: halves(Filter::new(reader, peer), writer) }
+                LinkStream { guard, ended, halves: halves(AnnouncementFilter::new(reader, peer), writer) }
             }
             Self::Secure(secure) => {
                 let Secure { tls, guard, ended } = *secure;
                 let (reader, writer) = tokio::io::split(tls);
-                LinkStream { guard, ended, halves: halves(Filter::new(reader, peer), writer) }
+                LinkStream { guard, ended, halves: halves(AnnouncementFilter::new(reader, peer), writer) }
             }
         }
     }
@@ -199,7 +199,7 @@ fn halves(
 
 /// Does some work on a guarded stream. The guard does not report the end of the stream to its reader, so this function
 /// waits for the end as well.
-async fn or_end<T>(ended: &mut mpsc::Receiver<Ending>, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn or_end<T>(ended: &mut mpsc::Receiver<StreamEnd>, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::select! {
         // Data that arrived before the end still counts.
         biased;

@@ -19,10 +19,10 @@ use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::Shared;
-use super::evidence::{self, Answered};
+use super::evidence::{self, DialEvidence};
 use super::gateway::PeerGateway;
-use super::session::{Opening, Session};
-use super::stream::{Ending, Guard, Progress};
+use super::session::{LinkSession, SessionArguments};
+use super::stream::{StreamCounters, StreamEnd, StreamGuard};
 use crate::links::link::Link;
 use crate::links::packet_loss::SAMPLE_INTERVAL;
 use crate::links::{Closed, Peer};
@@ -31,25 +31,25 @@ use crate::links::{Closed, Peer};
 pub(super) struct LinkMonitor {
     pub shared: Arc<Shared>,
     pub link: Arc<Link>,
-    pub guard: Arc<Guard>,
-    pub ended: mpsc::Receiver<Ending>,
+    pub guard: Arc<StreamGuard>,
+    pub ended: mpsc::Receiver<StreamEnd>,
     pub is_dialled_by_us: bool,
     pub peers_gateway: Arc<PeerGateway>,
 }
 
 /// Age, silence and write stall of one link, counted in checks. There is one check every 500 ms ([`LOOK`]).
 #[derive(Default)]
-struct Watch {
+struct LinkCounters {
     age: u32,
     silent: u32,
     stalled: u32,
-    last: Option<Progress>,
+    last: Option<StreamCounters>,
 }
 
 impl LinkMonitor {
     /// Opens the session, watches the link until it ends, and cleans up.
     pub(super) async fn run(mut self, stream: NetworkStream) {
-        let opening = Opening {
+        let opening = SessionArguments {
             link: &self.link,
             guard: &self.guard,
             fatal: self.shared.fatal.clone(),
@@ -59,7 +59,7 @@ impl LinkMonitor {
             cookie: &self.shared.cookie,
             is_dialled_by_us: self.is_dialled_by_us,
         };
-        let session = Session::open(opening, stream).await;
+        let session = LinkSession::open(opening, stream).await;
         let why = match &session {
             Ok(_) => self.watch().await,
             Err(error) => {
@@ -81,7 +81,7 @@ impl LinkMonitor {
     async fn watch(&mut self) -> Closed {
         let mut looks = interval(LOOK);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut watch = Watch::default();
+        let mut watch = LinkCounters::default();
         let (link, mut frames) = (self.link.clone(), 0);
         let nudges = nudge(&link);
         tokio::pin!(nudges);
@@ -92,11 +92,11 @@ impl LinkMonitor {
                 () = &mut nudges => unreachable!("it never ends"),
                 () = &mut samples => unreachable!("it never ends"),
                 ending = self.ended.recv() => return match ending {
-                    Some(Ending::ByPeer) => Closed::ByPeer,
-                    Some(Ending::Stalled) => Closed::Stalled,
-                    Some(Ending::Session) => Closed::Violation,
+                    Some(StreamEnd::ByPeer) => Closed::ByPeer,
+                    Some(StreamEnd::Stalled) => Closed::Stalled,
+                    Some(StreamEnd::Session) => Closed::Violation,
                     // The code that cut the stream has closed the link and reported the reason.
-                    Some(Ending::Cut) | None => Closed::BySelf,
+                    Some(StreamEnd::Cut) | None => Closed::BySelf,
                 },
                 _ = looks.tick() => {
                     if let Some(why) = watch.look(self.guard.progress(), self.link.is_up()) {
@@ -132,7 +132,7 @@ impl LinkMonitor {
         }
         self.shared.changed();
         if self.link.ended_by() == Some(Closed::ByPeer) && peer.role.is_node() {
-            evidence::gather(&self.shared, peer, answered == Some(Answered::Refused));
+            evidence::gather(&self.shared, peer, answered == Some(DialEvidence::Refused));
         }
     }
 
@@ -145,7 +145,7 @@ impl LinkMonitor {
 }
 
 /// Counts the packets that a link to a node sends and loses.
-async fn sample_loss(shared: Arc<Shared>, guard: Arc<Guard>, peer: Peer) {
+async fn sample_loss(shared: Arc<Shared>, guard: Arc<StreamGuard>, peer: Peer) {
     let (mut sent_before, mut lost_before) = (0, 0);
     loop {
         sleep(SAMPLE_INTERVAL).await;
@@ -179,8 +179,8 @@ async fn nudge(link: &Link) {
     }
 }
 
-impl Watch {
-    fn look(&mut self, now: Progress, is_up: bool) -> Option<Closed> {
+impl LinkCounters {
+    fn look(&mut self, now: StreamCounters, is_up: bool) -> Option<Closed> {
         let before = self.last.replace(now).unwrap_or(now);
         self.age += 1;
         self.silent = if now.reads == before.reads { self.silent + 1 } else { 0 };
@@ -222,33 +222,33 @@ const GRACE: Duration = Duration::from_millis(2);
 mod tests {
     use super::*;
 
-    fn progress(reads: u64, writes: u64, is_writing: bool) -> Progress {
-        Progress { reads, writes, is_writing }
+    fn progress(reads: u64, writes: u64, is_writing: bool) -> StreamCounters {
+        StreamCounters { reads, writes, is_writing }
     }
 
     #[test]
     fn a_link_that_speaks_now_and_then_lives() {
-        let mut watch = Watch::default();
+        let mut watch = LinkCounters::default();
         assert!((0..1000).all(|look| watch.look(progress(look / 15, 0, false), true).is_none()));
     }
 
     #[test]
     fn a_silent_link_is_idle_after_ten_seconds() {
-        let mut watch = Watch::default();
+        let mut watch = LinkCounters::default();
         let first = (1..).find_map(|look| watch.look(progress(7, look, false), true).map(|why| (look, why)));
         assert_eq!(first, Some((21, Closed::Idle)));
     }
 
     #[test]
     fn a_write_without_progress_stalls_even_if_the_peer_speaks() {
-        let mut watch = Watch::default();
+        let mut watch = LinkCounters::default();
         let first = (1..).find_map(|look| watch.look(progress(look, 7, true), true).map(|why| (look, why)));
         assert_eq!(first, Some((21, Closed::Stalled)));
     }
 
     #[test]
     fn a_session_that_never_becomes_ready_is_given_up() {
-        let mut watch = Watch::default();
+        let mut watch = LinkCounters::default();
         let first = (1..).find_map(|look| watch.look(progress(look, look, false), false));
         assert_eq!(first, Some(Closed::Violation));
     }

@@ -24,7 +24,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::{ClusterId, NodeId};
 use ractor::{ActorCell, ActorRef};
-use security::{Keyring, Name, Tls, Warnings, audit, unix_time};
+use security::{CertificateName, Keyring, Tls, Warnings, audit, unix_time};
 use sha2::{Digest, Sha256};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -35,7 +35,7 @@ pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_creden
 use self::exchange::Exchanges;
 pub use self::exchange::{Caller, Output};
 pub use self::file_messages::{
-    Backlog, Chore, FileAnswer, FileId, FileKind, FileQuestion, FileRef, Held, Intent, PUT_MAX,
+    Backlog, Chore, FileAnswer, FileId, FileKind, FileLocation, FileQuestion, FileRef, Intent, PUT_MAX,
 };
 pub use self::gate::JoinGate;
 use self::gateway::{GatewayWire, LinkGateway, PeerGateway, gateway_name};
@@ -44,12 +44,14 @@ use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
 pub use self::output::{LogView, OutputPart, OutputQuestion};
 pub use self::stored::{StoredAnswer, StoredQuestion, Stream};
-use super::failures::{Failures, LinkFault, Troubles};
-use super::packet_loss::Losses;
-use super::table::{Newcomer, Table, next_generation};
-use super::{Class, Closed, Counts, Identity, Inbox, Links, Peer, Refusal, Role, SendError, Target};
+use super::failures::{LinkFailures, LinkFault, Troubles};
+use super::packet_loss::PacketLosses;
+use super::table::{LinkTable, NewPeer, next_generation};
+use super::{
+    Closed, DialTarget, DropCounts, Inbox, LinkIdentity, LinkRole, Links, MessageClass, Peer, Refusal, SendError,
+};
 use crate::fatal::Fatal;
-use crate::supervisor::{Stopping, Supervisor};
+use crate::supervisor::{ShutdownFlag, Supervisor};
 
 mod accept;
 mod announcements;
@@ -83,7 +85,7 @@ mod tls_tests;
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The identity of this process.
-    pub identity: Identity,
+    pub identity: LinkIdentity,
     /// The address to listen at. Port 0 picks a free port. Ignored by a client.
     pub listen: SocketAddr,
     /// The address that other nodes dial, if it is not the one to listen at.
@@ -122,14 +124,14 @@ pub enum StartError {
 pub struct ClusterLinks {
     shared: Arc<Shared>,
     /// The parent of the gateway. Without the gateway, the links would stay up and deliver nothing.
-    supervisor: ActorRef<Stopping>,
+    supervisor: ActorRef<ShutdownFlag>,
     /// Time for which a shutdown waits until the peers have received everything.
     leave_timeout: Duration,
 }
 
 /// The data that the tasks of the links share.
 struct Shared {
-    table: Arc<Table>,
+    table: Arc<LinkTable>,
     address: SocketAddr,
     /// The random part of this gateway's name.
     gateway: u64,
@@ -146,8 +148,8 @@ struct Shared {
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
     suspects: Mutex<evidence::Suspects>,
-    failures: Mutex<Failures>,
-    losses: Mutex<Losses>,
+    failures: Mutex<LinkFailures>,
+    losses: Mutex<PacketLosses>,
     /// Counts the changes that may give the diallers something to do.
     changes: watch::Sender<u64>,
     /// Stops accepting, dialling and the search for evidence.
@@ -176,15 +178,15 @@ struct TargetState {
 
 /// Returns the encryption for the links of a process. Its certificate names the process.
 #[must_use]
-pub fn encryption(keyring: Arc<Keyring>, identity: &Identity) -> Arc<Tls> {
+pub fn encryption(keyring: Arc<Keyring>, identity: &LinkIdentity) -> Arc<Tls> {
     let name = hello::name(&identity.cluster_name, identity.node, identity.role);
     Arc::new(Tls::new(keyring, name, unix_time))
 }
 
 /// Returns the name that the certificate of a worker must have.
 #[must_use]
-pub fn worker_name(cluster: &str, node: NodeId) -> Name {
-    hello::name(cluster, node, Role::Worker)
+pub fn worker_name(cluster: &str, node: NodeId) -> CertificateName {
+    hello::name(cluster, node, LinkRole::Worker)
 }
 
 /// Starts the links of this process on the current runtime.
@@ -205,7 +207,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     };
     let cookie = cookie(&identity.cluster_name, secret.as_deref());
     let node = identity.node;
-    let (table, inbox) = Table::new(identity);
+    let (table, inbox) = LinkTable::new(identity);
     let fatal = Fatal::default();
     let supervisor = Supervisor::start("links", node, fatal.clone()).await;
     let gateway_actor = LinkGateway::spawn(table.clone(), supervisor.get_cell()).await;
@@ -251,11 +253,11 @@ impl ClusterLinks {
 }
 
 impl Links for ClusterLinks {
-    fn send(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    fn send(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         self.shared.table.send(to, class, body)
     }
 
-    fn gather(&self, to: NodeId, class: Class, body: Bytes) -> Result<(), SendError> {
+    fn gather(&self, to: NodeId, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         self.shared.table.gather(to, class, body)
     }
 
@@ -263,7 +265,7 @@ impl Links for ClusterLinks {
         self.shared.table.flush();
     }
 
-    fn set_targets(&self, targets: Vec<Target>) {
+    fn set_targets(&self, targets: Vec<DialTarget>) {
         let mut states = self.shared.targets.lock();
         let wanted: BTreeMap<SocketAddr, Option<NodeId>> =
             targets.iter().map(|target| (target.addr, target.node)).collect();
@@ -319,7 +321,7 @@ impl Links for ClusterLinks {
         self.shared.address
     }
 
-    fn counts(&self) -> Counts {
+    fn counts(&self) -> DropCounts {
         self.shared.table.common.counters.read()
     }
 
@@ -368,7 +370,7 @@ impl Shared {
         let LinkStream { guard, ended, halves } = stream.into_link(peers_gateway.clone());
         let generation = next_generation();
         let wire = GatewayWire { peer: peers_gateway.clone(), guard: guard.clone() };
-        let newcomer = Newcomer { node, incarnation, role, addr, name: ours.link, peers_name };
+        let newcomer = NewPeer { node, incarnation, role, addr, name: ours.link, peers_name };
         let dialler = if is_dialled_by_us { ours.node } else { node };
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
         self.suspects.lock().forget(node);
@@ -396,7 +398,7 @@ impl Shared {
 
     /// Logs the reason why a caller got no link, once for each address and reason.
     fn turned_away(&self, from: SocketAddr, why: String) {
-        audit::record(&audit::Event::CallerRefused { address: from.to_string(), reason: why.clone() });
+        audit::record(&audit::AuditEvent::CallerRefused { address: from.to_string(), reason: why.clone() });
         let mut warnings = self.turned_away.lock();
         if warnings.is_new(std::time::Instant::now(), from.ip(), &why) {
             tracing::warn!(%from, %why, "no link with a caller");
@@ -412,8 +414,8 @@ impl Shared {
     }
 }
 
-fn listener(role: Role, listen: SocketAddr, may_leave: bool) -> Result<Option<TcpListener>, StartError> {
-    if role == Role::Client {
+fn listener(role: LinkRole, listen: SocketAddr, may_leave: bool) -> Result<Option<TcpListener>, StartError> {
+    if role == LinkRole::Client {
         return Ok(None);
     }
     if !may_leave && !listen.ip().is_loopback() {

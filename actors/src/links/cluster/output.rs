@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::exchange::{Connection, Output, Request};
 use super::{Stream, hello};
-use crate::links::Role;
+use crate::links::LinkRole;
 
 /// A request for the next part of an attempt's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,8 +100,8 @@ impl Request for (OutputQuestion, LogView) {
 
     const REUSES_CONNECTION: bool = false;
 
-    fn callers(_: Role) -> &'static [Role] {
-        &[Role::Node]
+    fn callers(_: LinkRole) -> &'static [LinkRole] {
+        &[LinkRole::Node]
     }
 
     fn magic(&self) -> [u8; 4] {

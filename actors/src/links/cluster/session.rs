@@ -26,20 +26,20 @@ use ractor_cluster::{NetworkStream, NodeServerMessage, NodeSession, NodeSessionM
 use tokio::sync::Notify;
 
 use super::gateway::{self, PeerGateway};
-use super::stream::{Ending, Guard};
+use super::stream::{StreamEnd, StreamGuard};
 use crate::fatal::Fatal;
 use crate::links::link::Link;
 
 /// A running session.
-pub(super) struct Session {
+pub(super) struct LinkSession {
     session: ActorRef<NodeSessionMessage>,
     registrar: ActorRef<NodeServerMessage>,
 }
 
 /// The arguments for opening a session.
-pub(super) struct Opening<'a> {
+pub(super) struct SessionArguments<'a> {
     pub link: &'a Arc<Link>,
-    pub guard: &'a Arc<Guard>,
+    pub guard: &'a Arc<StreamGuard>,
     pub fatal: Fatal,
     pub our_gateway: ActorCell,
     pub our_name: String,
@@ -62,7 +62,7 @@ struct PrivateSession {
 /// Takes the place of a `NodeServer` for one session: answers its questions and notices its end.
 struct Registrar {
     authenticated: Arc<Notify>,
-    guard: Arc<Guard>,
+    guard: Arc<StreamGuard>,
     peer: Arc<PeerGateway>,
 }
 
@@ -76,13 +76,13 @@ enum Handshake {
     },
 }
 
-type Outcome<T = ()> = Result<T, ActorProcessingErr>;
+type SessionOutcome<T = ()> = Result<T, ActorProcessingErr>;
 
 type SessionState = <NodeSession as Actor>::State;
 
-impl Session {
-    pub(super) async fn open(opening: Opening<'_>, stream: NetworkStream) -> Result<Self, SpawnErr> {
-        let Opening { link, guard, fatal, our_gateway, our_name, peer, cookie, is_dialled_by_us } = opening;
+impl LinkSession {
+    pub(super) async fn open(opening: SessionArguments<'_>, stream: NetworkStream) -> Result<Self, SpawnErr> {
+        let SessionArguments { link, guard, fatal, our_gateway, our_name, peer, cookie, is_dialled_by_us } = opening;
         let (authenticated, link, peer) = (Arc::new(Notify::new()), link.clone(), peer.clone());
         let registrar = Registrar { authenticated: authenticated.clone(), guard: guard.clone(), peer: peer.clone() };
         let (registrar, _) = Actor::spawn(None, registrar, ()).await?;
@@ -108,7 +108,11 @@ impl Session {
 
 impl PrivateSession {
     /// Has the session tell its peer about the gateway, with the events by which ractor reports new actors and groups.
-    async fn announce_gateway(&self, myself: &ActorRef<NodeSessionMessage>, state: &mut SessionState) -> Outcome {
+    async fn announce_gateway(
+        &self,
+        myself: &ActorRef<NodeSessionMessage>,
+        state: &mut SessionState,
+    ) -> SessionOutcome {
         let spawn = SupervisionEvent::PidLifecycleEvent(PidLifecycleEvent::Spawn(self.our_gateway.clone()));
         self.inner.handle_supervisor_evt(myself.clone(), spawn, state).await?;
         for group in gateway::groups(&self.our_name) {
@@ -138,15 +142,20 @@ impl Actor for PrivateSession {
     type State = SessionState;
     type Arguments = NetworkStream;
 
-    async fn pre_start(&self, myself: ActorRef<Self::Msg>, stream: NetworkStream) -> Outcome<SessionState> {
+    async fn pre_start(&self, myself: ActorRef<Self::Msg>, stream: NetworkStream) -> SessionOutcome<SessionState> {
         self.inner.pre_start(myself, stream).await
     }
 
-    async fn post_stop(&self, myself: ActorRef<Self::Msg>, state: &mut SessionState) -> Outcome {
+    async fn post_stop(&self, myself: ActorRef<Self::Msg>, state: &mut SessionState) -> SessionOutcome {
         self.inner.post_stop(myself, state).await
     }
 
-    async fn handle(&self, myself: ActorRef<Self::Msg>, message: Self::Msg, state: &mut SessionState) -> Outcome {
+    async fn handle(
+        &self,
+        myself: ActorRef<Self::Msg>,
+        message: Self::Msg,
+        state: &mut SessionState,
+    ) -> SessionOutcome {
         if self.peer.mirror.get().is_some() {
             return self.inner.handle(myself, message, state).await;
         }
@@ -167,7 +176,7 @@ impl Actor for PrivateSession {
         myself: ActorRef<Self::Msg>,
         event: SupervisionEvent,
         state: &mut SessionState,
-    ) -> Outcome {
+    ) -> SessionOutcome {
         self.inner.handle_supervisor_evt(myself, event, state).await
     }
 }
@@ -178,11 +187,11 @@ impl Actor for Registrar {
     type State = Handshake;
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<Self::Msg>, _: ()) -> Outcome<Handshake> {
+    async fn pre_start(&self, _: ActorRef<Self::Msg>, _: ()) -> SessionOutcome<Handshake> {
         Ok(Handshake::Running)
     }
 
-    async fn handle(&self, _: ActorRef<Self::Msg>, message: Self::Msg, handshake: &mut Handshake) -> Outcome {
+    async fn handle(&self, _: ActorRef<Self::Msg>, message: Self::Msg, handshake: &mut Handshake) -> SessionOutcome {
         match message {
             NodeServerMessage::CheckSession { reply, .. } if matches!(handshake, Handshake::Running) => {
                 let _ = reply.send(SessionCheckReply::NoOtherConnection);
@@ -194,7 +203,7 @@ impl Actor for Registrar {
             }
             // The session must be with the process that sent the hello.
             NodeServerMessage::UpdateSession { name, .. } if name.name != self.peer.name => {
-                self.guard.end(Ending::Session);
+                self.guard.end(StreamEnd::Session);
             }
             _ => {}
         }
@@ -206,9 +215,9 @@ impl Actor for Registrar {
         _: ActorRef<Self::Msg>,
         event: SupervisionEvent,
         _: &mut Handshake,
-    ) -> Outcome {
+    ) -> SessionOutcome {
         if matches!(event, SupervisionEvent::ActorTerminated(..) | SupervisionEvent::ActorFailed(..)) {
-            self.guard.end(Ending::Session);
+            self.guard.end(StreamEnd::Session);
         }
         Ok(())
     }

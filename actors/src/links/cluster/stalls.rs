@@ -24,7 +24,7 @@ use crate::links::link::Link;
 
 /// The recent progress of the links to one node.
 #[derive(Clone, Copy, Debug, Default)]
-struct Progress {
+struct LinkProgress {
     /// The generation of the current link.
     generation: u64,
     /// The position in the stream of the oldest unacknowledged byte, if there is one.
@@ -37,7 +37,7 @@ struct Progress {
 
 /// Checks the links to all targets, and wakes the diallers when a link has stalled for `limit`.
 pub(super) async fn run(shared: Arc<Shared>, limit: Duration) {
-    let mut known: BTreeMap<NodeId, Progress> = BTreeMap::new();
+    let mut known: BTreeMap<NodeId, LinkProgress> = BTreeMap::new();
     loop {
         sleep(limit / CHECKS).await;
         let nodes: Vec<NodeId> = shared.targets.lock().values().filter_map(|it| it.expected.or(it.found)).collect();
@@ -59,7 +59,7 @@ pub(super) async fn run(shared: Arc<Shared>, limit: Duration) {
     }
 }
 
-impl Progress {
+impl LinkProgress {
     /// Records one check of a link. Returns the position at which it is stalled, if it is.
     fn check(&mut self, generation: u64, unacknowledged: Option<u64>) -> Option<u64> {
         if generation != self.generation {
@@ -85,20 +85,20 @@ mod tests {
     use super::*;
 
     /// Returns the number of the first check that finds the link stalled.
-    fn first_stall(progress: &mut Progress, generation: u64, position: impl Fn(u32) -> Option<u64>) -> Option<u32> {
+    fn first_stall(progress: &mut LinkProgress, generation: u64, position: impl Fn(u32) -> Option<u64>) -> Option<u32> {
         (1..100).find(|&check| progress.check(generation, position(check)).is_some())
     }
 
     #[test]
     fn a_link_stalls_only_if_the_same_byte_stays_unacknowledged() {
-        assert_eq!(first_stall(&mut Progress::default(), 1, |_| None), None);
-        assert_eq!(first_stall(&mut Progress::default(), 1, |check| Some(check.into())), None);
-        assert_eq!(first_stall(&mut Progress::default(), 1, |_| Some(7)), Some(CHECKS + 1));
+        assert_eq!(first_stall(&mut LinkProgress::default(), 1, |_| None), None);
+        assert_eq!(first_stall(&mut LinkProgress::default(), 1, |check| Some(check.into())), None);
+        assert_eq!(first_stall(&mut LinkProgress::default(), 1, |_| Some(7)), Some(CHECKS + 1));
     }
 
     #[test]
     fn a_replacement_that_stalls_at_once_stays_for_a_while() {
-        let mut progress = Progress::default();
+        let mut progress = LinkProgress::default();
         first_stall(&mut progress, 1, |_| Some(7));
         assert_eq!(first_stall(&mut progress, 2, |_| Some(7)), Some(EXEMPT_CHECKS));
         assert_eq!(first_stall(&mut progress, 3, |_| None), None);

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::exchange::{Connection, Output, Request};
 use super::hello;
-use crate::links::Role;
+use crate::links::LinkRole;
 
 /// One of the outputs of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -82,8 +82,8 @@ impl Output {
 impl Request for (NodeId, StoredQuestion) {
     type Response = StoredAnswer;
 
-    fn callers(own: Role) -> &'static [Role] {
-        if own == Role::Node { &[Role::Node, Role::Client] } else { &[Role::Node] }
+    fn callers(own: LinkRole) -> &'static [LinkRole] {
+        if own == LinkRole::Node { &[LinkRole::Node, LinkRole::Client] } else { &[LinkRole::Node] }
     }
 
     fn magic(&self) -> [u8; 4] {

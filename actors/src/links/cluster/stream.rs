@@ -9,7 +9,7 @@
 //! * Only the first reason why a stream ended is reported.
 //! * When the peer closes the stream, the guard is told and ractor_cluster is *not*. It would throw away the frames
 //!   that it has read but not yet passed on. The monitor stops the session a moment later.
-//! * After [`Guard::cut`], the socket is released as soon as both halves have been polled.
+//! * After [`StreamGuard::cut`], the socket is released as soon as both halves have been polled.
 
 use std::io::{self, ErrorKind, IoSlice, Read};
 use std::pin::Pin;
@@ -19,7 +19,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use platform::partition::Gate;
+use platform::partition::PartitionGate;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -27,7 +27,7 @@ use tokio::sync::mpsc;
 
 /// The reason why a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum StreamEnd {
     /// The peer closed or reset it.
     ByPeer,
     /// The kernel gave up sending our data.
@@ -39,9 +39,9 @@ pub(super) enum Ending {
 }
 
 /// The part of a stream that its monitor holds.
-pub(super) struct Guard {
+pub(super) struct StreamGuard {
     stream: Mutex<Option<Arc<TcpStream>>>,
-    endings: mpsc::Sender<Ending>,
+    endings: mpsc::Sender<StreamEnd>,
     /// Time without a read, in milliseconds, as counted by the monitor.
     silent_ms: AtomicU64,
     /// Counts reads, so that silence can be measured without a clock. A clock would run on while the process is paused.
@@ -55,29 +55,29 @@ pub(super) struct Guard {
 
 /// The counters that the monitor compares between two checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Progress {
+pub(super) struct StreamCounters {
     pub reads: u64,
     pub writes: u64,
     pub is_writing: bool,
 }
 
 /// The half from which ractor_cluster reads.
-pub(super) struct Reader {
+pub(super) struct StreamReader {
     stream: Arc<TcpStream>,
-    guard: Arc<Guard>,
-    gate: Gate,
+    guard: Arc<StreamGuard>,
+    gate: PartitionGate,
 }
 
 /// The half to which ractor_cluster writes.
-pub(super) struct Writer {
+pub(super) struct StreamWriter {
     stream: Arc<TcpStream>,
-    guard: Arc<Guard>,
-    gate: Gate,
+    guard: Arc<StreamGuard>,
+    gate: PartitionGate,
 }
 
-impl Guard {
+impl StreamGuard {
     /// Splits a stream into the guard and two halves. The receiver gets the reason why the stream ended, once.
-    pub(super) fn new(stream: TcpStream) -> (Arc<Self>, Reader, Writer, mpsc::Receiver<Ending>) {
+    pub(super) fn new(stream: TcpStream) -> (Arc<Self>, StreamReader, StreamWriter, mpsc::Receiver<StreamEnd>) {
         let (endings, ended) = mpsc::channel(1);
         let stream = Arc::new(stream);
         let guard = Arc::new(Self {
@@ -89,13 +89,13 @@ impl Guard {
             is_writing: AtomicBool::new(false),
             written: AtomicU64::new(0),
         });
-        let reader = Reader { gate: Gate::of(&stream), stream: stream.clone(), guard: guard.clone() };
-        let writer = Writer { gate: Gate::of(&stream), stream, guard: guard.clone() };
+        let reader = StreamReader { gate: PartitionGate::of(&stream), stream: stream.clone(), guard: guard.clone() };
+        let writer = StreamWriter { gate: PartitionGate::of(&stream), stream, guard: guard.clone() };
         (guard, reader, writer, ended)
     }
 
     /// Notes the reason why the stream ends, unless there is one already.
-    pub(super) fn end(&self, ending: Ending) {
+    pub(super) fn end(&self, ending: StreamEnd) {
         // If the channel is full, it holds an earlier reason.
         let _ = self.endings.try_send(ending);
     }
@@ -111,8 +111,8 @@ impl Guard {
         let _ = socket.shutdown(std::net::Shutdown::Both);
     }
 
-    pub(super) fn progress(&self) -> Progress {
-        Progress {
+    pub(super) fn progress(&self) -> StreamCounters {
+        StreamCounters {
             reads: self.reads.load(Ordering::Relaxed),
             writes: self.writes.load(Ordering::Relaxed),
             is_writing: self.is_writing.load(Ordering::Relaxed),
@@ -143,21 +143,21 @@ impl Guard {
     }
 
     /// Returns `Ready` unless the partition of a test stalls the stream. A stream that was cut must see its end.
-    fn poll_passable(&self, gate: &mut Gate, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_passable(&self, gate: &mut PartitionGate, cx: &mut Context<'_>) -> Poll<()> {
         let is_cut = || self.stream.lock().is_none();
         if gate.poll_open(cx).is_ready() || is_cut() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     fn failed(&self, error: &io::Error) {
         let ending = match error.kind() {
-            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => Ending::ByPeer,
-            _ => Ending::Stalled,
+            ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => StreamEnd::ByPeer,
+            _ => StreamEnd::Stalled,
         };
         self.end(ending);
     }
 }
 
-impl AsyncRead for Reader {
+impl AsyncRead for StreamReader {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Self { stream, guard, gate } = self.get_mut();
         ready!(guard.poll_passable(gate, cx));
@@ -168,7 +168,7 @@ impl AsyncRead for Reader {
             };
             match result {
                 Ok(0) => {
-                    guard.end(Ending::ByPeer);
+                    guard.end(StreamEnd::ByPeer);
                     return Poll::Pending;
                 }
                 Ok(length) => {
@@ -199,7 +199,7 @@ fn read_once(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
     read.map_or(result, Ok)
 }
 
-impl Writer {
+impl StreamWriter {
     fn poll_with(
         &mut self,
         cx: &mut Context<'_>,
@@ -234,7 +234,7 @@ impl Writer {
     }
 }
 
-impl AsyncWrite for Writer {
+impl AsyncWrite for StreamWriter {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.get_mut().poll_with(cx, |stream| stream.try_write(bytes))
     }

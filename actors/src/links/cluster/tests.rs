@@ -21,14 +21,14 @@ use super::*;
 use crate::links::LinkEvent;
 use crate::links::tests::{down, identity, message, next, until, up};
 
-async fn start(identity: Identity) -> (Arc<ClusterLinks>, Inbox) {
+async fn start(identity: LinkIdentity) -> (Arc<ClusterLinks>, Inbox) {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let config = Config { identity, listen, advertise: None, secret: None, tls: None, insecure: false };
     super::start(config).await.expect("loopback can be listened on")
 }
 
-fn target(links: &ClusterLinks) -> Target {
-    Target { addr: links.address(), node: None }
+fn target(links: &ClusterLinks) -> DialTarget {
+    DialTarget { addr: links.address(), node: None }
 }
 
 async fn two() -> [(Arc<ClusterLinks>, Inbox); 2] {
@@ -46,7 +46,7 @@ async fn both_ends_of_a_link_learn_that_the_other_reads_bundles() {
     for (sender, to, inbox) in [(a.clone(), NodeId(2), &mut inbox_b), (b.clone(), NodeId(1), &mut inbox_a)] {
         let link = sender.shared.table.link(to).unwrap();
         let before = link.frames();
-        ["one", "two"].into_iter().for_each(|text| sender.gather(to, Class::Data, text.into()).unwrap());
+        ["one", "two"].into_iter().for_each(|text| sender.gather(to, MessageClass::Data, text.into()).unwrap());
         sender.flush();
         assert_eq!(link.frames(), before + 1);
         assert_eq!([message(inbox).await, message(inbox).await], ["one", "two"]);
@@ -77,7 +77,7 @@ async fn the_actors_and_groups_of_the_application_stay_in_their_process() {
     let earlier = spawn("a").await;
     let [(a, _inbox_a), (_b, mut inbox_b)] = two().await;
     let later = spawn("b").await;
-    a.send(NodeId(2), Class::Data, "behind all announcements".into()).unwrap();
+    a.send(NodeId(2), MessageClass::Data, "behind all announcements".into()).unwrap();
     assert_eq!(message(&mut inbox_b).await, "behind all announcements");
     assert_eq!(ractor::pg::get_members(&"devices".into()).len(), 2);
     assert!(ractor::pg::which_groups().iter().all(|group| !group.starts_with("tenure")));
@@ -102,7 +102,7 @@ async fn a_failed_dial_is_reported_with_its_cause() {
     closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let faults =
         [(mute.local_addr().unwrap(), LinkFault::Handshake), (closed.local_addr().unwrap(), LinkFault::Refused)];
-    a.set_targets(faults.iter().map(|&(addr, _)| Target { addr, node: None }).collect());
+    a.set_targets(faults.iter().map(|&(addr, _)| DialTarget { addr, node: None }).collect());
     while a.troubles().dials.len() < faults.len() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -135,7 +135,7 @@ async fn both_dialling_at_once_makes_one_link() {
         b.set_targets(vec![target(&a)]);
         up(&mut inbox_a).await;
         up(&mut inbox_b).await;
-        a.send(NodeId(2), Class::Data, Bytes::from_static(b"x")).unwrap();
+        a.send(NodeId(2), MessageClass::Data, Bytes::from_static(b"x")).unwrap();
         loop {
             match next(&mut inbox_b).await {
                 LinkEvent::Message { .. } => break,
@@ -180,7 +180,7 @@ async fn the_five_nodes() {
     for node in 1..=5 {
         nodes.push(start(identity(node)).await);
     }
-    let targets: Vec<Target> = nodes.iter().map(|(links, _)| target(links)).collect();
+    let targets: Vec<DialTarget> = nodes.iter().map(|(links, _)| target(links)).collect();
     for (links, _) in &nodes {
         links.set_targets(targets.clone());
     }
@@ -202,7 +202,7 @@ async fn the_five_nodes() {
 async fn the_smaller_node_dials_when_the_greater_does_not_know_of_it() {
     let (a, mut inbox_a) = start(identity(1)).await;
     let (b, mut inbox_b) = start(identity(2)).await;
-    a.set_targets(vec![Target { addr: b.address(), node: Some(NodeId(2)) }]);
+    a.set_targets(vec![DialTarget { addr: b.address(), node: Some(NodeId(2)) }]);
     up(&mut inbox_a).await;
     up(&mut inbox_b).await;
 }
@@ -245,9 +245,9 @@ async fn a_pause_before_a_dial_ends_when_somebody_says_that_it_is_there() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_is_linked_and_never_suspected() {
     let (a, mut inbox_a) = start(identity(1)).await;
-    let (client, mut inbox_client) = start(Identity { role: Role::Client, ..identity(9) }).await;
+    let (client, mut inbox_client) = start(LinkIdentity { role: LinkRole::Client, ..identity(9) }).await;
     client.set_targets(vec![target(&a)]);
-    assert_eq!(up(&mut inbox_a).await.role, Role::Client);
+    assert_eq!(up(&mut inbox_a).await.role, LinkRole::Client);
     up(&mut inbox_client).await;
     client.shutdown().await;
     assert_eq!(down(&mut inbox_a).await.1, Closed::ByPeer);
@@ -258,7 +258,7 @@ async fn a_client_is_linked_and_never_suspected() {
 async fn a_consumer_that_takes_nothing_stops_its_peer_and_taking_frees_it() {
     let [(a, mut inbox_a), (_b, mut inbox_b)] = two().await;
     let mut sent = 0;
-    while a.send(NodeId(2), Class::Data, Bytes::from(vec![0; 10_000])).is_ok() {
+    while a.send(NodeId(2), MessageClass::Data, Bytes::from(vec![0; 10_000])).is_ok() {
         sent += 1;
     }
     assert_eq!(sent, 448 * 1024 / 10_064);
@@ -266,7 +266,7 @@ async fn a_consumer_that_takes_nothing_stops_its_peer_and_taking_frees_it() {
         message(&mut inbox_b).await;
     }
     until(&mut inbox_a, |event| matches!(event, LinkEvent::Writable { .. }).then_some(())).await;
-    a.send(NodeId(2), Class::Data, Bytes::from_static(b"again")).unwrap();
+    a.send(NodeId(2), MessageClass::Data, Bytes::from_static(b"again")).unwrap();
     assert_eq!(message(&mut inbox_b).await, "again");
 }
 
@@ -311,7 +311,7 @@ async fn a_half_open_link_gives_way_to_the_next_dial() {
     let (a, mut inbox_a) = start(identity(2)).await;
     let (b, mut inbox_b) = start(identity(1)).await;
     let lose = Arc::new(Notify::new());
-    a.set_targets(vec![Target { addr: half_loser(b.address(), lose.clone()).await, node: None }]);
+    a.set_targets(vec![DialTarget { addr: half_loser(b.address(), lose.clone()).await, node: None }]);
     let first = up(&mut inbox_a).await;
     up(&mut inbox_b).await;
     lose.notify_one();
@@ -325,15 +325,15 @@ async fn a_half_open_link_gives_way_to_the_next_dial() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_name_or_founding_or_node_is_refused_once() {
-    let (a, mut inbox) = start(Identity { cluster: ClusterId(1), ..identity(1) }).await;
-    let (b, _b) = start(Identity { cluster_name: "videos".into(), ..identity(2) }).await;
-    let (c, _c) = start(Identity { cluster: ClusterId(9), ..identity(3) }).await;
+    let (a, mut inbox) = start(LinkIdentity { cluster: ClusterId(1), ..identity(1) }).await;
+    let (b, _b) = start(LinkIdentity { cluster_name: "videos".into(), ..identity(2) }).await;
+    let (c, _c) = start(LinkIdentity { cluster: ClusterId(9), ..identity(3) }).await;
     let (d, _d) = start(identity(4)).await;
     let expected = NodeId(7);
     let cases = [
         (target(&b), Refusal::OtherName { theirs: "videos".into() }),
         (target(&c), Refusal::OtherCluster { theirs: ClusterId(9) }),
-        (Target { addr: d.address(), node: Some(expected) }, Refusal::OtherNode { expected, found: NodeId(4) }),
+        (DialTarget { addr: d.address(), node: Some(expected) }, Refusal::OtherNode { expected, found: NodeId(4) }),
     ];
     for (target, why) in cases {
         a.set_targets(vec![target]);
@@ -360,7 +360,7 @@ async fn something_else_behind_an_address_is_refused_and_never_linked() {
         }
     });
     let (a, mut inbox) = start(identity(1)).await;
-    a.set_targets(vec![Target { addr, node: None }]);
+    a.set_targets(vec![DialTarget { addr, node: None }]);
     assert_eq!(next(&mut inbox).await, LinkEvent::Refused { addr, why: Refusal::Version });
 }
 
@@ -378,7 +378,7 @@ async fn an_http_client_is_told_that_this_is_another_port() {
 async fn another_secret_is_refused_before_it_replaces_anything() {
     let [(a, mut inbox_a), (_b, _inbox_b)] = two().await;
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-    let later = Identity { incarnation: Incarnation(2), ..identity(2) };
+    let later = LinkIdentity { incarnation: Incarnation(2), ..identity(2) };
     let secret = Some("sesame".into());
     let config = Config { identity: later, listen, advertise: None, secret, tls: None, insecure: false };
     let (c, mut inbox_c) = super::start(config).await.expect("loopback can be listened on");
@@ -427,7 +427,7 @@ async fn a_node_that_leaves_loses_nothing_it_sent() {
     // A busy machine can lose the usual second.
     Arc::get_mut(&mut a).expect("it has one owner").leave_timeout = Duration::from_secs(30);
     let long = Bytes::from(vec![7; wire::MAX_MESSAGE]);
-    a.send(NodeId(2), Class::Data, long.clone()).unwrap();
+    a.send(NodeId(2), MessageClass::Data, long.clone()).unwrap();
     let reader = tokio::spawn(async move {
         assert!(message(&mut inbox_b).await == long);
         assert_eq!(down(&mut inbox_b).await.1, Closed::ByPeer);
@@ -475,7 +475,7 @@ async fn plain_streams_stay_on_loopback() {
         Config { identity: identity(1), listen: everywhere, advertise: None, secret: None, tls: None, insecure: false };
     assert!(matches!(super::start(config).await, Err(StartError::NotLoopback(addr)) if addr == everywhere));
     let (a, mut inbox) = start(identity(1)).await;
-    a.set_targets(vec![Target { addr: outside, node: None }]);
+    a.set_targets(vec![DialTarget { addr: outside, node: None }]);
     let why = Refusal::NotLoopback(outside);
     assert_eq!(next(&mut inbox).await, LinkEvent::Refused { addr: outside, why });
 }

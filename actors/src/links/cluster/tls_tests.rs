@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use protocol::state::WorkerList;
 use protocol::{NodeId, wire};
-use security::{Files, KeyPair, Name, Secret, token_hash, worker_id};
+use security::{CertificateName, KeyPair, KeyringFiles, Secret, token_hash, worker_id};
 use tempfile::TempDir;
 use tokio::net::TcpStream;
 
@@ -28,10 +28,10 @@ fn write(path: &Path, secrets: &[&str]) {
 }
 
 fn keyring(cluster: &str, secret: PathBuf) -> Arc<Keyring> {
-    Keyring::open(cluster, Files { secret, tls: None }).unwrap()
+    Keyring::open(cluster, KeyringFiles { secret, tls: None }).unwrap()
 }
 
-async fn start(identity: Identity, tls: Option<Arc<Tls>>) -> Node {
+async fn start(identity: LinkIdentity, tls: Option<Arc<Tls>>) -> Node {
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let config = Config { identity, listen, advertise: None, secret: None, tls, insecure: false };
     super::start(config).await.expect("loopback can be listened on")
@@ -44,8 +44,8 @@ async fn secure(node: u64, keyring: &Arc<Keyring>) -> Node {
     start(identity, Some(tls)).await
 }
 
-fn target(links: &ClusterLinks) -> Target {
-    Target { addr: links.address(), node: None }
+fn target(links: &ClusterLinks) -> DialTarget {
+    DialTarget { addr: links.address(), node: None }
 }
 
 /// Dials a node that does not accept the dialler, and returns the reason.
@@ -88,11 +88,11 @@ async fn long_messages_arrive_and_the_end_of_a_node_is_noticed() {
     up(&mut inbox_b).await;
     let long = Bytes::from_iter((0..wire::MAX_MESSAGE).map(|at| (at % 251) as u8));
     for _ in 0..3 {
-        while a.send(NodeId(2), Class::Data, long.clone()) == Err(SendError::Busy) {
+        while a.send(NodeId(2), MessageClass::Data, long.clone()) == Err(SendError::Busy) {
             until(&mut inbox_a, |event| matches!(event, LinkEvent::Writable { .. }).then_some(())).await;
         }
         assert!(message(&mut inbox_b).await == long);
-        b.send(NodeId(1), Class::Control, Bytes::from_static(b"thanks")).unwrap();
+        b.send(NodeId(1), MessageClass::Control, Bytes::from_static(b"thanks")).unwrap();
         assert_eq!(message(&mut inbox_a).await, "thanks");
     }
     drop((b, inbox_b));
@@ -114,7 +114,7 @@ async fn strangers_are_refused_with_the_reason_and_delay_no_member() {
     let mut with_other_secret = secure(2, &keyring("photos", other)).await;
     assert!(refusal(&mut with_other_secret, &a).await.contains("another secret"));
 
-    let videos = Identity { cluster_name: "videos".into(), ..identity(3) };
+    let videos = LinkIdentity { cluster_name: "videos".into(), ..identity(3) };
     let tls = encryption(keyring("videos", path), &videos);
     let mut of_other_cluster = start(videos, Some(tls)).await;
     assert!(refusal(&mut of_other_cluster, &a).await.contains("another cluster name"));
@@ -122,7 +122,7 @@ async fn strangers_are_refused_with_the_reason_and_delay_no_member() {
     let mut open = start(identity(4), None).await;
     assert_eq!(refusal(&mut open, &a).await, Refusal::SecretNeeded.to_string());
 
-    let name = Name::new("photos", NodeId(5), "member");
+    let name = CertificateName::new("photos", NodeId(5), "member");
     let yesterday = Arc::new(Tls::new(keys.clone(), name.clone(), || unix_time() - 30 * 3600));
     let (expired, _inbox) = start(identity(5), Some(yesterday)).await;
     let mut watcher = secure(6, &keys).await;
@@ -173,7 +173,7 @@ async fn links_stay_while_the_secret_is_replaced() {
     let mut late = secure(4, &keyring("photos", only_old)).await;
     assert!(refusal(&mut late, &a).await.contains("another secret"));
 
-    a.send(NodeId(2), Class::Data, Bytes::from_static(b"still here")).unwrap();
+    a.send(NodeId(2), MessageClass::Data, Bytes::from_static(b"still here")).unwrap();
     assert_eq!(message(&mut inbox_b).await, "still here");
     assert!(a.peers().contains(&link), "the first link is still there");
 }
@@ -186,7 +186,7 @@ async fn a_link_outlasts_its_certificates_and_new_links_get_new_ones() {
         let clock = || unix_time() + DAYS.load(Ordering::SeqCst) * 24 * 3600;
         start(
             identity(node),
-            Some(Arc::new(Tls::new(keys.clone(), Name::new("photos", NodeId(node), "member"), clock))),
+            Some(Arc::new(Tls::new(keys.clone(), CertificateName::new("photos", NodeId(node), "member"), clock))),
         )
         .await
     };
@@ -199,7 +199,7 @@ async fn a_link_outlasts_its_certificates_and_new_links_get_new_ones() {
         let (newcomer, mut inbox) = ageing(node).await;
         newcomer.set_targets(vec![target(&a)]);
         up(&mut inbox).await;
-        a.send(NodeId(2), Class::Data, Bytes::from_static(b"still here")).unwrap();
+        a.send(NodeId(2), MessageClass::Data, Bytes::from_static(b"still here")).unwrap();
         assert_eq!(message(&mut inbox_b).await, "still here");
     }
     assert!(a.peers().contains(&link), "the first link is still there");
@@ -227,7 +227,7 @@ async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
     let (grant, ()) = tokio::join!(ask, give);
     let keyring = Keyring::of_worker("photos", pair, &grant.unwrap()).unwrap();
 
-    let identity = Identity { role: Role::Worker, ..identity(node.0) };
+    let identity = LinkIdentity { role: LinkRole::Worker, ..identity(node.0) };
     let tls = encryption(keyring, &identity);
     let mut worker = start(identity, Some(tls)).await;
     assert_eq!(refusal(&mut worker, &member).await, Refusal::NoLog.to_string());
@@ -238,7 +238,7 @@ async fn a_worker_without_the_secret_has_links_while_it_is_admitted() {
     };
     workers.send_replace(list(&[node], &[]));
     up(&mut worker.1).await;
-    assert_eq!(up(&mut inbox).await.role, Role::Worker);
+    assert_eq!(up(&mut inbox).await.role, LinkRole::Worker);
     workers.send_replace(list(&[], &[node]));
     assert_eq!(down(&mut inbox).await.0.node, node);
     let is_removed = |event| matches!(event, LinkEvent::Refused { why: Refusal::Removed, .. }).then_some(());
@@ -262,7 +262,7 @@ async fn only_members_read_the_output_of_the_node_that_they_expect() {
     let member = secure(2, &keys).await;
     assert!(read(&member, 1).await == Ok(part));
     assert!(read(&member, 9).await.unwrap_err().contains("instead of"));
-    let worker = Identity { role: Role::Worker, ..identity(3) };
+    let worker = LinkIdentity { role: LinkRole::Worker, ..identity(3) };
     let worker = start(worker.clone(), Some(encryption(keys.clone(), &worker))).await;
     assert_eq!(read(&worker, 1).await.unwrap_err(), "only members read output");
     assert!(read(&secure(4, &photos().2).await, 1).await.unwrap_err().contains("another secret"));
@@ -285,17 +285,17 @@ async fn members_exchange_files_and_an_admitted_worker_only_sends_them() {
     let (_list, workers) = watch::channel(Some(Arc::new(list)));
     a.open_gate(JoinGate { workers, requests: tokio::sync::mpsc::channel(1).0 });
     a.output().unwrap().serve_files(|_, _| std::future::ready(FileAnswer::Taken));
-    let ask = async |node: u64, role: Role, question: &FileQuestion| {
-        let identity = Identity { role, ..identity(node) };
+    let ask = async |node: u64, role: LinkRole, question: &FileQuestion| {
+        let identity = LinkIdentity { role, ..identity(node) };
         let (links, _inbox) = start(identity.clone(), Some(encryption(keys.clone(), &identity))).await;
         links.output().unwrap().ask_files((NodeId(1), a.address()), question).await
     };
     let (put, read) = put_and_read();
-    assert_eq!(ask(2, Role::Node, &read).await, Ok(FileAnswer::Taken));
-    assert_eq!(ask(3, Role::Worker, &put).await, Ok(FileAnswer::Taken));
-    assert!(matches!(ask(3, Role::Worker, &read).await, Ok(FileAnswer::Refused(_))));
-    assert_eq!(ask(4, Role::Worker, &put).await, Err(Refusal::UnknownWorker.to_string()));
-    assert_eq!(ask(5, Role::Client, &read).await.unwrap_err(), "only members read output");
+    assert_eq!(ask(2, LinkRole::Node, &read).await, Ok(FileAnswer::Taken));
+    assert_eq!(ask(3, LinkRole::Worker, &put).await, Ok(FileAnswer::Taken));
+    assert!(matches!(ask(3, LinkRole::Worker, &read).await, Ok(FileAnswer::Refused(_))));
+    assert_eq!(ask(4, LinkRole::Worker, &put).await, Err(Refusal::UnknownWorker.to_string()));
+    assert_eq!(ask(5, LinkRole::Client, &read).await.unwrap_err(), "only members read output");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ pub struct Decoder {
     hash: Sha256,
     /// The number of the next piece.
     next: u32,
-    stage: Stage,
+    stage: DecoderStage,
     accepts_later_formats: bool,
     /// The data format in the head.
     format: u32,
@@ -29,7 +29,7 @@ pub struct Decoder {
 
 /// The part of the backup that comes next.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Stage {
+enum DecoderStage {
     #[default]
     Head,
     Description,
@@ -59,7 +59,7 @@ impl Decoder {
     pub fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
         match self.take_piece() {
             // The later format may have other frames.
-            Err(_) if self.format > NEWEST_FORMAT && self.stage == Stage::Description => {
+            Err(_) if self.format > NEWEST_FORMAT && self.stage == DecoderStage::Description => {
                 Err(BackupError::Format { found: self.format, known: NEWEST_FORMAT })
             }
             piece => piece,
@@ -67,11 +67,11 @@ impl Decoder {
     }
 
     fn take_piece(&mut self) -> Result<Option<Piece>, BackupError> {
-        if self.stage == Stage::Head && !self.read_head()? {
+        if self.stage == DecoderStage::Head && !self.read_head()? {
             return Ok(None);
         }
         self.latest = self.taken;
-        if self.stage == Stage::Nothing {
+        if self.stage == DecoderStage::Nothing {
             return if self.buffer.is_empty() { Ok(None) } else { Err(self.damaged("there are bytes after the end")) };
         }
         let Some(&[a, b, c, d, sum @ ..]) = self.buffer.first_chunk::<HEAD>() else { return Ok(None) };
@@ -93,13 +93,12 @@ impl Decoder {
             Err(why) => return Err(self.damaged(why.to_string())),
         };
         self.stage = match (self.stage, &piece) {
-            (Stage::Description, Piece::Description(_)) | (Stage::Chunks, Piece::Chunk(_) | Piece::Archive(_)) => {
-                Stage::Chunks
+            (DecoderStage::Description, Piece::Description(_))
+            | (DecoderStage::Chunks, Piece::Chunk(_) | Piece::Archive(_)) => DecoderStage::Chunks,
+            (DecoderStage::Chunks, Piece::End(sum)) if *sum == <[u8; 32]>::from(self.hash.clone().finalize()) => {
+                DecoderStage::Nothing
             }
-            (Stage::Chunks, Piece::End(sum)) if *sum == <[u8; 32]>::from(self.hash.clone().finalize()) => {
-                Stage::Nothing
-            }
-            (Stage::Chunks, Piece::End(_)) => return Err(self.damaged("the SHA-256 of the file is another one")),
+            (DecoderStage::Chunks, Piece::End(_)) => return Err(self.damaged("the SHA-256 of the file is another one")),
             _ => return Err(self.damaged("a piece is in the wrong place")),
         };
         self.hash.update(&part);
@@ -115,7 +114,7 @@ impl Decoder {
     /// [`BackupError::Incomplete`] if the end is missing.
     pub fn finish(&self) -> Result<u64, BackupError> {
         let position = self.len();
-        if self.stage == Stage::Nothing { Ok(position) } else { Err(BackupError::Incomplete { position }) }
+        if self.stage == DecoderStage::Nothing { Ok(position) } else { Err(BackupError::Incomplete { position }) }
     }
 
     /// Returns the number of bytes that were added.
@@ -148,7 +147,7 @@ impl Decoder {
         let head = self.buffer.split_to(known + 4);
         self.hash.update(&head);
         self.taken += head.len() as u64;
-        (self.stage, self.format) = (Stage::Description, found);
+        (self.stage, self.format) = (DecoderStage::Description, found);
         Ok(true)
     }
 }

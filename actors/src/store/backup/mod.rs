@@ -26,7 +26,7 @@ use protocol::ClusterId;
 use protocol::archive::{BackupCheck, FileName, FilePart, MissingResults};
 use protocol::durable::SnapMeta;
 use protocol::replica::SavedState;
-use protocol::state::{Contents, Restore, State};
+use protocol::state::{Contents, ImageRestorer, State};
 use protocol::wire;
 use serde::{Deserialize, Serialize};
 
@@ -135,7 +135,7 @@ impl Backup {
     pub fn read_with(mut source: impl Read, mut keep: impl FnMut(FileName, &[u8])) -> Result<Self, BackupError> {
         let mut archive = BackupCheck::default();
         let mut decoder = Decoder::default();
-        let (mut description, mut image) = (None, Image::Partial(Box::default()));
+        let (mut description, mut image) = (None, BackupImage::Partial(Box::default()));
         let mut portion = vec![0; PORTION];
         loop {
             match source.read(&mut portion) {
@@ -169,12 +169,12 @@ impl Backup {
 }
 
 /// The snapshot image in a backup. It ends where the files of the archive begin.
-enum Image {
-    Partial(Box<Restore>),
+enum BackupImage {
+    Partial(Box<ImageRestorer>),
     Whole(Box<State>),
 }
 
-impl Image {
+impl BackupImage {
     fn add(&mut self, chunk: &Bytes) -> Result<(), String> {
         match self {
             Self::Partial(restore) => restore.take(chunk).map_err(|why| why.to_string()),

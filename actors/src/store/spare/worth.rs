@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use protocol::sorting::OrderBy as _;
 
-use super::{BLOCK, DRAFT_PREFIX, HISTORY, OUTPUT, Shortage, named, open};
+use super::{BLOCK, DRAFT_PREFIX, DiskShortage, HISTORY, OUTPUT, named, open};
 use crate::links::cluster::FileId;
 use crate::task_history::is_segment;
 
@@ -39,7 +39,7 @@ pub(super) enum Urgency {
 }
 
 /// A file that may be removed.
-struct Candidate {
+struct RemovableFile {
     path: PathBuf,
     written: SystemTime,
     space: u64,
@@ -73,7 +73,7 @@ impl Worth {
     }
 
     /// Removes files of this worth until the shortage has ended. Returns true if it has removed any.
-    pub(super) fn give_way(self, data: &Path, shortage: &mut Shortage, urgency: Urgency) -> bool {
+    pub(super) fn give_way(self, data: &Path, shortage: &mut DiskShortage, urgency: Urgency) -> bool {
         if !shortage.exists() || self.is_elsewhere(data) {
             return false;
         }
@@ -102,13 +102,13 @@ impl Worth {
     }
 
     /// Returns the files in the order of their removal.
-    fn candidates(self, folder: &Path, urgency: Urgency) -> Vec<Candidate> {
+    fn candidates(self, folder: &Path, urgency: Urgency) -> Vec<RemovableFile> {
         let paths = match self {
             Self::Log => named(folder, is_piece),
             Self::History => named(folder, is_segment),
             _ => named(folder, |name| FileId::parse(name).is_some() || name.starts_with(DRAFT_PREFIX)),
         };
-        let mut files: Vec<_> = paths.filter_map(Candidate::at).collect();
+        let mut files: Vec<_> = paths.filter_map(RemovableFile::at).collect();
         if self != Self::History {
             files.order_by_key(|file| file.written);
             return files;
@@ -132,7 +132,7 @@ impl Worth {
     }
 }
 
-impl Candidate {
+impl RemovableFile {
     fn at(path: PathBuf) -> Option<Self> {
         let about = fs::symlink_metadata(&path).ok()?;
         Some(Self { path, written: about.modified().ok()?, space: about.blocks() * BLOCK })

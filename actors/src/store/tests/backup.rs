@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::durable::{ConfState, SnapMeta};
-use protocol::replica::Successor;
+use protocol::replica::RecoveredIdentity;
 use protocol::state::{Answer, Command, Operation, Put, State};
 use protocol::version::Version;
 use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
@@ -15,7 +15,7 @@ use super::super::backup::{Backup, BackupError, Decoder, Description, Encoder, P
 use super::super::{Recovery, RestoreError, restore, tables};
 use super::names;
 
-const NEW: Successor = Successor { cluster: ClusterId(9), node: NodeId(9) };
+const NEW: RecoveredIdentity = RecoveredIdentity { cluster: ClusterId(9), node: NodeId(9) };
 const NOW: u64 = 1_800_000_000_000;
 
 /// Returns the state of a cluster of this version, with as many keys whose values have `len` bytes.

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use protocol::NodeId;
 use protocol::durable::Durable;
 
-use super::super::{Change, DiskStore, LogStore, StoreError, StoreEvent, StoreThread};
+use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreThread};
 use super::platter::{Fault, Loss, Platter};
 use super::script::{Dice, Script, same};
 
@@ -123,13 +123,13 @@ fn ms4_nothing_is_acknowledged_after_a_failure() {
         // Enough jobs to reach any of the errors.
         for _ in 0..400 {
             match script.change() {
-                Change::Batch(batch) => {
+                StoreChange::Batch(batch) => {
                     thread.handle().persist(batch);
                     models.push(script.model.clone());
                 }
-                Change::Forget { last } => thread.handle().forget(last),
-                Change::Stage { last, place, chunk } => thread.handle().stage(1, last, place, chunk),
-                Change::Save { .. } | Change::Version(_) => unreachable!("a script without them"),
+                StoreChange::Forget { last } => thread.handle().forget(last),
+                StoreChange::Stage { last, place, chunk } => thread.handle().stage(1, last, place, chunk),
+                StoreChange::Save { .. } | StoreChange::Version(_) => unreachable!("a script without them"),
             }
             std::thread::yield_now();
         }

@@ -6,7 +6,7 @@ use std::path::Path;
 use protocol::{Incarnation, NodeId};
 
 use super::super::journal_file::JournalFile;
-use super::super::{Change, DiskStore, LogStore, StoreError, has_given_up, journal, open_or_replace, tables};
+use super::super::{DiskStore, LogStore, StoreChange, StoreError, has_given_up, journal, open_or_replace, tables};
 use super::thread::batch;
 
 #[test]
@@ -92,14 +92,14 @@ fn a_store_whose_folder_is_gone_acknowledges_nothing() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("data");
         let mut store = DiskStore::open(&path, 0, NodeId(7)).unwrap();
-        store.commit(&[Change::Batch(batch(1))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
         harm(&path).unwrap();
-        let error = store.commit(&[Change::Batch(batch(2))]).unwrap_err();
+        let error = store.commit(&[StoreChange::Batch(batch(2))]).unwrap_err();
         assert!(
             matches!(&error, StoreError::Gone { folder, file: missing } if *folder == path && missing == file),
             "{number}: {error}"
         );
-        assert!(matches!(store.commit(&[Change::Batch(batch(3))]), Err(StoreError::Halted { .. })));
+        assert!(matches!(store.commit(&[StoreChange::Batch(batch(3))]), Err(StoreError::Halted { .. })));
     }
 }
 
@@ -120,7 +120,7 @@ fn a_log_that_is_missing_beside_a_journal_in_use_is_not_replaced_by_an_empty_one
     fs::remove_file(file("tenure.redb")).unwrap();
     // The journal is as new. A crash may have come before the redb file had its name.
     let mut store = DiskStore::open(folder.path(), 0, NodeId(8)).unwrap();
-    store.commit(&[Change::Batch(batch(1))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
     fs::remove_file(file("tenure.redb")).unwrap();
     let journal = fs::read(file("tenure.journal")).unwrap();
@@ -146,7 +146,7 @@ fn a_lost_journal_costs_nothing_after_an_end_in_order() {
     for harm in harms {
         seq += 1;
         let mut store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
-        store.commit(&[Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
         drop(store);
         harm();
         let found = DiskStore::open(folder.path(), 0, NodeId(8)).unwrap().load().unwrap();
@@ -154,7 +154,7 @@ fn a_lost_journal_costs_nothing_after_an_end_in_order() {
     }
     // The state after a kill: the commit is only in the journal.
     let mut store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
-    store.commit(&[Change::Batch(batch(seq + 1))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(seq + 1))]).unwrap();
     let copy = tempfile::tempdir().unwrap();
     fs::copy(folder.path().join("tenure.redb"), copy.path().join("tenure.redb")).unwrap();
     let error = DiskStore::open(copy.path(), 0, NodeId(8)).unwrap_err();
@@ -166,7 +166,7 @@ fn a_lost_journal_costs_nothing_after_an_end_in_order() {
 fn files_of_later_versions_are_refused_and_left_as_they_are() {
     let write = |path: &Path| {
         let mut store = DiskStore::open(path, 0, NodeId(7)).unwrap();
-        store.commit(&[Change::Batch(batch(1))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     };
     type Harm = fn(&Path);
     let engine: Harm = |folder| {

@@ -12,7 +12,7 @@ use redb::{
 use super::super::backup::Piece;
 use super::super::snapshots::SnapshotRow;
 use super::super::tables::Extent;
-use super::super::{Change, DiskStore, LogStore as _};
+use super::super::{DiskStore, LogStore as _, StoreChange};
 use super::backup;
 use super::platter::Platter;
 use super::script::meta;
@@ -27,7 +27,7 @@ fn forms_never_change() {
     forms.add("backup of nothing", &backup::file(&State::default()));
     let platter = Platter::new(Vec::new());
     let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
-    store.commit(&[Change::Batch(batch())]).unwrap();
+    store.commit(&[StoreChange::Batch(batch())]).unwrap();
     for (name, at) in [("journal head", 0), ("journal record", 4096)] {
         let mut page = [0; 4096];
         platter.journal().read(at, &mut page).unwrap();
@@ -35,7 +35,9 @@ fn forms_never_change() {
         forms.add(name, &page[..len]);
     }
     let last = LogId { epoch: Epoch(1), index: Index(2) };
-    store.commit(&[Change::Save { place: 0, chunk: Bytes::from_static(b"chunk"), whole: Some(meta(last)) }]).unwrap();
+    store
+        .commit(&[StoreChange::Save { place: 0, chunk: Bytes::from_static(b"chunk"), whole: Some(meta(last)) }])
+        .unwrap();
     drop(store);
     let engine = Database::builder().create_with_backend(platter.engine()).unwrap();
     let rows = engine.begin_read().unwrap();

@@ -5,10 +5,10 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use protocol::durable::{Persist, Snapshot};
-use protocol::image::{CHUNK_BYTES, Done};
+use protocol::image::{CHUNK_BYTES, ImageWorkDone};
 use protocol::{Epoch, Index, LogId, NodeId};
 
-use super::super::{Change, DiskStore, LogStore, StoreError, StoreEvent, StoreHandle};
+use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreHandle};
 use super::platter::{Loss, Platter};
 use super::script::{Dice, meta};
 use super::thread::{Gate, batch, start};
@@ -19,8 +19,8 @@ fn an_image_is_saved_and_read_back_after_a_restart_too() {
     let (thread, events) = start(open(&folder));
     thread.handle().persist(batch(1));
     thread.handle().save(meta(at(1)), chunks(5).into_iter());
-    assert_eq!(done(&events), Done::Saved { last: at(1) });
-    let expect = |place, found| Done::Read { to: NodeId(3), last: at(1), place, found };
+    assert_eq!(done(&events), ImageWorkDone::Saved { last: at(1) });
+    let expect = |place, found| ImageWorkDone::Read { to: NodeId(3), last: at(1), place, found };
     for (place, chunk) in (0..).zip(chunks(5)) {
         read(&thread.handle(), 1, place);
         assert_eq!(done(&events), expect(place, Some((5, chunk))));
@@ -28,7 +28,7 @@ fn an_image_is_saved_and_read_back_after_a_restart_too() {
     read(&thread.handle(), 1, 5);
     assert_eq!(done(&events), expect(5, None));
     read(&thread.handle(), 2, 0);
-    assert_eq!(done(&events), Done::Read { to: NodeId(3), last: at(2), place: 0, found: None });
+    assert_eq!(done(&events), ImageWorkDone::Read { to: NodeId(3), last: at(2), place: 0, found: None });
     thread.shutdown();
     let found = open(&folder).load().unwrap();
     assert_eq!(found.snapshot, Some(Snapshot { meta: meta(at(1)), chunks: chunks(5) }));
@@ -59,7 +59,7 @@ fn no_batch_waits_for_more_than_one_chunk() {
     open.send(()).unwrap();
     assert_eq!(events.recv(), Ok(StoreEvent::Persisted { seq: 3 }));
     assert_eq!(events.recv(), Ok(StoreEvent::Persisted { seq: 4 }));
-    assert_eq!(events.recv(), Ok(StoreEvent::Image(Done::Saved { last: at(1) })));
+    assert_eq!(events.recv(), Ok(StoreEvent::Image(ImageWorkDone::Saved { last: at(1) })));
 }
 
 #[test]
@@ -96,8 +96,8 @@ fn an_installed_snapshot_stands_for_those_asked_for_before() {
         _ => None,
     });
     let mut answers: Vec<_> = answers.take(6).collect();
-    answers.retain(|done| matches!(done, Done::Saved { .. }));
-    assert_eq!(answers, [Done::Saved { last: at(2) }, Done::Saved { last: at(4) }]);
+    answers.retain(|done| matches!(done, ImageWorkDone::Saved { .. }));
+    assert_eq!(answers, [ImageWorkDone::Saved { last: at(2) }, ImageWorkDone::Saved { last: at(4) }]);
     thread.shutdown();
     let found = open(&folder).load().unwrap();
     assert_eq!(found.snapshot, Some(Snapshot { meta: meta(at(7)), chunks: chunks(4) }));
@@ -111,10 +111,10 @@ fn an_install_keeps_the_log_behind_an_entry_that_it_holds_and_nothing_else() {
         let mut store = open(&folder);
         let last = LogId { epoch: Epoch(epoch), index: Index(2) };
         let append = (1..=5).flat_map(|seq| batch(seq).append).collect();
-        commit(&mut store, [Change::Batch(Persist { append, ..Persist::default() })]);
-        commit(&mut store, (0..).zip(chunks(2)).map(|(place, chunk)| Change::Stage { last, place, chunk }));
+        commit(&mut store, [StoreChange::Batch(Persist { append, ..Persist::default() })]);
+        commit(&mut store, (0..).zip(chunks(2)).map(|(place, chunk)| StoreChange::Stage { last, place, chunk }));
         let install = Persist { install: Some(Box::new(meta(last))), ..Persist::default() };
-        commit(&mut store, [Change::Batch(install)]);
+        commit(&mut store, [StoreChange::Batch(install)]);
         drop(store);
         let mut store = open(&folder);
         let found = store.load().unwrap();
@@ -129,7 +129,7 @@ fn a_former_snapshot_is_read_until_it_is_forgotten_replaced_or_the_run_ends() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(&folder);
     let append = (1..=100).flat_map(|seq| batch(seq).append).collect();
-    commit(&mut store, [Change::Batch(Persist { append, ..Persist::default() })]);
+    commit(&mut store, [StoreChange::Batch(Persist { append, ..Persist::default() })]);
     commit(&mut store, saved(10, 3));
     commit(&mut store, saved(20, 4));
     let held =
@@ -140,9 +140,9 @@ fn a_former_snapshot_is_read_until_it_is_forgotten_replaced_or_the_run_ends() {
 
     commit(&mut store, saved(30, 5));
     assert_eq!(held(&mut store), [None, Some(4), Some(5)], "one at a time");
-    commit(&mut store, [Change::Forget { last: at(10) }]);
+    commit(&mut store, [StoreChange::Forget { last: at(10) }]);
     assert_eq!(held(&mut store), [None, Some(4), Some(5)], "another one was meant");
-    commit(&mut store, [Change::Forget { last: at(20) }]);
+    commit(&mut store, [StoreChange::Forget { last: at(20) }]);
     assert_eq!(held(&mut store), [None, None, Some(5)]);
     tidy(&mut store);
 
@@ -155,8 +155,8 @@ fn a_former_snapshot_is_read_until_it_is_forgotten_replaced_or_the_run_ends() {
 
     commit(&mut store, saved(50, 3));
     let last = at(60);
-    commit(&mut store, (0..).zip(chunks(2)).map(|(place, chunk)| Change::Stage { last, place, chunk }));
-    commit(&mut store, [Change::Batch(Persist { install: Some(Box::new(meta(last))), ..Persist::default() })]);
+    commit(&mut store, (0..).zip(chunks(2)).map(|(place, chunk)| StoreChange::Stage { last, place, chunk }));
+    commit(&mut store, [StoreChange::Batch(Persist { install: Some(Box::new(meta(last))), ..Persist::default() })]);
     assert_eq!(store.read(at(40), 0).unwrap(), None, "an installed one stands for all");
     assert_eq!(store.read(at(50), 0).unwrap(), None);
     tidy(&mut store);
@@ -167,11 +167,11 @@ fn what_the_base_has_passed_is_removed_in_portions() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = open(&folder);
     let append = (1..=100).flat_map(|seq| batch(seq).append).collect();
-    commit(&mut store, [Change::Batch(Persist { append, ..Persist::default() })]);
+    commit(&mut store, [StoreChange::Batch(Persist { append, ..Persist::default() })]);
     commit(&mut store, saved(90, 12));
     commit(&mut store, saved(95, 12));
-    commit(&mut store, [Change::Forget { last: at(90) }]);
-    commit(&mut store, [Change::Batch(Persist { compact_to: Some(at(80)), ..Persist::default() })]);
+    commit(&mut store, [StoreChange::Forget { last: at(90) }]);
+    commit(&mut store, [StoreChange::Batch(Persist { compact_to: Some(at(80)), ..Persist::default() })]);
     commit(&mut store, []);
     assert!(store.garbage() > 50, "no commit removes much");
     drop(store);
@@ -193,12 +193,12 @@ fn the_file_stays_small_under_endless_work() {
         let last = round * 200;
         for seq in (last - 199..=last).step_by(20) {
             let append = (seq..seq + 20).flat_map(|seq| batch(seq).append).collect();
-            commit(&mut store, [Change::Batch(Persist { append, ..Persist::default() })]);
+            commit(&mut store, [StoreChange::Batch(Persist { append, ..Persist::default() })]);
         }
         for change in saved_of(last, 8, CHUNK_BYTES) {
             commit(&mut store, [change]);
         }
-        commit(&mut store, [Change::Batch(Persist { compact_to: Some(at(last - 100)), ..Persist::default() })]);
+        commit(&mut store, [StoreChange::Batch(Persist { compact_to: Some(at(last - 100)), ..Persist::default() })]);
         if round == 10 {
             peak = platter.len();
         }
@@ -213,7 +213,7 @@ fn the_file_stays_small_under_endless_work() {
 fn a_rotten_chunk_is_reported_by_place() {
     let platter = Platter::new(Vec::new());
     let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
-    commit(&mut store, [Change::Batch(batch(1))]);
+    commit(&mut store, [StoreChange::Batch(batch(1))]);
     commit(&mut store, saved(1, 3));
     drop(store);
     let mut image = platter.image(Loss::None, &mut Dice::new(0));
@@ -247,7 +247,7 @@ fn the_cost_of_a_commit_beside_a_snapshot_is_printed() {
             while let event = events.recv().unwrap()
                 && event != (StoreEvent::Persisted { seq })
             {
-                saved += usize::from(matches!(event, StoreEvent::Image(Done::Saved { .. })));
+                saved += usize::from(matches!(event, StoreEvent::Image(ImageWorkDone::Saved { .. })));
             }
         }
         (begun.elapsed().as_micros(), saved)
@@ -281,7 +281,7 @@ fn open(folder: &tempfile::TempDir) -> DiskStore {
     DiskStore::open(folder.path(), 0, NodeId(7)).unwrap()
 }
 
-fn commit(store: &mut DiskStore, changes: impl IntoIterator<Item = Change>) {
+fn commit(store: &mut DiskStore, changes: impl IntoIterator<Item = StoreChange>) {
     store.commit(&changes.into_iter().collect::<Vec<_>>()).unwrap();
 }
 
@@ -290,7 +290,7 @@ fn read(handle: &StoreHandle, last: u64, place: u32) {
 }
 
 /// Returns the next answer about snapshots.
-fn done(events: &Receiver<StoreEvent>) -> Done {
+fn done(events: &Receiver<StoreEvent>) -> ImageWorkDone {
     loop {
         match events.recv().unwrap() {
             StoreEvent::Image(done) => return done,
@@ -300,14 +300,14 @@ fn done(events: &Receiver<StoreEvent>) -> Done {
     }
 }
 
-pub(super) fn saved(last: u64, count: u32) -> Vec<Change> {
+pub(super) fn saved(last: u64, count: u32) -> Vec<StoreChange> {
     saved_of(last, count, 1000)
 }
 
 /// Returns the chunks of a snapshot of this node.
-fn saved_of(last: u64, count: u32, len: usize) -> Vec<Change> {
+fn saved_of(last: u64, count: u32, len: usize) -> Vec<StoreChange> {
     let whole = |place| (place + 1 == count).then(|| meta(at(last)));
-    let change = |place| Change::Save { place, chunk: chunk(place, len), whole: whole(place) };
+    let change = |place| StoreChange::Save { place, chunk: chunk(place, len), whole: whole(place) };
     (0..count).map(change).collect()
 }
 

@@ -4,7 +4,7 @@
 use protocol::durable::{Durable, HardState, Persist};
 use protocol::{Epoch, Index, NodeId};
 
-use super::super::{Change, DiskStore, LogStore, StoreError, journal};
+use super::super::{DiskStore, LogStore, StoreChange, StoreError, journal};
 use super::image::saved;
 use super::platter::{Loss, Platter};
 use super::script::Dice;
@@ -15,7 +15,7 @@ fn a_commit_of_the_log_is_one_write_and_one_sync() {
     let (platter, mut store) = start();
     for seq in 1..=20 {
         let (steps, syncs) = platter.steps();
-        store.commit(&[Change::Batch(voting(seq)), Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(voting(seq)), StoreChange::Batch(batch(seq))]).unwrap();
         assert_eq!(platter.steps(), (steps + 2, syncs + 1));
     }
     let found = crashed(&platter, Loss::All).unwrap();
@@ -28,7 +28,7 @@ fn a_full_journal_is_taken_over_and_begins_again() {
     let mut rewound = 0;
     for seq in 1..=500 {
         let (steps, _) = platter.steps();
-        store.commit(&[Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
         rewound += usize::from(platter.steps().0 > steps + 2);
         if seq % 7 == 0 {
             assert_eq!(crashed(&platter, Loss::All).unwrap().last_index(), Index(seq));
@@ -41,18 +41,18 @@ fn a_full_journal_is_taken_over_and_begins_again() {
 fn there_is_something_to_tidy_up_while_the_journal_is_half_full() {
     let (_, mut store) = start();
     while store.commit(&[]).unwrap() {}
-    let seq = (1..).find(|&seq| store.commit(&[Change::Batch(batch(seq))]).unwrap()).unwrap();
+    let seq = (1..).find(|&seq| store.commit(&[StoreChange::Batch(batch(seq))]).unwrap()).unwrap();
     assert!(seq > 20, "a hundred would fill it");
     assert!(!store.commit(&[]).unwrap());
-    assert!(!store.commit(&[Change::Batch(batch(seq + 1))]).unwrap());
+    assert!(!store.commit(&[StoreChange::Batch(batch(seq + 1))]).unwrap());
 }
 
 #[test]
 fn what_is_no_plain_batch_takes_the_journal_over() {
     let (platter, mut store) = start();
-    store.commit(&[Change::Batch(batch(1))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     store.commit(&saved(1, 3)).unwrap();
-    store.commit(&[Change::Batch(batch(2))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(2))]).unwrap();
     let found = crashed(&platter, Loss::All).unwrap();
     assert_eq!((found.last_index(), found.snapshot.unwrap().chunks.len()), (Index(2), 3));
 }
@@ -61,7 +61,7 @@ fn what_is_no_plain_batch_takes_the_journal_over() {
 fn a_torn_record_is_cut_off_and_never_comes_back() {
     let (platter, mut store) = start();
     for seq in 1..=5 {
-        store.commit(&[Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
     }
     let mut image = platter.image(Loss::All, &mut Dice::new(0));
     let last = image.windows(200).rposition(|window| window == [5; 200]).expect("it is in the journal");
@@ -70,7 +70,7 @@ fn a_torn_record_is_cut_off_and_never_comes_back() {
     let after = Platter::new(image);
     let mut store = DiskStore::over(&after, 0, None).unwrap();
     assert_eq!(store.load().unwrap().last_index(), Index(4));
-    store.commit(&[Change::Batch(batch(5))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(5))]).unwrap();
     // The lost part of the record appears later. A drive may have kept it.
     let mut image = after.image(Loss::All, &mut Dice::new(0));
     image[last + 10] = byte;
@@ -82,7 +82,7 @@ fn a_torn_record_is_cut_off_and_never_comes_back() {
 fn rot_in_front_of_a_record_is_reported() {
     let (platter, mut store) = start();
     for seq in 1..=5 {
-        store.commit(&[Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
     }
     let image = platter.image(Loss::All, &mut Dice::new(0));
     let first = image.windows(200).position(|window| window == [5; 200]).expect("it is in the journal");
@@ -97,12 +97,12 @@ fn rot_in_front_of_a_record_is_reported() {
 #[test]
 fn a_file_that_is_behind_its_journal_is_reported() {
     let (platter, mut store) = start();
-    store.commit(&[Change::Batch(batch(1))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     let behind = platter.image(Loss::All, &mut Dice::new(0));
     // The distance does not matter: a copy of the file may be a week old.
     for seq in 2..=40 {
         store.commit(&[]).unwrap();
-        store.commit(&[Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
         let error = rolled_back(&platter, &behind).unwrap_err().to_string();
         let expected = format!("test.journal is corrupt: newer than the log file: round {}, not 2", seq + 1);
         assert!(error.starts_with(&expected), "{error}");
@@ -112,11 +112,11 @@ fn a_file_that_is_behind_its_journal_is_reported() {
 #[test]
 fn a_file_that_lost_the_commit_of_its_last_start_is_reported() {
     let (platter, mut store) = start();
-    store.commit(&[Change::Batch(batch(1))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
     let behind = platter.image(Loss::All, &mut Dice::new(0));
     let mut store = DiskStore::over(&platter, 2, None).unwrap();
-    store.commit(&[Change::Batch(batch(2))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(2))]).unwrap();
     let error = rolled_back(&platter, &behind).unwrap_err().to_string();
     assert!(error.starts_with("test.journal is corrupt: newer than the log file: round "), "{error}");
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload, Persist};
 use protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
 
-use super::super::{Change, DiskStore, LogStore, MemoryStore, StoreError};
+use super::super::{DiskStore, LogStore, MemoryStore, StoreChange, StoreError};
 use super::script::{Dice, Script, same};
 
 #[test]
@@ -93,7 +93,7 @@ fn an_entry_of_the_greatest_size_is_kept_and_a_greater_one_refused() {
 }
 
 fn commit(store: &mut DiskStore, batches: impl IntoIterator<Item = Persist>) -> Result<bool, StoreError> {
-    store.commit(&batches.into_iter().map(Change::Batch).collect::<Vec<_>>())
+    store.commit(&batches.into_iter().map(StoreChange::Batch).collect::<Vec<_>>())
 }
 
 fn append(seq: u64, from: u64, count: u64) -> Persist {

@@ -6,13 +6,13 @@ use protocol::durable::{Ballot, Genesis, Persist};
 use protocol::{ClusterId, Incarnation, NodeId};
 
 use super::super::note::Noting;
-use super::super::{Change, LogStore, MemoryStore, Note, StoreError};
+use super::super::{LogStore, MemoryStore, NoteFile, StoreChange, StoreError};
 use super::thread::batch;
 
 #[test]
 fn a_note_replaces_what_was_there() {
     let folder = tempfile::tempdir().unwrap();
-    let note = |text: &str| Note { path: folder.path().join("cluster"), text: text.to_owned() };
+    let note = |text: &str| NoteFile { path: folder.path().join("cluster"), text: text.to_owned() };
     for text in ["photos\n", "photos\n", "music\n"] {
         note(text).write().unwrap();
         assert_eq!(fs::read_to_string(folder.path().join("cluster")).unwrap(), text);
@@ -26,14 +26,14 @@ fn the_notes_of_a_genesis_are_there_before_it_is_acknowledged() {
     let path = folder.path().join("cluster");
     let ballot = Ballot { round: 1, node: NodeId(7) };
     let genesis = Genesis { cluster: ClusterId(1), ballot, voters: vec![NodeId(7)], target: 1 };
-    let accept = [Change::Batch(Persist { seq: 2, genesis: Some(genesis), ..Persist::default() })];
+    let accept = [StoreChange::Batch(Persist { seq: 2, genesis: Some(genesis), ..Persist::default() })];
     let store = |path: &std::path::Path| Noting {
         store: Box::new(MemoryStore::new(NodeId(7), Incarnation(1))),
-        at_genesis: vec![Note { path: path.to_owned(), text: "photos\n".to_owned() }],
+        at_genesis: vec![NoteFile { path: path.to_owned(), text: "photos\n".to_owned() }],
     };
 
     let mut noting = store(&path);
-    noting.commit(&[Change::Batch(Persist { append: Vec::new(), ..batch(1) })]).unwrap();
+    noting.commit(&[StoreChange::Batch(Persist { append: Vec::new(), ..batch(1) })]).unwrap();
     assert!(!path.exists(), "a node that is in no cluster leaves no trace");
     noting.commit(&accept).unwrap();
     assert_eq!(fs::read_to_string(&path).unwrap(), "photos\n");

@@ -4,24 +4,24 @@ use std::fs;
 use std::path::Path;
 
 use protocol::durable::{Ballot, Entry, GENESIS, Genesis, Payload, Persist};
-use protocol::replica::{Successor, Unrecoverable};
+use protocol::replica::{RecoveredIdentity, Unrecoverable};
 use protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
 
-use super::super::folder::Folder;
+use super::super::locked_directory::LockedDirectory;
 use super::super::recovery::complete;
 use super::super::{
-    Change, DiskStore, LogStore, Recovery, RecoveryError, StoreError, complete_recovery, open_or_replace, tables,
+    DiskStore, LogStore, Recovery, RecoveryError, StoreChange, StoreError, complete_recovery, open_or_replace, tables,
 };
 use super::names;
 
-const NEW: Successor = Successor { cluster: ClusterId(9), node: NodeId(9) };
+const NEW: RecoveredIdentity = RecoveredIdentity { cluster: ClusterId(9), node: NodeId(9) };
 
 /// Creates a data folder of node 1 of three.
 fn survivor(path: &Path) {
     let mut store = DiskStore::open(path, 1, NodeId(1)).unwrap();
     let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
     let genesis = Genesis { cluster: ClusterId(7), ballot: Ballot::default(), voters, target: 3 };
-    store.commit(&[Change::Batch(Persist { seq: 1, genesis: Some(genesis), ..Persist::default() })]).unwrap();
+    store.commit(&[StoreChange::Batch(Persist { seq: 1, genesis: Some(genesis), ..Persist::default() })]).unwrap();
     drop(store);
     fs::write(path.join("cluster"), "photos\n").unwrap();
     fs::write(path.join("members"), "old\n").unwrap();
@@ -81,7 +81,7 @@ fn whoever_comes_after_a_crash_finds_the_old_files_or_the_new_ones() {
         assert_eq!(owner(path), (NodeId(9), ClusterId(9), "photos-2\n".into(), String::new()), "after {steps} steps");
         assert_eq!(owner(&path.join("before-recovery-0")).0, NodeId(1));
         assert_ne!(fs::read_to_string(path.join("join")).unwrap(), "old\n", "the old members are not looked for");
-        assert_eq!(complete(&Folder::claim(path).unwrap()).unwrap(), None, "it is done once");
+        assert_eq!(complete(&LockedDirectory::claim(path).unwrap()).unwrap(), None, "it is done once");
     }
 }
 
@@ -217,7 +217,7 @@ fn killed(damaged: u64) -> tempfile::TempDir {
         let before = journal();
         let id = LogId { index: Index(index), ..GENESIS };
         let append = vec![Entry { id, time: ClusterTime(index), payload: Payload::Noop }];
-        store.commit(&[Change::Batch(Persist { seq: index, append, ..Persist::default() })]).unwrap();
+        store.commit(&[StoreChange::Batch(Persist { seq: index, append, ..Persist::default() })]).unwrap();
         if index == damaged {
             damage = before.iter().zip(journal()).position(|(before, after)| *before != after).unwrap();
         }

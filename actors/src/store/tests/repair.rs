@@ -7,7 +7,7 @@ use std::path::Path;
 use protocol::durable::{Ballot, ConfState, Entry, GENESIS, Genesis, Payload, Persist};
 use protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
 
-use super::super::{Change, DiskStore, LogStore, Replaced, StoreError, open_or_replace};
+use super::super::{DiskStore, LogStore, Replaced, StoreChange, StoreError, open_or_replace};
 use super::image::saved;
 use super::script::Dice;
 use super::thread::batch;
@@ -22,7 +22,7 @@ fn a_rotten_log_costs_the_node_its_identity_and_nobody_the_file() {
     assert!(durable.entries.is_empty() && durable.snapshot.is_none() && durable.genesis.is_none());
     assert!(damage.contains("tenure.redb is corrupt: entry "), "{damage}");
     assert_eq!(fs::read(&aside).unwrap().len(), rotten.len(), "nothing of it is removed");
-    store.commit(&[Change::Batch(batch(1))]).unwrap();
+    store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
     let (_, durable, replaced) = reopen(folder.path(), 9);
     assert_eq!((durable.node, durable.entries.len(), replaced), (NodeId(8), 1, None));
@@ -138,7 +138,7 @@ fn found(folder: &Path, voters: &[NodeId], next: Option<&[NodeId]>) {
     let mut append = vec![entry(2, Payload::Commands(vec![5; 200].into()))];
     append.extend(next.map(|voters| entry(3, change(voters))));
     let mut store = DiskStore::open(folder, 0, NodeId(7)).unwrap();
-    store.commit(&[Change::Batch(Persist { seq: 1, genesis, append, ..Persist::default() })]).unwrap();
+    store.commit(&[StoreChange::Batch(Persist { seq: 1, genesis, append, ..Persist::default() })]).unwrap();
     drop(store);
     spoil(&folder.join(FILE), [5; 64]);
 }
@@ -163,7 +163,7 @@ fn spoil(path: &Path, bytes: [u8; 64]) -> Vec<u8> {
 
 fn write(folder: &Path) {
     let mut store = DiskStore::open(folder, 0, NodeId(7)).unwrap();
-    let batches: Vec<_> = (1..=30).map(|seq| Change::Batch(batch(seq))).collect();
+    let batches: Vec<_> = (1..=30).map(|seq| StoreChange::Batch(batch(seq))).collect();
     store.commit(&batches).unwrap();
     store.commit(&saved(9, 3)).unwrap();
 }

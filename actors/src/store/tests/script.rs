@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::durable::{Ballot, ConfState, Durable, Entry, Genesis, HardState, Payload, Persist, SnapMeta};
 use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
 
-use super::super::Change;
+use super::super::StoreChange;
 
 /// A small generator of pseudo-random numbers (splitmix64), so that a seed always gives the same numbers.
 #[derive(Clone, Debug)]
@@ -66,17 +66,17 @@ impl Script {
     }
 
     /// Returns one to four changes for one commit.
-    pub(super) fn commit(&mut self) -> Vec<Change> {
+    pub(super) fn commit(&mut self) -> Vec<StoreChange> {
         (0..=self.dice.below(4)).map(|_| self.change()).collect()
     }
 
     /// Returns the next change. The model has applied it.
-    pub(super) fn change(&mut self) -> Change {
+    pub(super) fn change(&mut self) -> StoreChange {
         match self.dice.below(8) {
             0 if self.is_saving && self.model.last_index() > Index(0) => self.save(),
             1 => self.stage(),
             2 if self.model.former.is_some() => self.forget_former(),
-            _ => Change::Batch(self.batch()),
+            _ => StoreChange::Batch(self.batch()),
         }
     }
 
@@ -129,7 +129,7 @@ impl Script {
     }
 
     /// Returns the next chunk of a snapshot of this node.
-    fn save(&mut self) -> Change {
+    fn save(&mut self) -> StoreChange {
         if self.dice.one_in(10) {
             self.draft.clear();
         }
@@ -141,19 +141,19 @@ impl Script {
             let chunks = std::mem::take(&mut self.draft);
             self.model.keep(meta.clone(), || chunks);
         }
-        Change::Save { place, chunk, whole }
+        StoreChange::Save { place, chunk, whole }
     }
 
     /// Forgets the snapshot before the current one, or one that does not exist.
-    fn forget_former(&mut self) -> Change {
+    fn forget_former(&mut self) -> StoreChange {
         let former = self.model.former.as_ref().map_or(self.model.base, |former| former.meta.last);
         let last = if self.dice.one_in(3) { self.model.base } else { former };
         self.model.forget(last);
-        Change::Forget { last }
+        StoreChange::Forget { last }
     }
 
     /// Returns the next chunk of a snapshot from another node. Our log may or may not hold its last entry.
-    fn stage(&mut self) -> Change {
+    fn stage(&mut self) -> StoreChange {
         let ahead = Index(self.model.base.index.0 + 1 + self.dice.below(12));
         let ahead = LogId { epoch: self.model.hard_state.epoch, index: ahead };
         let (last, mut chunks) =
@@ -161,7 +161,7 @@ impl Script {
         let (place, chunk) = (place(&chunks), self.chunk());
         chunks.push(chunk.clone());
         self.model.staged = Some((last, chunks));
-        Change::Stage { last, place, chunk }
+        StoreChange::Stage { last, place, chunk }
     }
 
     fn chunk(&mut self) -> Bytes {

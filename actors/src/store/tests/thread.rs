@@ -7,7 +7,7 @@ use bytes::Bytes;
 use protocol::durable::{Durable, Entry, Payload, Persist};
 use protocol::{ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
 
-use super::super::{Change, DiskStore, LogStore, StoreError, StoreEvent, StoreThread};
+use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreThread};
 
 /// A store that reports the number of batches in each commit, and waits for permission to continue.
 pub(super) struct Gate {
@@ -20,7 +20,7 @@ impl LogStore for Gate {
         Ok(Durable::fresh(NodeId(7), Incarnation(1)))
     }
 
-    fn commit(&mut self, changes: &[Change]) -> Result<bool, StoreError> {
+    fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         self.sizes.send(changes.len()).expect("the test listens");
         self.open.recv().expect("the test opens the gate, or lets us panic");
         Ok(false)
@@ -80,7 +80,7 @@ fn the_cost_of_a_small_commit_is_printed() {
     let folder = tempfile::tempdir().unwrap();
     let mut store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
     let direct = micros(1..=300, |seq| {
-        store.commit(&[Change::Batch(batch(seq))]).unwrap();
+        store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
     });
     let (thread, events) = start(store);
     let queued = micros(301..=600, |seq| {

@@ -17,15 +17,15 @@ use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark, PastTas
 use protocol::{ClusterId, ClusterTime};
 
 use super::HistorySettings;
-use super::class::Class;
-use super::feed::Position;
+use super::class::HistoryClass;
+use super::feed::ReplicaPosition;
 use super::scan::Scan;
 use super::segment::{BLOCK_BYTES, SEGMENT_MAX};
 use super::series::Series;
 
 /// The files of the history.
 pub(super) struct HistoryStore {
-    /// One for each class, in the order of [`Class::ALL`].
+    /// One for each class, in the order of [`HistoryClass::ALL`].
     series: Vec<Series>,
     keep_ms: u64,
     bytes_max: u64,
@@ -36,13 +36,13 @@ pub(super) struct HistoryStore {
     has_joined: bool,
     erased: TaskSet,
     /// The segments that may still have erased tasks, by the numbers in their names.
-    unchecked: Vec<(Class, u64)>,
+    unchecked: Vec<(HistoryClass, u64)>,
 }
 
 impl HistoryStore {
     /// Opens the files in a folder. The folder is created with the first file.
     pub(super) fn open(folder: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
-        let series = Class::ALL.into_iter().map(|class| Series::open(folder, class, now));
+        let series = HistoryClass::ALL.into_iter().map(|class| Series::open(folder, class, now));
         let bytes_max = settings.bytes.max(PARTS * BLOCK_BYTES);
         Ok(Self {
             series: series.collect::<io::Result<_>>()?,
@@ -57,7 +57,7 @@ impl HistoryStore {
     }
 
     /// Takes the cluster and the time of the replica. Call it before the news that lead to this position.
-    pub(super) fn follow(&mut self, position: Position) -> io::Result<()> {
+    pub(super) fn follow(&mut self, position: ReplicaPosition) -> io::Result<()> {
         self.set_time(position.time);
         if !self.has_joined && position.has_state() && position.cluster != ClusterId::NONE {
             self.series.iter_mut().try_for_each(|series| series.join(position))?;

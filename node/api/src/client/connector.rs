@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tower_service::Service;
 
-use super::meter::{Meter, Metered};
+use super::meter::{MeteredStream, TrafficMeter};
 use super::trust::Trust;
 use crate::address::{UNIX, is_local};
 use crate::stream::Stream;
@@ -26,21 +26,21 @@ use crate::{address, paths};
 
 /// Opens connections. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct Connector {
+pub(super) struct NodeConnector {
     tcp: HttpConnector,
     trust: Option<Trust>,
     is_far: Arc<AtomicBool>,
 }
 
 /// A connection of any kind.
-pub(super) struct Line {
+pub(super) struct AnyConnection {
     stream: Box<dyn Stream>,
-    meter: Meter,
+    meter: TrafficMeter,
 }
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
-impl Connector {
+impl NodeConnector {
     /// Creates a connector that accepts only the certificates of these CAs.
     pub(super) fn new(trust: Option<Trust>, is_far: Arc<AtomicBool>) -> Self {
         let mut tcp = HttpConnector::new();
@@ -49,29 +49,32 @@ impl Connector {
         Self { tcp, trust, is_far }
     }
 
-    async fn open(mut self, uri: Uri) -> Result<Line, BoxError> {
+    async fn open(mut self, uri: Uri) -> Result<AnyConnection, BoxError> {
         let host = uri.host().unwrap_or_default().to_owned();
         let https = match uri.scheme_str() {
             Some("unix") => {
                 let stream = UnixStream::connect(paths::expand_home(decoded(&host)?)?).await?;
-                return Ok(Line { stream: Box::new(stream), meter: Meter::default() });
+                return Ok(AnyConnection { stream: Box::new(stream), meter: TrafficMeter::default() });
             }
             Some("https") => Some(self.trust.as_ref().ok_or(super::trust::NoAuthority)?.client()?),
             _ => None,
         };
         let timeout = if self.is_far.load(Ordering::Relaxed) { FAR_CONNECT_TIMEOUT } else { CONNECT_TIMEOUT };
         self.tcp.set_connect_timeout(Some(timeout));
-        let stream = Metered::new(self.tcp.call(uri).await?.into_inner());
+        let stream = MeteredStream::new(self.tcp.call(uri).await?.into_inner());
         let meter = stream.meter();
-        let Some(https) = https else { return Ok(Line { stream: Box::new(stream), meter }) };
+        let Some(https) = https else { return Ok(AnyConnection { stream: Box::new(stream), meter }) };
         let handshake = https.connect(host.trim_start_matches('[').trim_end_matches(']'), stream);
         let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await;
-        Ok(Line { stream: Box::new(stream.map_err(|_| "it did not answer the TLS handshake in time")??), meter })
+        Ok(AnyConnection {
+            stream: Box::new(stream.map_err(|_| "it did not answer the TLS handshake in time")??),
+            meter,
+        })
     }
 }
 
-impl Service<Uri> for Connector {
-    type Response = TokioIo<Line>;
+impl Service<Uri> for NodeConnector {
+    type Response = TokioIo<AnyConnection>;
     type Error = BoxError;
     type Future = BoxFuture<'static, Result<Self::Response, BoxError>>;
 
@@ -85,13 +88,13 @@ impl Service<Uri> for Connector {
     }
 }
 
-impl Connection for Line {
+impl Connection for AnyConnection {
     fn connected(&self) -> Connected {
         Connected::new().extra(self.meter.clone())
     }
 }
 
-impl AsyncRead for Line {
+impl AsyncRead for AnyConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -101,7 +104,7 @@ impl AsyncRead for Line {
     }
 }
 
-impl AsyncWrite for Line {
+impl AsyncWrite for AnyConnection {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }

@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, join};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::connect::capture_connection;
 
-use super::progress::Progress;
+use super::progress::ExchangeProgress;
 use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
 use crate::compat::{explained, is_protected};
@@ -19,7 +19,7 @@ use crate::tasks::parent;
 use crate::trace_context::Span;
 
 /// The reason why one node gave no usable response.
-pub(super) enum Failure {
+pub(super) enum NodeFailure {
     /// Another try would change nothing, or would not be safe.
     Final(Diagnostic),
     /// Another try may succeed. The request was certainly not executed, or is safe to repeat.
@@ -28,7 +28,7 @@ pub(super) enum Failure {
     Unreached(Unreached),
 }
 
-impl Failure {
+impl NodeFailure {
     /// Returns true if the node may have executed the request.
     pub(super) fn maybe_applied(&self) -> bool {
         match self {
@@ -82,7 +82,7 @@ impl Cluster {
         node: &'a str,
         request: &'a Request,
         left: Duration,
-    ) -> BoxFuture<'a, Result<Reply, Failure>> {
+    ) -> BoxFuture<'a, Result<Reply, NodeFailure>> {
         Box::pin(async move {
             let Some(keyring) = self.credentials.keyring() else { return self.reach(node, request, left).await };
             let (begin, mut tried) = (Instant::now(), 0);
@@ -90,7 +90,7 @@ impl Cluster {
                 let keys = keyring.keys();
                 let answer = self.reach(node, request, left.saturating_sub(begin.elapsed())).await;
                 tried += 1;
-                let is_refused = matches!(&answer, Err(Failure::Final(why)) if why.code == Code::Unauthorized);
+                let is_refused = matches!(&answer, Err(NodeFailure::Final(why)) if why.code == Code::Unauthorized);
                 if !is_refused || tried >= keys.ids().len() {
                     return answer;
                 }
@@ -100,16 +100,18 @@ impl Cluster {
     }
 
     /// Sends a request to one node, at its own address or at the address that its signpost gives.
-    async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+    async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
         let way = self.local_way(node).await;
         match self.exchange(node, way.as_deref().unwrap_or(node), request, left).await {
-            Err(Failure::Unreached(why)) => {
+            Err(NodeFailure::Unreached(why)) => {
                 self.local.iter().for_each(|local| local.forget(node));
-                Err(Failure::Unreached(why))
+                Err(NodeFailure::Unreached(why))
             }
             // A node that starts accepts connections before it has a signpost.
-            Err(Failure::Final(why)) if way.is_none() && is_protected(&why) && self.local_way(node).await.is_some() => {
-                Err(Failure::Later(why))
+            Err(NodeFailure::Final(why))
+                if way.is_none() && is_protected(&why) && self.local_way(node).await.is_some() =>
+            {
+                Err(NodeFailure::Later(why))
             }
             answer => answer,
         }
@@ -121,7 +123,7 @@ impl Cluster {
     }
 
     /// Sends a request to a node at the address `at`, and reads the response.
-    async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+    async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
         // The node gives up on the cluster before this client gives up on the node, because the node's error says
         // more than a missing answer. A repeatable request does not stay with one node for long, as that node may be
         // frozen.
@@ -130,10 +132,10 @@ impl Cluster {
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
         let share = if awaits_commit { left - margin } else { share };
-        let mut message = self.message(request, at, share).map_err(Failure::Final)?;
+        let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
         let is_anonymous = !message.headers().contains_key(header::AUTHORIZATION);
         let (asked, connection) = (platform::uptime(), capture_connection(&mut message));
-        let mut progress = Progress::new(request.body.len());
+        let mut progress = ExchangeProgress::new(request.body.len());
         let late = |limit: Duration| {
             let sent = connection.connection_metadata().is_some();
             Unreached { is_late: true, ..Unreached::new(format!("no answer within {limit:.1?}"), sent) }
@@ -159,9 +161,9 @@ impl Cluster {
         };
         let (head, body) = answer.map_err(|why| match outage {
             Some(outage) if why.is_late && progress.gained().is_zero() => {
-                Failure::Later(outage.maybe_applied(why.sent))
+                NodeFailure::Later(outage.maybe_applied(why.sent))
             }
-            _ => Failure::Unreached(Unreached { gained: progress.gained(), ..why }),
+            _ => NodeFailure::Unreached(Unreached { gained: progress.gained(), ..why }),
         })?;
         if !proxies::is_from_node(request, &head, &body) {
             return Err(proxies::failure(node, &head, &body));
@@ -175,9 +177,9 @@ impl Cluster {
         }
         let is_safe = request.is_repeatable || !diagnostic.maybe_applied;
         if diagnostic.code.is_retryable() && is_safe {
-            return Err(Failure::Later(diagnostic));
+            return Err(NodeFailure::Later(diagnostic));
         }
-        Err(Failure::Final(explained(diagnostic)))
+        Err(NodeFailure::Final(explained(diagnostic)))
     }
 
     /// Sends a message and reads the whole response, without a time limit.
@@ -196,7 +198,7 @@ impl Cluster {
             tokio::time::sleep(period / 4).await;
             match self.ask(node, &read, period / 4 * 3).await {
                 Ok(_) => {}
-                Err(Failure::Later(why)) => return Some(why),
+                Err(NodeFailure::Later(why)) => return Some(why),
                 Err(_) => return None,
             }
         }

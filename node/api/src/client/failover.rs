@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use super::exchange::{Failure, Unreached};
+use super::exchange::{NodeFailure, Unreached};
 use super::idempotency::WriteIdentity;
 use super::silence::Silence;
 use super::{Cluster, LONG_POLL, Reply, Request};
@@ -70,7 +70,7 @@ impl Cluster {
                     None if is_plain_write && is_slow => self.ask_patiently(node, &request, left).await,
                     None => self.ask_if_up(place, &request, left).await,
                 };
-                *maybe_applied |= answer.as_ref().is_err_and(Failure::maybe_applied);
+                *maybe_applied |= answer.as_ref().is_err_and(NodeFailure::maybe_applied);
                 match answer {
                     Ok(reply) => {
                         self.preferred.store(place, Ordering::Relaxed);
@@ -78,13 +78,13 @@ impl Cluster {
                         self.silence.iter().for_each(Silence::end);
                         return Ok(reply);
                     }
-                    Err(Failure::Final(diagnostic)) => return Err(diagnostic),
+                    Err(NodeFailure::Final(diagnostic)) => return Err(diagnostic),
                     // Another node may be on the side of a network partition that has a quorum.
-                    Err(Failure::Later(diagnostic)) => {
+                    Err(NodeFailure::Later(diagnostic)) => {
                         is_slow |= diagnostic.code == Code::NoQuorum;
                         answered = Some(diagnostic);
                     }
-                    Err(Failure::Unreached(why)) => {
+                    Err(NodeFailure::Unreached(why)) => {
                         // Only in the first round, so that a line that breaks again and again ends the request.
                         if round == 0 && !self.is_strict {
                             begin += why.gained;
@@ -135,17 +135,22 @@ impl Cluster {
     /// Sends a request to one node of the list. A request that is not safe to repeat goes only to a node that is known
     /// to be alive, because a frozen node and the proxy of a dead node both accept connections, and the outcome would
     /// be unknown.
-    pub(super) async fn ask_if_up(&self, place: usize, request: &Request, left: Duration) -> Result<Reply, Failure> {
+    pub(super) async fn ask_if_up(
+        &self,
+        place: usize,
+        request: &Request,
+        left: Duration,
+    ) -> Result<Reply, NodeFailure> {
         let (node, begin) = (&self.nodes[place], Instant::now());
         let is_up = self.is_preferred_up.load(Ordering::Relaxed) && self.preferred.load(Ordering::Relaxed) == place;
         if !request.is_repeatable && !is_up && self.nodes.len() > 1 {
             let mut probed = self.ask(node, &Request::get(monitoring::LIVE.path(())), left).await;
             // A proxy may pass on only the paths of the API.
-            if matches!(&probed, Err(Failure::Unreached(why)) if why.remedy.is_some()) {
+            if matches!(&probed, Err(NodeFailure::Unreached(why)) if why.remedy.is_some()) {
                 probed = self.ask(node, &Request::get(status::STATUS.path(())), left).await;
             }
-            if let Err(Failure::Unreached(why)) = probed {
-                return Err(Failure::Unreached(Unreached { sent: false, ..why }));
+            if let Err(NodeFailure::Unreached(why)) = probed {
+                return Err(NodeFailure::Unreached(Unreached { sent: false, ..why }));
             }
         }
         self.ask(node, request, left.saturating_sub(begin.elapsed())).await
@@ -153,7 +158,7 @@ impl Cluster {
 
     /// Sends the first try of a long poll, which is given up soon after its wait. Later tries get the usual time, so
     /// that a slow cluster still responds.
-    async fn ask_briefly(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+    async fn ask_briefly(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
         let brief = Self { share_max: LONG_POLL_SHARE, ..self.clone() };
         brief.ask(node, request, left).await
     }
@@ -166,8 +171,8 @@ impl Cluster {
     pub async fn send_to<A>(&self, node: &str, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
         let request = request.answering();
         self.ask(node, &request, self.timeout).await.map(Reply::answering).map_err(|failure| match failure {
-            Failure::Final(diagnostic) | Failure::Later(diagnostic) => diagnostic,
-            Failure::Unreached(why) => {
+            NodeFailure::Final(diagnostic) | NodeFailure::Later(diagnostic) => diagnostic,
+            NodeFailure::Unreached(why) => {
                 let is_open = why.sent && !request.is_repeatable;
                 if is_open { self.unanswered(&[(node, why)]) } else { self.unreachable(&[(node, why)]) }
             }

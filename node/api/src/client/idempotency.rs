@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-use super::exchange::{Failure, Unreached};
+use super::exchange::{NodeFailure, Unreached};
 use super::{Cluster, Reply, Request, proxies};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::keys::idempotency::{self, Idempotency, KEY, SINCE};
@@ -57,13 +57,13 @@ impl Cluster {
         (request, identity): (&Request, &mut WriteIdentity),
         left: Duration,
         is_repeatable: &mut bool,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, NodeFailure> {
         let (node, begin) = (&self.nodes[place], Instant::now());
         let since = self.recent_revision(node, left).await?.map(|recent| identity.in_doubt.unwrap_or(recent));
         let request = match since {
             Some(since) => request.clone().header(KEY, &identity.key).header(SINCE, &since.to_string()).repeatable(),
             None if identity.in_doubt.is_some() => {
-                return Err(Failure::Unreached(Unreached::new("it is too old to repeat a write".into(), false)));
+                return Err(NodeFailure::Unreached(Unreached::new("it is too old to repeat a write".into(), false)));
             }
             None => request.clone(),
         };
@@ -72,10 +72,10 @@ impl Cluster {
         let failure = match client.ask_if_up(place, &request, left.saturating_sub(begin.elapsed())).await {
             Ok(reply) => return Ok(reply),
             // No try was executed, so the write can begin again with a newer revision.
-            Err(Failure::Final(why)) if why.code == Code::Compacted && identity.in_doubt.is_none() => {
-                Failure::Later(why)
+            Err(NodeFailure::Final(why)) if why.code == Code::Compacted && identity.in_doubt.is_none() => {
+                NodeFailure::Later(why)
             }
-            Err(Failure::Final(why)) => return Err(Failure::Final(why)),
+            Err(NodeFailure::Final(why)) => return Err(NodeFailure::Final(why)),
             Err(failure) => failure,
         };
         if failure.maybe_applied() {
@@ -86,12 +86,17 @@ impl Cluster {
     }
 
     /// Repeats a write whose last try may only have needed more time. A node that reaches the master gets all of it.
-    pub(super) async fn ask_patiently(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, Failure> {
+    pub(super) async fn ask_patiently(
+        &self,
+        node: &str,
+        request: &Request,
+        left: Duration,
+    ) -> Result<Reply, NodeFailure> {
         let begin = Instant::now();
         self.revisions.0.lock().remove(node);
         let awaits_commit = match self.recent_revision(node, left).await {
             Ok(since) => since.is_some(),
-            Err(Failure::Final(_)) => false,
+            Err(NodeFailure::Final(_)) => false,
             Err(failure) => return Err(failure),
         };
         let client = Self { awaits_commit, ..self.clone() };
@@ -99,17 +104,17 @@ impl Cluster {
     }
 
     /// Returns a recent revision of the cluster, or `None` if this node ignores idempotency keys.
-    async fn recent_revision(&self, node: &str, left: Duration) -> Result<Option<u64>, Failure> {
+    async fn recent_revision(&self, node: &str, left: Duration) -> Result<Option<u64>, NodeFailure> {
         let known = self.revisions.0.lock().get(node).copied();
         if let Some((since, _)) = known.filter(|(_, at)| at.elapsed() < RECENT) {
             return Ok(since);
         }
         let since = match self.ask(node, &Request::get(idempotency::GET.path(())), left).await {
-            Ok(reply) => reply.json::<Idempotency>().map_err(Failure::Final)?.since,
-            Err(Failure::Final(why)) if why.code == Code::NotFound => None,
+            Ok(reply) => reply.json::<Idempotency>().map_err(NodeFailure::Final)?.since,
+            Err(NodeFailure::Final(why)) if why.code == Code::NotFound => None,
             // A proxy may pass on only certain paths.
-            Err(Failure::Unreached(why)) if why.remedy == Some(proxies::REMEDY) => None,
-            Err(Failure::Unreached(why)) => return Err(Failure::Unreached(Unreached { sent: false, ..why })),
+            Err(NodeFailure::Unreached(why)) if why.remedy == Some(proxies::REMEDY) => None,
+            Err(NodeFailure::Unreached(why)) => return Err(NodeFailure::Unreached(Unreached { sent: false, ..why })),
             Err(failure) => return Err(failure),
         };
         self.revisions.0.lock().insert(node.to_owned(), (since, Instant::now()));

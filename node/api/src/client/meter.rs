@@ -10,19 +10,19 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// The connection.
-pub(super) struct Metered(Arc<Mutex<Counted>>);
+pub(super) struct MeteredStream(Arc<Mutex<ByteCounts>>);
 
 /// The counter of a connection. It does not keep the connection open.
 #[derive(Clone, Default)]
-pub(super) struct Meter(Weak<Mutex<Counted>>);
+pub(super) struct TrafficMeter(Weak<Mutex<ByteCounts>>);
 
-struct Counted {
+struct ByteCounts {
     stream: TcpStream,
     /// Bytes that were read or written.
     bytes: u64,
 }
 
-impl Meter {
+impl TrafficMeter {
     /// Returns the bytes that have arrived at either end, or `None` if the connection is closed.
     pub(super) fn bytes(&self) -> Option<u64> {
         let counted = self.0.upgrade()?;
@@ -32,17 +32,17 @@ impl Meter {
     }
 }
 
-impl Metered {
+impl MeteredStream {
     pub(super) fn new(stream: TcpStream) -> Self {
-        Self(Arc::new(Mutex::new(Counted { stream, bytes: 0 })))
+        Self(Arc::new(Mutex::new(ByteCounts { stream, bytes: 0 })))
     }
 
-    pub(super) fn meter(&self) -> Meter {
-        Meter(Arc::downgrade(&self.0))
+    pub(super) fn meter(&self) -> TrafficMeter {
+        TrafficMeter(Arc::downgrade(&self.0))
     }
 }
 
-impl AsyncRead for Metered {
+impl AsyncRead for MeteredStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let (mut counted, before) = (self.0.lock(), buffer.filled().len());
         ready!(Pin::new(&mut counted.stream).poll_read(context, buffer))?;
@@ -51,7 +51,7 @@ impl AsyncRead for Metered {
     }
 }
 
-impl AsyncWrite for Metered {
+impl AsyncWrite for MeteredStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }

@@ -35,7 +35,7 @@ use std::time::Duration;
 use axum::http::HeaderValue;
 use bytes::Bytes;
 pub use calls::Pages;
-use connector::Connector;
+use connector::NodeConnector;
 pub use credentials::Credentials;
 pub use download::Download;
 use exchange::Unreached;
@@ -51,7 +51,7 @@ use serde::de::DeserializeOwned;
 use silence::Silence;
 
 use crate::diagnostic::{Code, Diagnostic};
-pub use crate::request::{Raw, Request, escape};
+pub use crate::request::{RawResponse, Request, escape};
 use crate::tasks::parent;
 use crate::trace_context::Span;
 
@@ -64,7 +64,7 @@ pub struct Cluster {
     /// True if that node has answered the last request.
     is_preferred_up: Arc<AtomicBool>,
     revisions: Arc<RecentRevisions>,
-    http: Client<Connector, Full<Bytes>>,
+    http: Client<NodeConnector, Full<Bytes>>,
     /// True once a request has failed because connections took too long. Later connections get more time.
     is_far: Arc<AtomicBool>,
     credentials: Credentials,
@@ -276,8 +276,8 @@ impl Cluster {
 }
 
 /// Creates the client for the connections with these credentials.
-fn client(credentials: &Credentials, is_far: &Arc<AtomicBool>) -> Client<Connector, Full<Bytes>> {
-    let connector = Connector::new(credentials.trust().cloned(), is_far.clone());
+fn client(credentials: &Credentials, is_far: &Arc<AtomicBool>) -> Client<NodeConnector, Full<Bytes>> {
+    let connector = NodeConnector::new(credentials.trust().cloned(), is_far.clone());
     Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(30)).build(connector)
 }
 

@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 use axum::http::Extensions;
 use hyper_util::client::legacy::connect::CaptureConnection;
 
-use super::meter::Meter;
+use super::meter::TrafficMeter;
 
 /// The progress of one exchange. Its times count from the beginning of the exchange.
 #[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct ExchangeProgress {
     /// The size of the request's body in bytes.
     size: u64,
     /// The first and the latest reading of the meter.
@@ -27,7 +27,7 @@ pub(super) struct Progress {
     alive_at: Duration,
 }
 
-impl Progress {
+impl ExchangeProgress {
     pub(super) fn new(size: usize) -> Self {
         Self { size: size as u64, ..Self::default() }
     }
@@ -81,7 +81,7 @@ impl Progress {
 fn reading(connection: &CaptureConnection) -> Option<u64> {
     let mut extras = Extensions::new();
     connection.connection_metadata().as_ref()?.get_extras(&mut extras);
-    extras.get::<Meter>()?.bytes()
+    extras.get::<TrafficMeter>()?.bytes()
 }
 
 /// The slowest transfer that counts as progress, in bytes per second. Many transfers may share one network link.
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn a_transfer_gains_its_time_but_a_trickle_does_not() {
         for (rate, gained) in [(100_000, 100), (100, 9), (0, 0)] {
-            let mut progress = Progress::new(200);
+            let mut progress = ExchangeProgress::new(200);
             (0..=100).for_each(|second| progress.note(Duration::from_secs(second), 5_000_000 + second * rate));
             assert_eq!(progress.gained().as_secs(), gained, "{rate} bytes per second");
         }
@@ -111,8 +111,8 @@ mod tests {
 
     #[test]
     fn signs_of_life_count_only_for_a_large_request_and_not_for_ever() {
-        assert!(!Progress::new(2_000).may_be_buffered(Duration::ZERO));
-        assert!(Progress::new(8 << 20).may_be_buffered(BUFFERED_MAX / 2));
-        assert!(!Progress::new(8 << 20).may_be_buffered(BUFFERED_MAX));
+        assert!(!ExchangeProgress::new(2_000).may_be_buffered(Duration::ZERO));
+        assert!(ExchangeProgress::new(8 << 20).may_be_buffered(BUFFERED_MAX / 2));
+        assert!(!ExchangeProgress::new(8 << 20).may_be_buffered(BUFFERED_MAX));
     }
 }

@@ -8,7 +8,7 @@ use axum::http::response::Parts;
 use axum::http::{Method, StatusCode, header};
 
 use super::Request;
-use super::exchange::{Failure, Unreached};
+use super::exchange::{NodeFailure, Unreached};
 use crate::cluster::{monitoring, status};
 use crate::diagnostic::{Code, Diagnostic};
 use crate::document::SCHEMA;
@@ -39,22 +39,22 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
 }
 
 /// Returns the meaning of a response that is not from a node.
-pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> Failure {
+pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> NodeFailure {
     let unreached = |sent| Unreached::new(in_words(head), sent);
     let refused = |code| {
         let quote = String::from_utf8_lossy(&body[..body.len().min(QUOTE_MAX)]);
         Diagnostic::new(code, format!("{node} answered {}: {quote}", head.status.as_u16()))
     };
     match head.status.as_u16() {
-        429 => Failure::Later(refused(Code::Busy)),
-        401 | 403 | 407 | 511 => Failure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(false) }),
+        429 => NodeFailure::Later(refused(Code::Busy)),
+        401 | 403 | 407 | 511 => NodeFailure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(false) }),
         408 | 500.. => {
-            Failure::Unreached(Unreached { is_late: head.status == StatusCode::GATEWAY_TIMEOUT, ..unreached(true) })
+            NodeFailure::Unreached(Unreached { is_late: head.status == StatusCode::GATEWAY_TIMEOUT, ..unreached(true) })
         }
         // The request is too large, so it says nothing about this address.
-        413 | 414 | 431 => Failure::Final(refused(Code::Internal)),
+        413 | 414 | 431 => NodeFailure::Final(refused(Code::Internal)),
         // A proxy may also answer like this after it has passed the request on, and lost the node.
-        _ => Failure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),
+        _ => NodeFailure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),
     }
 }
 

@@ -8,11 +8,11 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::request::Raw;
+use crate::request::RawResponse;
 
 /// A successful response of a node.
 #[derive(Clone, Debug)]
-pub struct Reply<A = Raw> {
+pub struct Reply<A = RawResponse> {
     /// The status.
     pub status: StatusCode,
     /// The headers.

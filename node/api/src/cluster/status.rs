@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
 use crate::endpoint::{Body, Name};
-use crate::request::Raw;
+use crate::request::RawResponse;
 use crate::types::{Schema, millis};
 
 endpoints! {
@@ -50,7 +50,7 @@ endpoints! {
     CLEAR_PREFIX_QUOTA: Endpoint<Name, (), Quota> = DELETE "/v1/quota/{prefix}", "clearPrefixQuota", repeatable;
 
     /// Download a backup: a consistent copy of all data as of one log entry.
-    BACKUP: Endpoint<(), (), Raw> = GET "/v1/backup", "saveBackup" {
+    BACKUP: Endpoint<(), (), RawResponse> = GET "/v1/backup", "saveBackup" {
         .other(200, "application/octet-stream", "A file for `tenure backup verify` and `tenure backup restore`.")
     };
 }

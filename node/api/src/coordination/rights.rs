@@ -85,7 +85,7 @@ endpoints! {
 }
 
 #[cfg(test)]
-fn shown(operation: &mut crate::openapi::Operation<'_>) {
+fn shown(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
         .order(&["after", "wait", "after_fence", "waiters", "watch"])
         .status(200, "The primitive, with a page of its holders.")
@@ -94,7 +94,7 @@ fn shown(operation: &mut crate::openapi::Operation<'_>) {
 }
 
 #[cfg(test)]
-fn claimed(operation: &mut crate::openapi::Operation<'_>) {
+fn claimed(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
         .with(idempotency::headers)
         .status(201, "The claim is granted.")

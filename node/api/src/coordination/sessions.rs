@@ -29,7 +29,7 @@ endpoints! {
 }
 
 #[cfg(test)]
-fn of_cluster(operation: &mut crate::openapi::Operation<'_>) {
+fn of_cluster(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation.header("X-Cluster-Id", "The cluster that has opened the session. Any other responds with `no-session`.");
 }
 

@@ -68,7 +68,7 @@ macro_rules! endpoints {
 ///
 /// * `P` is the parameters of the path: `()`, one or two [`Name`]s, or a primitive with or without a claim.
 /// * `I` is the rest of the request: `()`, a query struct, a [`Body`] or an [`Upload`].
-/// * `A` is the response: a type of JSON, or [`Raw`](crate::client::Raw).
+/// * `A` is the response: a type of JSON, or [`RawResponse`](crate::client::RawResponse).
 pub struct Endpoint<P, I, A> {
     /// The part of the declaration that has no types.
     pub route: Route,
@@ -107,7 +107,7 @@ impl<P, I, A> Endpoint<P, I, A> {
     }
 
     #[cfg(test)]
-    pub(crate) const fn described(mut self, describe: fn(&mut crate::openapi::Operation<'_>)) -> Self {
+    pub(crate) const fn described(mut self, describe: fn(&mut crate::openapi::OpenApiOperation<'_>)) -> Self {
         self.route.describe = describe;
         self
     }

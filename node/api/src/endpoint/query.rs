@@ -42,7 +42,7 @@ macro_rules! query {
                 _: Result<bytes::Bytes, $crate::diagnostic::Diagnostic>,
             ) -> Result<Self, $crate::diagnostic::Diagnostic> {
                 let known = [$(query!(@or $($renamed,)? stringify!($field))),+];
-                let mut reader = $crate::endpoint::query::Reader::new(query, &known)?;
+                let mut reader = $crate::endpoint::query::QueryReader::new(query, &known)?;
                 let query = Self { $($field: reader.take(query!(@or $($renamed,)? stringify!($field))),)+ };
                 let ignored: fn(&Self) -> &'static [&'static str] = query!(@or $($ignored,)? |_| &[]);
                 reader.finish(ignored(&query)).map(|()| query)
@@ -51,9 +51,9 @@ macro_rules! query {
 
         #[cfg(test)]
         impl $crate::openapi::Described for $name {
-            fn describe(operation: &mut $crate::openapi::Operation<'_>) {
+            fn describe(operation: &mut $crate::openapi::OpenApiOperation<'_>) {
                 #[allow(unused_imports, reason = "only some parameters name a form")]
-                use $crate::openapi::Form::{Id, Word};
+                use $crate::openapi::ParameterStyle::{Id, Word};
                 $(operation.query(
                     query!(@or $($renamed,)? stringify!($field)),
                     query!(@or $($form,)? <$type as $crate::openapi::HasForm>::FORM),
@@ -66,7 +66,7 @@ macro_rules! query {
 }
 
 /// The type of a field of a query. Its default stands for a missing parameter.
-pub(crate) trait Parameter: Default {
+pub(crate) trait QueryParameter: Default {
     /// Parses the decoded value of a parameter.
     fn read(text: &str) -> Result<Self, Diagnostic>;
 
@@ -80,7 +80,7 @@ pub fn is_set(value: &str) -> bool {
     ["", "true", "True", "1"].contains(&value)
 }
 
-impl Parameter for bool {
+impl QueryParameter for bool {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         Ok(is_set(text))
     }
@@ -91,7 +91,7 @@ impl Parameter for bool {
 }
 
 /// A flag that is set by default.
-impl Parameter for Option<bool> {
+impl QueryParameter for Option<bool> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         Ok(Some(is_set(text)))
     }
@@ -101,7 +101,7 @@ impl Parameter for Option<bool> {
     }
 }
 
-impl Parameter for Option<String> {
+impl QueryParameter for Option<String> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         Ok(Some(text.to_owned()))
     }
@@ -111,7 +111,7 @@ impl Parameter for Option<String> {
     }
 }
 
-impl Parameter for Option<u32> {
+impl QueryParameter for Option<u32> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         number(text, "a number").map(Some)
     }
@@ -121,7 +121,7 @@ impl Parameter for Option<u32> {
     }
 }
 
-impl Parameter for Option<u64> {
+impl QueryParameter for Option<u64> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         number(text, "a number").map(Some)
     }
@@ -131,7 +131,7 @@ impl Parameter for Option<u64> {
     }
 }
 
-impl Parameter for Option<Duration> {
+impl QueryParameter for Option<Duration> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         parse::duration(text).map(Some).map_err(usage)
     }
@@ -142,7 +142,7 @@ impl Parameter for Option<Duration> {
 }
 
 /// The parameter of a first page may be empty or `t0`.
-impl Parameter for Option<TaskId> {
+impl QueryParameter for Option<TaskId> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         (!text.is_empty()).then(|| parse::task(text).map_err(usage)).transpose()
     }
@@ -152,7 +152,7 @@ impl Parameter for Option<TaskId> {
     }
 }
 
-impl Parameter for Option<Revision> {
+impl QueryParameter for Option<Revision> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         let revision = number(text, "a revision").map_err(|why| why.hint("send the `revision` of the last answer"))?;
         Ok(Some(Revision(revision)))
@@ -163,7 +163,7 @@ impl Parameter for Option<Revision> {
     }
 }
 
-impl Parameter for Option<Fence> {
+impl QueryParameter for Option<Fence> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         let fence = number(text, "a fence").map_err(|why| why.hint("send the `fence` of the last of the `holders`"))?;
         Ok(Some(Fence(fence)))
@@ -175,7 +175,7 @@ impl Parameter for Option<Fence> {
 }
 
 /// Adds a parameter to a request, unless it is left out.
-pub(crate) fn add(request: Request, name: &str, value: &impl Parameter) -> Request {
+pub(crate) fn add(request: Request, name: &str, value: &impl QueryParameter) -> Request {
     match value.write() {
         Some(value) => request.parameter(name, &value),
         None => request,
@@ -183,12 +183,12 @@ pub(crate) fn add(request: Request, name: &str, value: &impl Parameter) -> Reque
 }
 
 /// A query string that is being read into a struct.
-pub(crate) struct Reader<'a> {
+pub(crate) struct QueryReader<'a> {
     given: Vec<(Cow<'a, str>, Cow<'a, str>)>,
     invalid: Vec<(&'static str, Diagnostic)>,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> QueryReader<'a> {
     /// Splits a query string. An unknown name is an error, because it is probably misspelt.
     pub(crate) fn new(query: &'a str, known: &[&str]) -> Result<Self, Diagnostic> {
         let pairs =
@@ -201,8 +201,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Returns the first value of a parameter. An invalid one is reported by [`Reader::finish`].
-    pub(crate) fn take<T: Parameter>(&mut self, name: &'static str) -> T {
+    /// Returns the first value of a parameter. An invalid one is reported by [`QueryReader::finish`].
+    pub(crate) fn take<T: QueryParameter>(&mut self, name: &'static str) -> T {
         let Some((_, text)) = self.given.iter().find(|(given, _)| given == name) else { return T::default() };
         T::read(text).map_err(|why| self.invalid.push((name, why))).unwrap_or_default()
     }

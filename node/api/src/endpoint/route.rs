@@ -16,7 +16,7 @@ pub struct Route {
     pub(super) is_repeatable: bool,
     pub(super) audience: Audience,
     #[cfg(test)]
-    pub(crate) describe: fn(&mut crate::openapi::Operation<'_>),
+    pub(crate) describe: fn(&mut crate::openapi::OpenApiOperation<'_>),
 }
 
 /// The clients that reach a route at a node that demands tokens. The role that a request needs is decided later, by

@@ -33,7 +33,7 @@ pub const SINCE: &str = "idempotency-since";
 
 /// Describes the two headers.
 #[cfg(test)]
-pub(crate) fn headers(operation: &mut crate::openapi::Operation<'_>) {
+pub(crate) fn headers(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
         .header("Idempotency-Key", "A repeated request with the same key has no effect, and returns the first result.")
         .header(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::endpoint::{Body, Endpoint, Name, Upload};
-use crate::request::Raw;
+use crate::request::RawResponse;
 use crate::types::{Encoding, Schema, decoded};
 
 endpoints! {
@@ -18,7 +18,7 @@ endpoints! {
     };
 
     /// Read a key, or watch all keys that have it as a prefix.
-    GET: Endpoint<Name, KeyQuery, Raw> = GET "/v1/kv/{*key}", "getKey" {
+    GET: Endpoint<Name, KeyQuery, RawResponse> = GET "/v1/kv/{*key}", "getKey" {
         .header("If-Match", "The revision that the key must have.")
         .header("If-None-Match", "The revision that the client already has.")
         .order(&["history", "watch", "from", "cluster_id", "snapshot", "wait"])
@@ -58,7 +58,7 @@ pub const CHANGES: Endpoint<(), KeysQuery, KeyChanges> = LIST.answering();
 pub const CLUSTER_ID: &str = "x-cluster-id";
 
 #[cfg(test)]
-fn watchable(operation: &mut crate::openapi::Operation<'_>) {
+fn watchable(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
         .header_after("from", "Last-Event-ID", "With `watch`: the same as `from`. It takes precedence.")
         .header_after("cluster_id", "X-Cluster-Id", "With `watch`: the same as `cluster_id`. It takes precedence.")

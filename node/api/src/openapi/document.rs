@@ -7,17 +7,18 @@ use schemars::transform::RecursiveTransform;
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-use super::operation::{Form, Operation, parameter};
+use super::operation::{OpenApiOperation, ParameterStyle, parameter};
 use crate::diagnostic::{CODES, Code};
 use crate::routes;
 
 /// Returns the whole description.
 pub(crate) fn build() -> Value {
-    let mut document = Document::new();
+    let mut document = OpenApiBuilder::new();
     for route in routes::all() {
         for (path, kind) in route.paths() {
             let path = path.replace("{*", "{");
-            let mut operation = Operation::new(route, &path, kind, &mut document.requests, &mut document.answers);
+            let mut operation =
+                OpenApiOperation::new(route, &path, kind, &mut document.requests, &mut document.answers);
             (route.describe)(&mut operation);
             let mut json = operation.finish();
             for status in problem_statuses().into_keys() {
@@ -33,13 +34,13 @@ pub(crate) fn build() -> Value {
 }
 
 /// A description in progress.
-struct Document {
+struct OpenApiBuilder {
     paths: Value,
     requests: SchemaGenerator,
     answers: SchemaGenerator,
 }
 
-impl Document {
+impl OpenApiBuilder {
     fn new() -> Self {
         let settings = SchemaSettings::draft2020_12().with(|all| all.definitions_path = "/components/schemas".into());
         let settings = settings.with_transform(RecursiveTransform(with_known_format));
@@ -78,8 +79,8 @@ impl Document {
                 "schemas": schemas,
                 "responses": problems.collect::<Map<_, _>>(),
                 "parameters": {
-                    "timeout": parameter("header", "X-Timeout-Ms", Form::Number, TIMEOUT),
-                    "stale": parameter("query", "stale", Form::Flag, STALE),
+                    "timeout": parameter("header", "X-Timeout-Ms", ParameterStyle::Number, TIMEOUT),
+                    "stale": parameter("query", "stale", ParameterStyle::Flag, STALE),
                 },
                 "securitySchemes": {"token": {"type": "http", "scheme": "bearer", "description": TOKEN}},
             },

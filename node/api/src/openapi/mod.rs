@@ -12,7 +12,7 @@ mod operation;
 mod tests;
 
 #[cfg(test)]
-pub(crate) use self::operation::{Described, Form, HasForm, Operation};
+pub(crate) use self::operation::{Described, HasForm, OpenApiOperation, ParameterStyle};
 
 /// The description, as JSON.
 pub const TEXT: &str = include_str!("openapi.json");

@@ -1,4 +1,4 @@
-//! The description of one endpoint. The block after a declaration calls the methods of [`Operation`].
+//! The description of one endpoint. The block after a declaration calls the methods of [`OpenApiOperation`].
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
 use crate::endpoint::{Body, Route, Upload, word_of};
-use crate::request::Raw;
+use crate::request::RawResponse;
 
 /// One method of one path.
-pub(crate) struct Operation<'a> {
+pub(crate) struct OpenApiOperation<'a> {
     json: Value,
     parameters: Vec<Value>,
     /// The type of primitive that `{kinds}` stands for.
@@ -22,7 +22,7 @@ pub(crate) struct Operation<'a> {
     answers: &'a mut SchemaGenerator,
 }
 
-impl<'a> Operation<'a> {
+impl<'a> OpenApiOperation<'a> {
     /// Begins with the parameters of the path, and those that all routes under `/v1` have.
     pub(super) fn new(
         route: &Route,
@@ -40,7 +40,7 @@ impl<'a> Operation<'a> {
             }
         }
         let json = if route.admits(route.method, path, false) { json!({"security": []}) } else { json!({}) };
-        Self { json, parameters, kind, answer: Raw::json_schema, requests, answers }
+        Self { json, parameters, kind, answer: RawResponse::json_schema, requests, answers }
     }
 
     /// Returns the description. If no response was added, it has the declared response with the status 200.
@@ -62,12 +62,12 @@ impl<'a> Operation<'a> {
     }
 
     /// Adds details that several endpoints have in common.
-    pub(crate) fn with(&mut self, details: fn(&mut Operation<'_>)) -> &mut Self {
+    pub(crate) fn with(&mut self, details: fn(&mut OpenApiOperation<'_>)) -> &mut Self {
         details(self);
         self
     }
 
-    pub(crate) fn query(&mut self, name: &str, form: Form, about: &str) -> &mut Self {
+    pub(crate) fn query(&mut self, name: &str, form: ParameterStyle, about: &str) -> &mut Self {
         self.push(parameter("query", name, form, about.trim()))
     }
 
@@ -89,13 +89,13 @@ impl<'a> Operation<'a> {
     /// Adds a header, in front of the query.
     pub(crate) fn header(&mut self, name: &str, about: &str) -> &mut Self {
         let index = self.parameters.iter().take_while(|parameter| parameter["in"] != "query").count();
-        self.parameters.insert(index, parameter("header", name, Form::Text, about));
+        self.parameters.insert(index, parameter("header", name, ParameterStyle::Text, about));
         self
     }
 
     /// Adds a header that can replace a parameter of the query.
     pub(crate) fn header_after(&mut self, replaced: &str, name: &str, about: &str) -> &mut Self {
-        self.parameters.insert(self.index(replaced) + 1, parameter("header", name, Form::Text, about));
+        self.parameters.insert(self.index(replaced) + 1, parameter("header", name, ParameterStyle::Text, about));
         self
     }
 
@@ -195,29 +195,29 @@ impl<'a> Operation<'a> {
 
 /// The input of an endpoint, as the description has it.
 pub(crate) trait Described {
-    fn describe(operation: &mut Operation<'_>);
+    fn describe(operation: &mut OpenApiOperation<'_>);
 }
 
 impl Described for () {
-    fn describe(_: &mut Operation<'_>) {}
+    fn describe(_: &mut OpenApiOperation<'_>) {}
 }
 
 impl<T: JsonSchema> Described for Body<T> {
-    fn describe(operation: &mut Operation<'_>) {
+    fn describe(operation: &mut OpenApiOperation<'_>) {
         let schema = operation.requests.subschema_for::<T>();
         operation.json["requestBody"] = json!({"required": true, "content": {JSON: {"schema": schema}}});
     }
 }
 
 impl<Q: Described> Described for Upload<Q> {
-    fn describe(operation: &mut Operation<'_>) {
+    fn describe(operation: &mut OpenApiOperation<'_>) {
         Q::describe(operation);
         let schema = json!({"type": "string", "format": "binary"});
         operation.json["requestBody"] = json!({"content": {"application/octet-stream": {"schema": schema}}});
     }
 }
 
-impl JsonSchema for Raw {
+impl JsonSchema for RawResponse {
     fn schema_name() -> std::borrow::Cow<'static, str> {
         "Raw".into()
     }
@@ -229,7 +229,7 @@ impl JsonSchema for Raw {
 
 /// The form of a parameter.
 #[derive(Clone, Copy)]
-pub(crate) enum Form {
+pub(crate) enum ParameterStyle {
     Text,
     Number,
     Flag,
@@ -242,26 +242,26 @@ pub(crate) enum Form {
 
 /// The type of a field of a query, with the form of its parameter.
 pub(crate) trait HasForm {
-    const FORM: Form;
+    const FORM: ParameterStyle;
 }
 
 macro_rules! forms {
     ($($form:expr => $($type:ty),+;)+) => {
         $($(impl HasForm for $type {
-            const FORM: Form = $form;
+            const FORM: ParameterStyle = $form;
         })+)+
     };
 }
 
 forms! {
-    Form::Flag => bool, Option<bool>;
-    Form::Text => Option<String>;
-    Form::Number => Option<u32>, Option<u64>, Option<Revision>, Option<Fence>;
-    Form::Duration => Option<Duration>;
-    Form::Id('t') => Option<TaskId>;
+    ParameterStyle::Flag => bool, Option<bool>;
+    ParameterStyle::Text => Option<String>;
+    ParameterStyle::Number => Option<u32>, Option<u64>, Option<Revision>, Option<Fence>;
+    ParameterStyle::Duration => Option<Duration>;
+    ParameterStyle::Id('t') => Option<TaskId>;
 }
 
-impl Form {
+impl ParameterStyle {
     fn schema(self) -> Value {
         match self {
             Self::Text => json!({"type": "string"}),
@@ -274,28 +274,29 @@ impl Form {
     }
 }
 
-pub(super) fn parameter(place: &str, name: &str, form: Form, about: &str) -> Value {
+pub(super) fn parameter(place: &str, name: &str, form: ParameterStyle, about: &str) -> Value {
     json!({"name": name, "in": place, "description": about, "schema": form.schema()})
 }
 
 fn path_parameter(path: &str, name: &str) -> Value {
     let (form, about) = match (name, path.split('/').nth(2)) {
-        ("id", Some("tasks")) => (Form::Id('t'), "The id of the task."),
-        ("id", Some("sessions")) => (Form::Id('s'), "The id of the session."),
-        ("id", Some("workers")) => (Form::Text, "The id that the worker received when it registered."),
-        ("id", _) => (Form::Text, "The id."),
-        ("name", Some("tasks")) => (Form::Text, "The name of the signal. A slash in it is written as `%2F`."),
-        ("claim", _) => (Form::Id('c'), "The id of the claim."),
-        ("session", _) => (Form::Id('s'), "The id of the session."),
-        ("key", Some("actors")) => (Form::Text, "The key of the actor. A slash in it is written as `%2F`."),
-        ("kind", Some("actors" | "dead-letters")) => (Form::Text, "The actor type."),
-        ("key", _) => (Form::Text, "The key. It may contain slashes."),
-        ("kind", _) => (Form::Text, "The task type."),
-        ("prefix", _) => (Form::Text, "The prefix of the names. A slash in it is written as `%2F`."),
-        ("node", _) => (Form::Text, "The name or the id of a node."),
-        _ => (Form::Text, "The name."),
+        ("id", Some("tasks")) => (ParameterStyle::Id('t'), "The id of the task."),
+        ("id", Some("sessions")) => (ParameterStyle::Id('s'), "The id of the session."),
+        ("id", Some("workers")) => (ParameterStyle::Text, "The id that the worker received when it registered."),
+        ("id", _) => (ParameterStyle::Text, "The id."),
+        ("name", Some("tasks")) => (ParameterStyle::Text, "The name of the signal. A slash in it is written as `%2F`."),
+        ("claim", _) => (ParameterStyle::Id('c'), "The id of the claim."),
+        ("session", _) => (ParameterStyle::Id('s'), "The id of the session."),
+        ("key", Some("actors")) => (ParameterStyle::Text, "The key of the actor. A slash in it is written as `%2F`."),
+        ("kind", Some("actors" | "dead-letters")) => (ParameterStyle::Text, "The actor type."),
+        ("key", _) => (ParameterStyle::Text, "The key. It may contain slashes."),
+        ("kind", _) => (ParameterStyle::Text, "The task type."),
+        ("prefix", _) => (ParameterStyle::Text, "The prefix of the names. A slash in it is written as `%2F`."),
+        ("node", _) => (ParameterStyle::Text, "The name or the id of a node."),
+        _ => (ParameterStyle::Text, "The name."),
     };
-    let schema = if let Form::Text = form { json!({"type": "string", "minLength": 1}) } else { form.schema() };
+    let schema =
+        if let ParameterStyle::Text = form { json!({"type": "string", "minLength": 1}) } else { form.schema() };
     json!({"name": name, "in": "path", "required": true, "description": about, "schema": schema})
 }
 

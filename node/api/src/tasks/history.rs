@@ -4,7 +4,7 @@ use protocol::{TaskId, task_history};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
-use crate::endpoint::query::Parameter;
+use crate::endpoint::query::QueryParameter;
 use crate::pages::Paged;
 use crate::parse::date_text;
 use crate::types::{Schema, TaskState};
@@ -69,7 +69,7 @@ impl Paged for TaskHistoryQuery {
     }
 
     fn move_to(&mut self, next: &str) -> Result<(), Diagnostic> {
-        self.before = Parameter::read(next)?;
+        self.before = QueryParameter::read(next)?;
         Ok(())
     }
 }

@@ -1,23 +1,23 @@
 //! The complete outputs of finished commands.
 
 use crate::endpoint::Name;
-use crate::request::Raw;
+use crate::request::RawResponse;
 
 endpoints! {
     group "tasks";
 
     /// Read the complete stdout of a finished command.
-    STDOUT: Endpoint<Name, OutputQuery, Raw> = GET "/v1/tasks/{id}/stdout", "getTaskStdout" { .with(ranges) };
+    STDOUT: Endpoint<Name, OutputQuery, RawResponse> = GET "/v1/tasks/{id}/stdout", "getTaskStdout" { .with(ranges) };
 
     /// Read the complete stderr of a finished command.
-    STDERR: Endpoint<Name, OutputQuery, Raw> = GET "/v1/tasks/{id}/stderr", "getTaskStderr" { .with(ranges) };
+    STDERR: Endpoint<Name, OutputQuery, RawResponse> = GET "/v1/tasks/{id}/stderr", "getTaskStderr" { .with(ranges) };
 
     /// Read the files that a finished command has returned, as a tar archive.
-    RETURNED: Endpoint<Name, OutputQuery, Raw> = GET "/v1/tasks/{id}/files", "getTaskFiles" { .with(ranges) };
+    RETURNED: Endpoint<Name, OutputQuery, RawResponse> = GET "/v1/tasks/{id}/files", "getTaskFiles" { .with(ranges) };
 }
 
 #[cfg(test)]
-fn ranges(operation: &mut crate::openapi::Operation<'_>) {
+fn ranges(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     let about = "The output. `X-Offset` is the position of its first byte, and `X-Length` is its total length. \
                  `ETag` is the SHA-256 hash of the complete output.";
     operation.header("Range", "`bytes=N-` resumes a download at byte N. Other forms are ignored.");

@@ -36,7 +36,7 @@ pub fn of_headers(headers: &HeaderMap) -> Option<Parent> {
 }
 
 #[cfg(test)]
-pub(crate) fn document(operation: &mut crate::openapi::Operation<'_>) {
+pub(crate) fn document(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     let about = "The calling attempt as `TASK:FENCE`, such as `t42:1337`. An unknown attempt is ignored.";
     operation.header("Tenure-Parent", about);
 }

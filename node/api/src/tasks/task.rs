@@ -17,10 +17,10 @@ pub use self::logs::*;
 pub use self::status::*;
 pub use self::submission::*;
 use crate::diagnostic::Diagnostic;
-use crate::endpoint::query::Parameter;
+use crate::endpoint::query::QueryParameter;
 use crate::endpoint::{Body, Endpoint, Name};
 use crate::pages::Paged;
-use crate::request::Raw;
+use crate::request::RawResponse;
 use crate::types::{ExplainedTask, Schema};
 
 endpoints! {
@@ -65,7 +65,7 @@ endpoints! {
     WITHDRAW: Endpoint<(), Body<WithdrawTasks>, WithdrawnTasks> = POST "/v1/tasks:withdraw", "withdrawTasks", repeatable;
 
     /// Read the output of an attempt, even while it is running.
-    LOGS: Endpoint<Name, LogsQuery, Raw> = GET "/v1/tasks/{id}/logs", "getTaskOutput" {
+    LOGS: Endpoint<Name, LogsQuery, RawResponse> = GET "/v1/tasks/{id}/logs", "getTaskOutput" {
         .other(200, "text/plain", "The output. `X-Offset` is the position of its first byte. An empty response has \
             `X-Removed` if the output is not stored any more.")
     };
@@ -78,7 +78,7 @@ endpoints! {
 pub const ENDED: Endpoint<(), TasksQuery, EndedTasks> = LIST.answering();
 
 #[cfg(test)]
-fn traceparent(operation: &mut crate::openapi::Operation<'_>) {
+fn traceparent(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     let about = "The trace of the caller (W3C Trace Context). The attempts of the task join this trace.";
     operation.header("traceparent", about);
     operation.header("tracestate", "The data that tracing systems have added to that trace.");
@@ -135,7 +135,7 @@ impl Paged for TasksQuery {
 
     fn move_to(&mut self, next: &str) -> Result<(), Diagnostic> {
         let position = if self.newest || self.before.is_some() { &mut self.before } else { &mut self.after };
-        *position = Parameter::read(next)?;
+        *position = QueryParameter::read(next)?;
         Ok(())
     }
 }

@@ -22,7 +22,7 @@ pub enum Verb {
     New {
         /// Role of the joining node. A worker runs tasks, but never stores the log or votes
         #[arg(long, value_enum, default_value = "worker")]
-        role: Role,
+        role: JoinRole,
         /// Time for which the token is valid, up to 12h
         #[arg(long, value_parser = parse::duration, default_value = "10m", value_name = "TIME")]
         ttl: Duration,
@@ -31,7 +31,7 @@ pub enum Verb {
 
 /// The role of a node that joins with a token.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-pub enum Role {
+pub enum JoinRole {
     /// Runs tasks.
     Worker,
 }
@@ -40,7 +40,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (Verb::New { role, ttl }, output) = (verb, &frame.output);
     protect_stdout()?;
     let role = match role {
-        Role::Worker => "worker".to_owned(),
+        JoinRole::Worker => "worker".to_owned(),
     };
     let wanted = WantedJoinToken { role, ttl_ms: millis(ttl) };
     let token = frame.cluster()?.call(join_tokens::CREATE.document(), (), &wanted).await?;

@@ -7,7 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
-use security::{Files, Keyring, Secret};
+use security::{Keyring, KeyringFiles, Secret};
 
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -65,7 +65,7 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Returns the authorities that follow from the secrets in a file.
 fn authorities(cluster: &str, file: PathBuf) -> Result<String, Diagnostic> {
-    let keyring = Keyring::open(cluster, Files { secret: file, tls: None }).map_err(|error| {
+    let keyring = Keyring::open(cluster, KeyringFiles { secret: file, tls: None }).map_err(|error| {
         let diagnostic = Diagnostic::new(Code::Config, error.to_string());
         error.remedy().into_iter().fold(diagnostic, |diagnostic, remedy| diagnostic.hint(remedy))
     })?;

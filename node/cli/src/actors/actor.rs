@@ -13,7 +13,7 @@ use crate::shell::times;
 
 /// The kind and the key of an actor.
 #[derive(Debug, clap::Args)]
-pub struct Address {
+pub struct ActorArgs {
     /// Actor type, which determines the code that handles the actor's messages
     #[arg(value_parser = parse::name)]
     kind: String,
@@ -22,20 +22,20 @@ pub struct Address {
     key: String,
 }
 
-impl Address {
+impl ActorArgs {
     /// Returns the parameters for the path of an endpoint.
     pub(super) fn path(&self) -> (&str, &str) {
         (&self.kind, &self.key)
     }
 }
 
-impl fmt::Display for Address {
+impl fmt::Display for ActorArgs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "the actor `{}` of type `{}`", self.key.escape_debug(), self.kind.escape_debug())
     }
 }
 
-pub(super) async fn show(address: &Address, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn show(address: &ActorArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let actor = frame.cluster()?.call(actor::GET, address.path(), &()).await?;
     if actor.state.is_none() && actor.waiting == 0 && actor.timers.is_empty() {
         return Err(Diagnostic::new(Code::NotFound, format!("nothing is stored for {address}"))
@@ -65,7 +65,7 @@ fn describe(actor: &Actor, output: &Output) {
     line("state", or_dash(actor.state.as_ref().map(|state| json_in_a_line(state.as_str()))));
 }
 
-pub(super) async fn remove(address: &Address, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn remove(address: &ActorArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let removed = frame.cluster()?.call(actor::REMOVE.document(), address.path(), &()).await?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(removed),

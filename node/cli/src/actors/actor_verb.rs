@@ -2,7 +2,7 @@
 
 use api::diagnostic::Diagnostic;
 
-use super::actor::{self, Address};
+use super::actor::{self, ActorArgs};
 use super::{dead_letters, lists, messages};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -23,9 +23,9 @@ pub enum Verb {
     /// List the actor types and singletons, or the actors of one type
     Ls(lists::Args),
     /// Show one actor with its state, host and timers
-    Show(Address),
+    Show(ActorArgs),
     /// Remove an actor's state, timers and pending messages
-    Rm(Address),
+    Rm(ActorArgs),
     /// List, replay and drop dead letters: messages that failed permanently while no caller was waiting for a reply
     #[command(subcommand)]
     Dead(dead_letters::Verb),

@@ -19,17 +19,17 @@ use crate::shell::output::{Format, Output, json_in_a_line};
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List the dead letters of an actor type, oldest first; `-o wide` shows long messages in full
-    Ls(Listed),
+    Ls(DeadLetterListArgs),
     /// Put dead letters back at the end of their mailboxes, oldest first
-    Replay(Chosen),
+    Replay(DeadLetterSelection),
     /// Remove dead letters
     #[command(alias = "rm")]
-    Drop(Chosen),
+    Drop(DeadLetterSelection),
 }
 
 /// The dead letters to list.
 #[derive(Debug, clap::Args)]
-pub struct Listed {
+pub struct DeadLetterListArgs {
     /// Actor type
     #[arg(value_parser = parse::name)]
     kind: String,
@@ -43,7 +43,7 @@ pub struct Listed {
 
 /// The dead letters to replay or to drop.
 #[derive(Debug, clap::Args)]
-pub struct Chosen {
+pub struct DeadLetterSelection {
     /// Actor type
     #[arg(value_parser = parse::name)]
     kind: String,
@@ -55,7 +55,7 @@ pub struct Chosen {
     all: bool,
 }
 
-type Change = Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters>;
+type DeadLetterChange = Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters>;
 
 pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     match verb {
@@ -67,7 +67,7 @@ pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     }
 }
 
-async fn list(Listed { kind, after, limit }: Listed, frame: &Frame) -> Result<(), Diagnostic> {
+async fn list(DeadLetterListArgs { kind, after, limit }: DeadLetterListArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut list = output.list("dead_letters", &["ID", "KEY", "MESSAGE", "FAILURE"]);
     let query = PageQuery { after: after.map(|id| id.to_string()), limit: None };
@@ -95,8 +95,8 @@ fn row(letter: &DeadLetter, output: &Output) -> Vec<String> {
 
 /// Replays or drops dead letters. `done` is the word for that, and `reason` says why one may be left out.
 async fn change(
-    endpoint: Change,
-    chosen: &Chosen,
+    endpoint: DeadLetterChange,
+    chosen: &DeadLetterSelection,
     (done, reason): (&str, &str),
     frame: &Frame,
 ) -> Result<(), Diagnostic> {
@@ -121,7 +121,7 @@ async fn change(
     Ok(())
 }
 
-impl Chosen {
+impl DeadLetterSelection {
     /// Returns the ids, oldest first. All are read before any is replayed, so one that fails again is not replayed twice.
     async fn ids(&self, cluster: &Cluster) -> Result<Vec<String>, Diagnostic> {
         if !self.all {

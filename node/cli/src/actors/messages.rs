@@ -9,16 +9,16 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::{NewMessage, TurnOutcome, millis};
 
-use super::actor::Address;
+use super::actor::ActorArgs;
 use crate::shell::frame::Frame;
 use crate::shell::output::json_in_a_line;
-use crate::shell::value::{Short, Source};
+use crate::shell::value::{ByteSource, ShortForms};
 
 /// `tenure actor call|send KIND KEY JSON`
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    actor: Address,
+    actor: ActorArgs,
     /// Message as JSON; `-` reads it from stdin, and `@FILE` from a file
     #[arg(value_name = "JSON", required_unless_present = "file", conflicts_with = "file")]
     message: Option<OsString>,
@@ -66,8 +66,8 @@ pub(super) async fn send(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
 impl Args {
     /// Reads the message, and checks that it is JSON.
     fn read(&self, frame: &Frame) -> Result<NewMessage, Diagnostic> {
-        let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
-        let source = Source::of(self.message.as_deref(), self.file.as_deref(), short).expect("clap asks for one");
+        let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
+        let source = ByteSource::of(self.message.as_deref(), self.file.as_deref(), short).expect("clap asks for one");
         let message = serde_json::from_slice(&parse::text_of_file(&source.read()?)).map_err(|error| {
             Diagnostic::new(Code::MalformedJson, format!("the message is not JSON: {error}"))
                 .hint(r#"protect its quotes from the shell, as in '"balance"' or '{"deposit": 5}'"#)

@@ -33,14 +33,14 @@ pub struct Args {
 
 pub(crate) async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let mut reader = Reader { cluster, output, timeout: frame.timeout, after, gap: None };
+    let mut reader = EventReader { cluster, output, timeout: frame.timeout, after, gap: None };
     if !follow {
         return reader.list().await.map(|()| Exit::OK);
     }
     until_stopped(reader.follow()).await
 }
 
-struct Reader<'a> {
+struct EventReader<'a> {
     cluster: Cluster,
     output: &'a Output,
     /// The time without an answer after which `--follow` gives up.
@@ -51,7 +51,7 @@ struct Reader<'a> {
     gap: Option<String>,
 }
 
-impl Reader<'_> {
+impl EventReader<'_> {
     /// Reads the next events. Waits for one if there are none yet.
     async fn page(&mut self, wait: Duration) -> Result<ClusterEvents<Document<ClusterEvent>>, Diagnostic> {
         let query = EventsQuery { after: Some(self.after.clone()), wait: Some(wait), ..EventsQuery::default() };

@@ -20,7 +20,7 @@ use crate::shell::output::{Format, Output};
 
 /// The facts by which a node or an outside worker is counted, filtered and ordered.
 #[derive(Debug)]
-pub(crate) struct Row<'a, T> {
+pub(crate) struct FleetRow<'a, T> {
     pub(crate) item: &'a T,
     name: &'a str,
     labels: Option<&'a BTreeMap<String, String>>,
@@ -29,7 +29,7 @@ pub(crate) struct Row<'a, T> {
     is_voter: bool,
 }
 
-impl<T> Row<'_, T> {
+impl<T> FleetRow<'_, T> {
     /// Returns the value of a label. The name counts as one, as it does in the needs of a task.
     fn label(&self, name: &str) -> Option<&str> {
         let value = self.labels.and_then(|labels| labels.get(name));
@@ -49,7 +49,7 @@ impl<T> Row<'_, T> {
 }
 
 /// Returns the rows of all nodes of a cluster.
-pub(crate) fn nodes<'a, T: Borrow<Member>>(members: &'a [T]) -> Vec<Row<'a, T>> {
+pub(crate) fn nodes<'a, T: Borrow<Member>>(members: &'a [T]) -> Vec<FleetRow<'a, T>> {
     // Without a master, the sessions may be unknown.
     let has_sessions = members.iter().any(|item| Borrow::<Member>::borrow(item).session.is_some());
     let row = |item: &'a T| {
@@ -65,15 +65,21 @@ pub(crate) fn nodes<'a, T: Borrow<Member>>(members: &'a [T]) -> Vec<Row<'a, T>> 
             (member.is_drained && member.state != Some(Presence::Left)).then_some("drained"),
         ];
         let states = states.into_iter().flatten().collect();
-        Row { item, name: &member.label, labels: member.labels.as_ref(), states, is_voter }
+        FleetRow { item, name: &member.label, labels: member.labels.as_ref(), states, is_voter }
     };
     members.iter().map(row).collect()
 }
 
 /// Returns the row of an outside worker.
-pub(crate) fn worker<T: Borrow<Worker>>(item: &T) -> Row<'_, T> {
+pub(crate) fn worker<T: Borrow<Worker>>(item: &T) -> FleetRow<'_, T> {
     let worker = Borrow::<Worker>::borrow(item);
-    Row { item, name: &worker.name, labels: Some(&worker.labels), states: vec![worker_state(worker)], is_voter: false }
+    FleetRow {
+        item,
+        name: &worker.name,
+        labels: Some(&worker.labels),
+        states: vec![worker_state(worker)],
+        is_voter: false,
+    }
 }
 
 /// Returns one of [`WORKER_STATES`].
@@ -95,7 +101,7 @@ pub(crate) fn resources(used: &BTreeMap<String, u64>, offered: &BTreeMap<String,
 }
 
 /// Returns the number of rows in each state, the most frequent first: `990 alive  10 unreachable`.
-pub(crate) fn counts<T>(rows: &[Row<'_, T>]) -> String {
+pub(crate) fn counts<T>(rows: &[FleetRow<'_, T>]) -> String {
     let mut counts = BTreeMap::<&str, usize>::new();
     for state in rows.iter().flat_map(|row| &row.states) {
         *counts.entry(*state).or_default() += 1;
@@ -126,7 +132,7 @@ pub(crate) fn is_for_person(output: &Output) -> bool {
 
 /// The flags that choose rows. Each list adds `--state` with its own words.
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct Filter {
+pub(crate) struct FleetFilterArgs {
     /// List every row. By default, a terminal shows a list of more than 32 rows as counts, plus the rows that need
     /// attention
     #[arg(long)]
@@ -139,14 +145,14 @@ pub(crate) struct Filter {
     label: Vec<(String, String)>,
 }
 
-impl Filter {
+impl FleetFilterArgs {
     /// Returns the rows that match the flags and one of `states`. Without either, a person gets a shortened list.
     pub(crate) fn select<'a, T>(
         &self,
-        mut rows: Vec<Row<'a, T>>,
+        mut rows: Vec<FleetRow<'a, T>>,
         states: &[String],
         is_for_person: bool,
-    ) -> Selection<'a, T> {
+    ) -> RowSelection<'a, T> {
         let total = rows.len();
         let is_chosen = self.all || self.name.is_some() || !self.label.is_empty() || !states.is_empty();
         let counts = (is_for_person && !is_chosen && total > SMALL_MAX).then(|| counts(&rows));
@@ -155,10 +161,10 @@ impl Filter {
         } else {
             rows.retain(|row| self.matches(row, states));
         }
-        Selection { items: rows.iter().map(|row| row.item).collect(), total, counts }
+        RowSelection { items: rows.iter().map(|row| row.item).collect(), total, counts }
     }
 
-    fn matches<T>(&self, row: &Row<'_, T>, states: &[String]) -> bool {
+    fn matches<T>(&self, row: &FleetRow<'_, T>, states: &[String]) -> bool {
         (states.is_empty() || states.iter().any(|state| row.states.contains(&state.as_str())))
             && self.name.as_deref().is_none_or(|text| row.name.contains(text))
             && self.label.iter().all(|(name, value)| row.label(name) == Some(value.as_str()))
@@ -176,7 +182,7 @@ pub(crate) fn node_state() -> impl TypedValueParser<Value = String> {
 }
 
 /// Keeps the voters, and the first rows of each trouble.
-fn shorten<T>(rows: &mut Vec<Row<'_, T>>) {
+fn shorten<T>(rows: &mut Vec<FleetRow<'_, T>>) {
     let mut seen = [0_usize; TROUBLES.len()];
     rows.retain(|row| match row.trouble() {
         Some(trouble) if !row.is_voter => {
@@ -185,19 +191,19 @@ fn shorten<T>(rows: &mut Vec<Row<'_, T>>) {
         }
         _ => row.is_voter,
     });
-    rows.order_by_key(Row::rank);
+    rows.order_by_key(FleetRow::rank);
 }
 
 /// The rows that a list prints.
 #[derive(Debug)]
-pub(crate) struct Selection<'a, T> {
+pub(crate) struct RowSelection<'a, T> {
     pub(crate) items: Vec<&'a T>,
     total: usize,
     /// The counts of all rows, if the list is shortened.
     counts: Option<String>,
 }
 
-impl<T> Selection<'_, T> {
+impl<T> RowSelection<'_, T> {
     /// Prints the rows with `list`. A shortened list begins with the counts, and ends with the way to the other rows.
     pub(crate) fn show(&self, noun: &str, output: &Output, list: impl FnOnce(&[&T])) {
         let Some(counts) = &self.counts else { return list(&self.items) };

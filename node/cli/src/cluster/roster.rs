@@ -102,26 +102,26 @@ fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, f
 pub(crate) async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         NodeVerb::Ls(args) => members::run(args, frame).await,
-        NodeVerb::Promote(Whom { node }) => change(Change::Promote, &node, frame).await,
-        NodeVerb::Demote(Whom { node }) => change(Change::Demote, &node, frame).await,
-        NodeVerb::Remove { whom, force } => change(Change::Remove { force }, &whom.node, frame).await,
+        NodeVerb::Promote(Whom { node }) => change(RosterEdit::Promote, &node, frame).await,
+        NodeVerb::Demote(Whom { node }) => change(RosterEdit::Demote, &node, frame).await,
+        NodeVerb::Remove { whom, force } => change(RosterEdit::Remove { force }, &whom.node, frame).await,
         NodeVerb::Found { without } => found(without, frame).await,
     }
 }
 
 #[derive(Clone, Copy)]
-enum Change {
+enum RosterEdit {
     Promote,
     Demote,
     Remove { force: bool },
 }
 
-async fn change(change: Change, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut roster = match change {
-        Change::Promote => cluster.fetch(roster::PROMOTE.document().at(node)).await?,
-        Change::Demote => cluster.fetch(roster::DEMOTE.document().at(node)).await?,
-        Change::Remove { force } => {
+        RosterEdit::Promote => cluster.fetch(roster::PROMOTE.document().at(node)).await?,
+        RosterEdit::Demote => cluster.fetch(roster::DEMOTE.document().at(node)).await?,
+        RosterEdit::Remove { force } => {
             let handed = if force { None } else { hand_over::wait(node, Instant::now(), frame).await? };
             let query = RemoveNodeQuery { force, round: handed.map(|handed| handed.round) };
             cluster.poll(roster::REMOVE.document().request(node, &query), hand_over::ANSWER_WAIT).await?
@@ -131,8 +131,8 @@ async fn change(change: Change, node: &str, frame: &Frame) -> Result<Exit, Diagn
     if let Some(Some(note)) = &roster.note {
         frame.output.note(note);
     }
-    let wants_vote = matches!(change, Change::Promote);
-    let must_leave = matches!(change, Change::Remove { .. });
+    let wants_vote = matches!(change, RosterEdit::Promote);
+    let must_leave = matches!(change, RosterEdit::Remove { .. });
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
     let mut told = String::new();

@@ -22,11 +22,11 @@ pub(super) enum Descendants {
 
 /// The result of the request to adopt orphans, which must come before the command starts.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Adoption {
+pub(super) struct OrphanAdoption {
     is_granted: bool,
 }
 
-impl Adoption {
+impl OrphanAdoption {
     /// Asks the system to make each descendant that loses its parent a child of this process.
     pub(super) fn request() -> io::Result<Self> {
         platform::system().adopt_orphans().map(|is_granted| Self { is_granted })

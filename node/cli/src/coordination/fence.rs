@@ -18,10 +18,10 @@ use crate::shell::output::Format;
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// Record a fencing token for a file; exits with 6 if a higher token is already recorded
-    Check(Held),
+    Check(FencedFileArgs),
     /// Atomically record a fencing token and replace the file with stdin; exits with 6 if a higher token is already
     /// recorded
-    Write(Held),
+    Write(FencedFileArgs),
     /// Print the fencing token that is recorded for a file
     Show {
         /// Protected file
@@ -31,7 +31,7 @@ pub enum Verb {
 
 /// The file to protect, and the fence of its writer.
 #[derive(Debug, clap::Args)]
-pub struct Held {
+pub struct FencedFileArgs {
     /// Protected file; its fencing token is stored in FILE.fence
     file: PathBuf,
     /// Fencing token of the lock or other primitive that the writer holds
@@ -67,7 +67,7 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-impl Held {
+impl FencedFileArgs {
     fn open(&self) -> Result<File, fenced::Error> {
         File::open(&self.file, Fence(self.fence))
     }

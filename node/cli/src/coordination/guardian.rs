@@ -48,12 +48,12 @@ use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
 use platform::ProcessSession;
 use protocol::Nanos;
-use protocol::client::{GuardPolicy, Loss, Validity};
+use protocol::client::{GuardPolicy, SessionLoss, Validity};
 use sdk::os::open_files;
-use sdk::os::process_watch::Watched;
+use sdk::os::process_watch::WatchedSession;
 use tempfile::TempDir;
 
-use super::descendants::{Adoption, Descendants};
+use super::descendants::{Descendants, OrphanAdoption};
 use super::sentinel::Sentinel;
 use crate::shell::exit::Exit;
 use crate::shell::output::{Color, Format, Output};
@@ -82,7 +82,7 @@ pub struct Args {
 }
 
 /// A running command with its guardian. If it is dropped, all processes of the command are killed in the background.
-pub(crate) struct Guarded {
+pub(crate) struct GuardedCommand {
     guardian: tokio::process::Child,
     /// If this connection is closed, the guardian kills all processes of the command.
     link: Option<UnixStream>,
@@ -95,15 +95,15 @@ pub(crate) struct Guarded {
 pub(crate) type Variable = (&'static str, Option<OsString>);
 
 /// The way in which the node on this machine notices the end of a guardian.
-pub(crate) enum Watch<'a> {
+pub(crate) enum GuardianWatch<'a> {
     /// The node watches the guardian itself, if it watches the session.
-    Direct(Option<&'a mut Watched>),
+    Direct(Option<&'a mut WatchedSession>),
     /// The node watches a sentinel, which stands for many guardians. Their commands have no stdin.
     Through(&'a Sentinel),
 }
 
 /// The end of a command.
-pub(crate) enum Ended {
+pub(crate) enum GuardedEnd {
     /// The guardian ended with this code. It is the exit code of the command, or 128 plus the number of the signal
     /// that ended it. It is [`Exit::LOST`] if the right was about to end.
     Guarded(u8),
@@ -111,7 +111,7 @@ pub(crate) enum Ended {
     Unguarded,
 }
 
-impl Guarded {
+impl GuardedCommand {
     /// Starts a command under a right that lasts until `until`. The command has `grace` between SIGTERM and SIGKILL.
     /// A watched session is not taken for dead while processes of the command live. If the future is dropped
     /// before the command has started, the command never starts, or is killed.
@@ -119,16 +119,16 @@ impl Guarded {
         command: &[OsString],
         environment: &[Variable],
         (until, grace): (Nanos, Duration),
-        watch: Watch<'_>,
+        watch: GuardianWatch<'_>,
     ) -> Result<Self, Diagnostic> {
         let failed = |error: std::io::Error| wrong(&format!("cannot start a process: {error}"));
-        let adoption = Adoption::request().map_err(failed)?;
+        let adoption = OrphanAdoption::request().map_err(failed)?;
         let (name, _folder) = socket_name().map_err(failed)?;
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
         let mut starts = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
         starts.arg0("tenure").arg(VERB).arg(name).arg(format!("{}ms", grace.as_millis()));
         starts.args(open_files::before().map(|files| format!("--files={files}")));
-        if let Watch::Through(sentinel) = &watch {
+        if let GuardianWatch::Through(sentinel) = &watch {
             starts.arg("--keep-stdin").stdin(sentinel.pipe().map_err(failed)?);
         }
         starts.arg("--").args(command);
@@ -149,7 +149,7 @@ impl Guarded {
                 return Err(wrong(&format!("the process that supervises the command ended before it was ready: {status}")));
             }
         };
-        if let Watch::Direct(Some(watched)) = watch {
+        if let GuardianWatch::Direct(Some(watched)) = watch {
             // A node that does not get this message does not watch this process either.
             let _ = watched.together_with(id);
         }
@@ -194,24 +194,24 @@ impl Guarded {
 
     /// Waits until all processes of the command have ended. If the guardian was killed, kills the processes that are
     /// left. Cancellation safe.
-    pub(crate) async fn ended(&mut self) -> Result<Ended, Diagnostic> {
+    pub(crate) async fn ended(&mut self) -> Result<GuardedEnd, Diagnostic> {
         let status = self
             .guardian
             .wait()
             .await
             .map_err(|error| wrong(&format!("cannot wait for the process that supervises the command: {error}")))?;
         match status.code() {
-            Some(code) => Ok(Ended::Guarded(u8::try_from(code).unwrap_or(1))),
+            Some(code) => Ok(GuardedEnd::Guarded(u8::try_from(code).unwrap_or(1))),
             None => {
                 let descendants = self.descendants;
                 let _ = tokio::task::spawn_blocking(move || descendants.kill()).await;
-                Ok(Ended::Unguarded)
+                Ok(GuardedEnd::Unguarded)
             }
         }
     }
 
     /// Kills all processes of the command, and waits until none is left.
-    pub(crate) async fn kill(&mut self) -> Result<Ended, Diagnostic> {
+    pub(crate) async fn kill(&mut self) -> Result<GuardedEnd, Diagnostic> {
         let _ = killpg(self.command, Signal::SIGKILL); // It may have ended already.
         self.link = None;
         self.ended().await
@@ -246,11 +246,12 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     if !has_terminal {
         ProcessSession::detach();
     }
-    let adoption = Adoption::request().map_err(failed)?;
+    let adoption = OrphanAdoption::request().map_err(failed)?;
     let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
     let mut until = [0; 8];
     link.read_exact(&mut until).map_err(|_| wrong("cannot supervise the command: the parent process has ended"))?;
-    let mut right = Right { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_told: Arc::default() };
+    let mut right =
+        CommandDeadline { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_told: Arc::default() };
     if right.step(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);
     }
@@ -303,17 +304,17 @@ fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: 
 }
 
 /// The time limit of the command.
-struct Right {
+struct CommandDeadline {
     until: Nanos,
     grace: Duration,
     /// True if the command was told to end.
     is_told: Arc<AtomicBool>,
 }
 
-impl Right {
+impl CommandDeadline {
     /// Returns the time until the next check, for work that is guarded like this. Fails if the work must stop at
     /// once.
-    fn step(&self, policy: GuardPolicy) -> Result<Duration, Loss> {
+    fn step(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
         let now = actors::now();
         policy.step(Validity::Until(self.until), now).map(|look| look.since(now))
     }

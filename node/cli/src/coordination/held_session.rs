@@ -25,12 +25,12 @@ use nix::sys::signal::Signal;
 use protocol::client::{GuardPolicy, Validity};
 use protocol::state::RightId;
 use protocol::{Nanos, NodeId, SessionId};
-use sdk::os::process_watch::{Watched, be_watched};
+use sdk::os::process_watch::{WatchedSession, be_watched};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
-use crate::coordination::guardian::{Ended, Guarded, Variable, Watch};
+use crate::coordination::guardian::{GuardedCommand, GuardedEnd, GuardianWatch, Variable};
 use crate::coordination::rights::naming::named;
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
@@ -51,12 +51,12 @@ pub(crate) struct HeldSession {
     is_denied: Arc<AtomicBool>,
     /// Lets the session end at once if this process is killed, provided that the node that opened the session is on
     /// the same machine.
-    watched: Option<Watched>,
+    watched: Option<WatchedSession>,
 }
 
 /// The use of a session, which decides how it is renewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Purpose {
+enum SessionPurpose {
     /// Work rests on the session. Once it has expired here it is not continued: another client may have acted on its end.
     Rights,
     /// The session lasts until the cluster says that it has ended.
@@ -67,19 +67,19 @@ impl HeldSession {
     /// Opens a session and starts to renew it. Without `ttl`, the session gets the time to live that suits the
     /// cluster.
     pub(crate) async fn open(cluster: &Cluster, ttl: Option<Duration>, label: &str) -> Result<Self, Diagnostic> {
-        Self::start(cluster, ttl, label, Purpose::Rights).await
+        Self::start(cluster, ttl, label, SessionPurpose::Rights).await
     }
 
     /// Opens a session that only shows that this process is there. It survives a gap of nearly its whole `ttl`.
     pub(crate) async fn without_rights(cluster: &Cluster, ttl: Duration, label: &str) -> Result<Self, Diagnostic> {
-        Self::start(cluster, Some(ttl), label, Purpose::Presence).await
+        Self::start(cluster, Some(ttl), label, SessionPurpose::Presence).await
     }
 
     async fn start(
         cluster: &Cluster,
         ttl: Option<Duration>,
         label: &str,
-        purpose: Purpose,
+        purpose: SessionPurpose,
     ) -> Result<Self, Diagnostic> {
         let ttl_ms = ttl.map(millis);
         let new = NewSession { ttl_ms, label: label.to_owned() };
@@ -139,7 +139,7 @@ impl HeldSession {
     }
 
     /// Returns the connection to the node that watches this process, if there is one.
-    pub(super) fn watched(&mut self) -> Option<&mut Watched> {
+    pub(super) fn watched(&mut self) -> Option<&mut WatchedSession> {
         self.watched.as_mut()
     }
 
@@ -218,7 +218,7 @@ impl Drop for HeldSession {
 
 /// Asks the node that opened a session to watch this process. If this fails, the session of a killed process ends
 /// only when its time runs out.
-pub(super) async fn watched(opened: &OpenedSession) -> Option<Watched> {
+pub(super) async fn watched(opened: &OpenedSession) -> Option<WatchedSession> {
     let node = u64::from_str_radix(&opened.node, 16).ok().map(NodeId)?;
     let session = opened.session.trim_start_matches('s').parse().ok().map(SessionId)?;
     tokio::task::spawn_blocking(move || be_watched(node, session)).await.ok()?.ok()
@@ -233,12 +233,12 @@ async fn renew(
     cluster: Cluster,
     session: String,
     ttl: Duration,
-    purpose: Purpose,
+    purpose: SessionPurpose,
     until: watch::Sender<Nanos>,
     is_denied: Arc<AtomicBool>,
 ) {
     // The interval and one try at a frozen node take half of the time to live. The longest grace begins after that.
-    let interval = if purpose == Purpose::Rights { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
+    let interval = if purpose == SessionPurpose::Rights { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
     let cluster = cluster.within(ttl / 3).patient();
     let mut pause = interval;
     loop {
@@ -248,7 +248,7 @@ async fn renew(
         let code = reply.as_ref().err().map(|error| error.code);
         is_denied.store(matches!(code, Some(Code::Unauthorized | Code::Forbidden)), Ordering::Relaxed);
         match reply.and_then(|reply| Ok(end_of_lease(&reply, reply.answer()?.valid_for_ms.unwrap_or_default()))) {
-            Ok(end) if purpose == Purpose::Presence || *until.borrow() > actors::now() => {
+            Ok(end) if purpose == SessionPurpose::Presence || *until.borrow() > actors::now() => {
                 until.send_modify(|until| *until = (*until).max(end));
             }
             Err(error) if error.code != Code::NoSession => {
@@ -280,7 +280,7 @@ pub(crate) async fn supervise(
     let mut watched = session.watched.take();
     let right = (*session.until.borrow_and_update(), grace);
     let mut guarded = tokio::select! {
-        started = Guarded::start(command, environment, right, Watch::Direct(watched.as_mut())) => {
+        started = GuardedCommand::start(command, environment, right, GuardianWatch::Direct(watched.as_mut())) => {
             started.map_err(|error| if error.code == Code::Lost { not_started(&what, session.why()) } else { error })?
         }
         () = session.over(GuardPolicy::COMMAND) => return Err(not_started(&what, session.why())),
@@ -299,11 +299,13 @@ pub(crate) async fn supervise(
         tokio::select! {
             ended = guarded.ended() => return match ended? {
                 // A command may also exit with this code by itself.
-                Ended::Guarded(code) if Exit(code) == Exit::LOST && (guarded.was_stopped() || session.ends_within(grace)) => {
+                GuardedEnd::Guarded(code)
+                    if Exit(code) == Exit::LOST && (guarded.was_stopped() || session.ends_within(grace)) =>
+                {
                     Err(lost(session.why()))
                 }
-                Ended::Guarded(code) => Ok(Exit(code)),
-                Ended::Unguarded => Err(lost("the process that supervises the command was killed")),
+                GuardedEnd::Guarded(code) => Ok(Exit(code)),
+                GuardedEnd::Unguarded => Err(lost("the process that supervises the command was killed")),
             },
             Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
             // The guardian does the same. This is for a guardian that is frozen.

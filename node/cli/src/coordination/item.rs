@@ -17,12 +17,12 @@ use tempfile::NamedTempFile;
 use crate::coordination::guardian::Variable;
 
 /// An item of a queue. Its file is removed when this value is dropped.
-pub(crate) struct Item {
+pub(crate) struct QueueItemFile {
     file: io::Result<NamedTempFile>,
     value: Vec<u8>,
 }
 
-impl Item {
+impl QueueItemFile {
     /// Returns the item of a grant, if there is one.
     pub(crate) fn of(grant: &Claim) -> Result<Option<Self>, Diagnostic> {
         if grant.item.is_none() {
@@ -81,13 +81,13 @@ mod tests {
     #[test]
     fn where_no_file_can_be_written_the_variable_must_do() {
         let folder = tempfile::tempdir().unwrap();
-        let both = Item::within(folder.path(), b"a".to_vec()).unwrap();
+        let both = QueueItemFile::within(folder.path(), b"a".to_vec()).unwrap();
         assert!(both.without_file().is_none());
         assert!(both.environment().iter().all(|(_, value)| value.is_some()));
         let nowhere = folder.path().join("nowhere");
-        let word = Item::within(&nowhere, b"a".to_vec()).unwrap();
+        let word = QueueItemFile::within(&nowhere, b"a".to_vec()).unwrap();
         assert!(word.without_file().is_some());
         assert_eq!(word.environment(), [(ITEM, Some("a".into())), ("TENURE_ITEM_FILE", None)]);
-        assert!(Item::within(&nowhere, b"a\0b".to_vec()).is_err(), "it would reach nobody");
+        assert!(QueueItemFile::within(&nowhere, b"a\0b".to_vec()).is_err(), "it would reach nobody");
     }
 }

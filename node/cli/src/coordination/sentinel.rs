@@ -10,7 +10,7 @@
 use std::io::{self, PipeWriter};
 use std::process::Stdio;
 
-use sdk::os::process_watch::Watched;
+use sdk::os::process_watch::WatchedSession;
 
 use crate::shell::exit::Exit;
 
@@ -24,7 +24,7 @@ pub(crate) struct Sentinel {
 
 impl Sentinel {
     /// Starts a sentinel. The session of `watched` is not taken for dead while it lives.
-    pub(crate) fn start(watched: Option<&mut Watched>) -> io::Result<Self> {
+    pub(crate) fn start(watched: Option<&mut WatchedSession>) -> io::Result<Self> {
         let (input, pipe) = io::pipe()?;
         let mut command = tokio::process::Command::new(platform::system().own_program()?);
         let process = command.arg0("tenure").arg(VERB).stdin(input).stdout(Stdio::null()).process_group(0).spawn()?;

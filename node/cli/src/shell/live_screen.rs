@@ -19,7 +19,7 @@ pub(crate) struct LiveScreen {
 
 /// A key that a view understands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Key {
+pub(crate) enum KeyPress {
     Up,
     Down,
     PageUp,
@@ -89,7 +89,7 @@ pub(crate) fn replace(before: usize, lines: &[String]) -> io::Result<usize> {
 }
 
 /// Reads keys in a thread of its own. The channel ends with stdin.
-pub(crate) fn keys() -> UnboundedReceiver<Key> {
+pub(crate) fn keys() -> UnboundedReceiver<KeyPress> {
     let (sender, receiver) = unbounded_channel();
     std::thread::spawn(move || {
         let mut bytes = [0; 64];
@@ -109,7 +109,7 @@ pub(crate) fn keys() -> UnboundedReceiver<Key> {
 }
 
 /// Returns the keys that a terminal has sent. Unknown ones are left out.
-fn parse(mut bytes: &[u8]) -> Vec<Key> {
+fn parse(mut bytes: &[u8]) -> Vec<KeyPress> {
     let mut keys = Vec::new();
     while let Some((&first, rest)) = bytes.split_first() {
         let (key, rest) = match (first, rest) {
@@ -118,17 +118,17 @@ fn parse(mut bytes: &[u8]) -> Vec<Key> {
                 let len = rest.iter().position(|byte| (0x40..=0x7e).contains(byte)).map_or(rest.len(), |last| last + 1);
                 let (sequence, rest) = rest.split_at(len);
                 let key = match sequence {
-                    b"A" => Some(Key::Up),
-                    b"B" => Some(Key::Down),
-                    b"5~" => Some(Key::PageUp),
-                    b"6~" => Some(Key::PageDown),
+                    b"A" => Some(KeyPress::Up),
+                    b"B" => Some(KeyPress::Down),
+                    b"5~" => Some(KeyPress::PageUp),
+                    b"6~" => Some(KeyPress::PageDown),
                     _ => None,
                 };
                 (key, rest)
             }
-            (ESCAPE, rest) => (Some(Key::Escape), rest),
-            (b'\r' | b'\n', rest) => (Some(Key::Enter), rest),
-            (byte, rest) => (byte.is_ascii_graphic().then_some(Key::Char(byte.into())), rest),
+            (ESCAPE, rest) => (Some(KeyPress::Escape), rest),
+            (b'\r' | b'\n', rest) => (Some(KeyPress::Enter), rest),
+            (byte, rest) => (byte.is_ascii_graphic().then_some(KeyPress::Char(byte.into())), rest),
         };
         keys.extend(key);
         bytes = rest;
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn keys_are_read_as_terminals_send_them() {
-        assert_eq!(parse(b"q\x1b[A\x1bOB\r"), [Key::Char('q'), Key::Up, Key::Down, Key::Enter]);
-        assert_eq!(parse(b"\x1b[5~\x1b[1;5C\x1b[6~s"), [Key::PageUp, Key::PageDown, Key::Char('s')]);
-        assert_eq!(parse(b"\x1b"), [Key::Escape]);
+        assert_eq!(parse(b"q\x1b[A\x1bOB\r"), [KeyPress::Char('q'), KeyPress::Up, KeyPress::Down, KeyPress::Enter]);
+        assert_eq!(parse(b"\x1b[5~\x1b[1;5C\x1b[6~s"), [KeyPress::PageUp, KeyPress::PageDown, KeyPress::Char('s')]);
+        assert_eq!(parse(b"\x1b"), [KeyPress::Escape]);
         assert_eq!(parse(b"\x1b["), []);
         assert_eq!(parse("\u{1}ü".as_bytes()), []);
     }

@@ -298,8 +298,8 @@ impl Output {
 
     /// Begins a list that is printed page by page. `field` is the field of the JSON document that holds the rows.
     /// Without `columns`, a table is a list of the ids.
-    pub fn list<'a>(&'a self, field: &'static str, columns: &'a [&'static str]) -> List<'a> {
-        List { output: self, field, columns, widths: Vec::new(), has_rows: false }
+    pub fn list<'a>(&'a self, field: &'static str, columns: &'a [&'static str]) -> ListPrinter<'a> {
+        ListPrinter { output: self, field, columns, widths: Vec::new(), has_rows: false }
     }
 
     /// Prints a note on stderr, unless `--quiet` is set.
@@ -343,7 +343,7 @@ impl Output {
 ///
 /// The first page sets the widths of the columns. A longer cell of a later page moves the rest of its line. If a page
 /// cannot be read, the list stays without its end, so an incomplete JSON document is not valid.
-pub struct List<'a> {
+pub struct ListPrinter<'a> {
     output: &'a Output,
     field: &'static str,
     columns: &'a [&'static str],
@@ -352,7 +352,7 @@ pub struct List<'a> {
     has_rows: bool,
 }
 
-impl List<'_> {
+impl ListPrinter<'_> {
     /// Prints the rows of the next page. `id` returns the id of a row, and `cells` its line in a table.
     pub fn page<T: Serialize>(&mut self, rows: &[T], id: impl Fn(&T) -> &str, cells: impl Fn(&T) -> Vec<String>) {
         if rows.is_empty() {

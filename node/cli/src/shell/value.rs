@@ -15,7 +15,7 @@ use crate::shell::output::or_dash;
 
 /// The source of the bytes.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Source {
+pub(crate) enum ByteSource {
     /// Bytes from the command line.
     Word(Vec<u8>),
     /// Standard input.
@@ -27,7 +27,7 @@ pub(crate) enum Source {
 /// The short forms that an argument may have: `-` for standard input, and `@FILE` for a file, which only payloads
 /// allow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Short {
+pub(crate) enum ShortForms {
     /// `-` alone.
     Stdin,
     /// `-` and `@FILE`.
@@ -36,17 +36,17 @@ pub(crate) enum Short {
     None,
 }
 
-impl Source {
+impl ByteSource {
     /// Returns the source that `--file` names, or else the argument.
-    pub(crate) fn of(word: Option<&OsStr>, file: Option<&Path>, short: Short) -> Option<Self> {
+    pub(crate) fn of(word: Option<&OsStr>, file: Option<&Path>, short: ShortForms) -> Option<Self> {
         if let Some(file) = file {
             return Some(if file == "-" { Self::Stdin } else { Self::File(file.to_owned()) });
         }
         let word = word?;
         let file = word.as_bytes().strip_prefix(b"@").map(OsStr::from_bytes);
         Some(match (short, file) {
-            (Short::Stdin | Short::StdinAndFile, _) if word == "-" => Self::Stdin,
-            (Short::StdinAndFile, Some(file)) => Self::File(file.into()),
+            (ShortForms::Stdin | ShortForms::StdinAndFile, _) if word == "-" => Self::Stdin,
+            (ShortForms::StdinAndFile, Some(file)) => Self::File(file.into()),
             _ => Self::Word(word.as_bytes().to_vec()),
         })
     }
@@ -108,14 +108,14 @@ mod tests {
 
     #[test]
     fn short_forms_mean_themselves_behind_dashes() {
-        let of = |word: &str, short| Source::of(Some(OsStr::new(word)), None, short).unwrap();
-        let word = |word: &str| Source::Word(word.into());
-        assert_eq!(of("-", Short::Stdin), Source::Stdin);
-        assert_eq!(of("@a", Short::StdinAndFile), Source::File("a".into()));
-        assert_eq!((of("@a", Short::Stdin), of("-5", Short::Stdin)), (word("@a"), word("-5")));
-        assert_eq!((of("@a", Short::None), of("-", Short::None)), (word("@a"), word("-")));
-        assert_eq!(Source::of(None, Some(Path::new("-")), Short::None), Some(Source::Stdin));
-        assert_eq!(Source::of(None, None, Short::None), None);
+        let of = |word: &str, short| ByteSource::of(Some(OsStr::new(word)), None, short).unwrap();
+        let word = |word: &str| ByteSource::Word(word.into());
+        assert_eq!(of("-", ShortForms::Stdin), ByteSource::Stdin);
+        assert_eq!(of("@a", ShortForms::StdinAndFile), ByteSource::File("a".into()));
+        assert_eq!((of("@a", ShortForms::Stdin), of("-5", ShortForms::Stdin)), (word("@a"), word("-5")));
+        assert_eq!((of("@a", ShortForms::None), of("-", ShortForms::None)), (word("@a"), word("-")));
+        assert_eq!(ByteSource::of(None, Some(Path::new("-")), ShortForms::None), Some(ByteSource::Stdin));
+        assert_eq!(ByteSource::of(None, None, ShortForms::None), None);
     }
 
     #[test]

@@ -14,12 +14,12 @@ use crate::shell::times;
 
 /// The present, by the clock of this machine and by that of the cluster.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Now {
+pub(super) struct CurrentTime {
     date: Timestamp,
     cluster_ms: Option<u64>,
 }
 
-impl Now {
+impl CurrentTime {
     pub(super) fn local() -> Self {
         Self { date: Timestamp::now(), cluster_ms: None }
     }
@@ -67,8 +67,8 @@ mod tests {
 
     use super::*;
 
-    fn now() -> Now {
-        Now { date: "2026-12-24T12:00Z".parse().unwrap(), cluster_ms: Some(9_000) }
+    fn now() -> CurrentTime {
+        CurrentTime { date: "2026-12-24T12:00Z".parse().unwrap(), cluster_ms: Some(9_000) }
     }
 
     #[test]
@@ -76,7 +76,7 @@ mod tests {
         assert_eq!(now().since_ms(Some("2026-12-24T11:59Z"), 2_000), Some(60_000));
         assert_eq!(now().since_ms(Some("2026-12-24T12:01Z"), 2_000), Some(0), "this machine's clock is late");
         assert_eq!(now().since_ms(None, 2_000), Some(7_000));
-        assert_eq!(Now::local().since_ms(None, 2_000), None);
+        assert_eq!(CurrentTime::local().since_ms(None, 2_000), None);
     }
 
     #[test]

@@ -14,22 +14,22 @@ use tokio::sync::Mutex;
 use crate::coordination::held_session::HeldSession;
 use crate::shell::retry::retrying;
 
-/// The session of a client that waits for tasks. If it is dropped without [`Presence::end`], the session expires.
-pub(crate) struct Presence {
+/// The session of a client that waits for tasks. If it is dropped without [`WaitingSession::end`], the session expires.
+pub(crate) struct WaitingSession {
     cluster: Cluster,
     label: &'static str,
     /// Time limit for opening a session while the cluster gives no usable answer.
     timeout: Duration,
     ttl: Duration,
-    session: Mutex<Option<Opened>>,
+    session: Mutex<Option<AttachedSession>>,
 }
 
-struct Opened {
+struct AttachedSession {
     held: Option<HeldSession>,
     prefix: String,
 }
 
-impl Presence {
+impl WaitingSession {
     pub(crate) fn new(cluster: Cluster, label: &'static str, timeout: Duration) -> Self {
         Self { cluster, label, timeout, ttl: TTL, session: Mutex::default() }
     }
@@ -43,7 +43,7 @@ impl Presence {
     /// Creates a client whose tasks do not end with it, for tests without a cluster.
     #[cfg(test)]
     pub(crate) fn detached(cluster: Cluster) -> Self {
-        let opened = Opened { held: None, prefix: "test".to_owned() };
+        let opened = AttachedSession { held: None, prefix: "test".to_owned() };
         Self { session: Mutex::new(Some(opened)), ..Self::new(cluster, "test", Duration::ZERO) }
     }
 
@@ -58,7 +58,7 @@ impl Presence {
         }
         let held = retrying(self.timeout, || HeldSession::without_rights(&self.cluster, self.ttl, self.label)).await?;
         let prefix = attached::prefix(held.id());
-        *session = Some(Opened { held: Some(held), prefix: prefix.clone() });
+        *session = Some(AttachedSession { held: Some(held), prefix: prefix.clone() });
         Ok(prefix)
     }
 
@@ -73,7 +73,7 @@ impl Presence {
 
     /// Ends the session: this client no longer waits. The nodes cancel the tasks that the client has not cancelled.
     pub(crate) async fn end(self) {
-        if let Some(Opened { held: Some(held), .. }) = self.session.into_inner() {
+        if let Some(AttachedSession { held: Some(held), .. }) = self.session.into_inner() {
             held.close().await;
         }
     }

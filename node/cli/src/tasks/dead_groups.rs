@@ -12,19 +12,19 @@ use serde_json::json;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::states;
-use crate::tasks::task_list::Filter;
-use crate::tasks::task_list::since::Since;
+use crate::tasks::task_list::TaskFilterArgs;
+use crate::tasks::task_list::since::SinceArg;
 use crate::tasks::task_name::TaskName;
 
 /// Prints the largest groups. With `-o name`, prints the ids of their tasks.
-pub(super) async fn list(filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn list(filter: TaskFilterArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let Filter { state, kind, since, after, limit, .. } = filter;
+    let TaskFilterArgs { state, kind, since, after, limit, .. } = filter;
     let since = match since {
-        Some(Since::Date(_)) => {
+        Some(SinceArg::Date(_)) => {
             return Err(Diagnostic::new(Code::Usage, "with --by-error, --since takes only a duration, such as 12h"));
         }
-        Some(Since::Span(span)) => Some(span),
+        Some(SinceArg::Span(span)) => Some(span),
         None => None,
     };
     let after = TaskName::optional_id(after.as_ref(), &cluster).await?;

@@ -13,10 +13,10 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
-use crate::tasks::options::changes::Changes;
+use crate::tasks::options::changes::OptionChanges;
 use crate::tasks::options::{headings, note_short_keep};
-use crate::tasks::task::{Conditions, get};
-use crate::tasks::task_list::{self, Selection};
+use crate::tasks::task::{TaskConditionArgs, get};
+use crate::tasks::task_list::{self, TaskSelection};
 use crate::tasks::task_name::TaskName;
 use crate::tasks::{dead_groups, steps};
 
@@ -24,7 +24,7 @@ use crate::tasks::{dead_groups, steps};
 #[derive(Debug, clap::Subcommand)]
 pub enum Verb {
     /// List dead tasks, newest first, except those that have been replayed
-    Ls(Listed),
+    Ls(DeadTaskListArgs),
     /// Show a dead task with all its attempts
     Show {
         /// ID or idempotency key of the task
@@ -41,18 +41,18 @@ pub enum Verb {
     ///
     /// If a step of a workflow was undone, the replay runs that step and all later steps again. The command first names
     /// the finished steps among them that were not undone, and asks for confirmation if it runs in a terminal.
-    Replay(Replayed),
+    Replay(ReplayArgs),
     /// Remove the records of dead tasks immediately
     ///
     /// If a task is a replay, the dead task that it replays is removed as well.
     #[command(alias = "rm")]
-    Drop(Chosen),
+    Drop(DeadTaskSelection),
 }
 
 /// Conditions for the dead tasks to list.
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("state", |flag| flag.help("Only tasks in this state: failed, lost")))]
-pub struct Listed {
+pub struct DeadTaskListArgs {
     #[command(flatten)]
     list: task_list::Args,
     /// Group the tasks by type and error, and print one line for each group. Errors that differ only in numbers, paths
@@ -63,9 +63,9 @@ pub struct Listed {
 
 /// Flags of `task replay`.
 #[derive(Debug, clap::Args)]
-pub struct Replayed {
+pub struct ReplayArgs {
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: DeadTaskSelection,
     /// Run this step and all later steps again, regardless of their stored outcomes
     #[arg(long, value_name = "STEP")]
     from_step: Option<String>,
@@ -73,12 +73,12 @@ pub struct Replayed {
     #[arg(long, value_name = "STEP")]
     keep_step: Vec<String>,
     #[command(flatten)]
-    changes: Box<Changes>,
+    changes: Box<OptionChanges>,
 }
 
 /// The dead tasks to replay or to drop.
 #[derive(Debug, clap::Args)]
-pub struct Chosen {
+pub struct DeadTaskSelection {
     /// IDs or idempotency keys of the tasks
     #[arg(
         required_unless_present_any = ["kind", "since", "before", "after", "all"],
@@ -86,7 +86,7 @@ pub struct Chosen {
     )]
     tasks: Vec<TaskName>,
     #[command(flatten)]
-    conditions: Conditions,
+    conditions: TaskConditionArgs,
     /// Include lost tasks. These are at-most-once tasks that may already have run
     #[arg(long, help_heading = headings::SELECTION)]
     lost: bool,
@@ -97,8 +97,10 @@ pub struct Chosen {
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Ls(Listed { list, by_error: true }) => dead_groups::list(list.filter, frame).await?,
-        Verb::Ls(Listed { list, by_error: false }) => task_list::list(Selection::Dead, list, frame).await?,
+        Verb::Ls(DeadTaskListArgs { list, by_error: true }) => dead_groups::list(list.filter, frame).await?,
+        Verb::Ls(DeadTaskListArgs { list, by_error: false }) => {
+            task_list::list(TaskSelection::Dead, list, frame).await?
+        }
         Verb::Show { task } => get(&task, frame).await?,
         Verb::Replay(args) => replay(args, frame).await?,
         Verb::Drop(chosen) => drop_tasks(chosen, frame).await?,
@@ -106,7 +108,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-pub(super) async fn replay(mut args: Replayed, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let (amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     note_short_keep(args.changes.keep, &frame.output);
     let (cluster, output) = (frame.cluster()?, &frame.output);
@@ -228,7 +230,7 @@ fn row(task: &ReplayedTask) -> Vec<String> {
     vec![task.id.clone(), task.replay.clone(), note.to_owned(), or_dash(task.key.as_ref())]
 }
 
-async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
+async fn drop_tasks(chosen: DeadTaskSelection, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut dropped = DroppedTasks::default();
     for mut request in chosen.requests(&cluster).await? {
@@ -262,7 +264,7 @@ async fn drop_tasks(chosen: Chosen, frame: &Frame) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-impl Chosen {
+impl DeadTaskSelection {
     /// Resolves the keys, and takes out those whose work waits, runs or is done. A repeated command finds its own replay there.
     async fn take_alive(&mut self, cluster: &Cluster) -> Result<Vec<ReplayedTask>, Diagnostic> {
         let mut alive = Vec::new();
@@ -280,7 +282,7 @@ impl Chosen {
 
     /// Returns the requests for these tasks. A request names a limited number of them, so that it does not take long.
     async fn requests(self, cluster: &Cluster) -> Result<Vec<WantedDeadTasks>, Diagnostic> {
-        let Self { tasks, conditions: Conditions { kind, since, before, after }, lost, all } = self;
+        let Self { tasks, conditions: TaskConditionArgs { kind, since, before, after }, lost, all } = self;
         if !tasks.is_empty() {
             let named = |part: &[TaskId]| WantedDeadTasks {
                 tasks: part.iter().map(TaskId::to_string).collect(),

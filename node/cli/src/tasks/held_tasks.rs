@@ -11,8 +11,8 @@ use protocol::TaskId;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::options::headings;
-use crate::tasks::task_list::origin::Origin;
-use crate::tasks::task_list::{Args, Filter, Selection, list};
+use crate::tasks::task_list::origin::OriginArgs;
+use crate::tasks::task_list::{Args, TaskFilterArgs, TaskSelection, list};
 use crate::tasks::task_name::TaskName;
 
 /// The verbs under `task held`.
@@ -25,7 +25,7 @@ pub enum Verb {
         #[arg(long, visible_alias = "type", help_heading = headings::FILTERS)]
         kind: Option<String>,
         #[command(flatten)]
-        origin: Origin,
+        origin: OriginArgs,
         /// Only tasks with this string in about the first 250 bytes of their command or input
         #[arg(long, value_name = "TEXT", help_heading = headings::FILTERS)]
         command: Option<String>,
@@ -40,16 +40,16 @@ pub enum Verb {
     ///
     /// If the cluster had already run a task before the restore or recovery, that task runs a second time. Start times,
     /// limits and dependencies still apply.
-    Release(Chosen),
+    Release(HeldTaskSelection),
     /// Cancel held tasks
     ///
     /// Tasks that depend on their results do not run either.
-    Drop(Chosen),
+    Drop(HeldTaskSelection),
 }
 
 /// The held tasks to release or to drop.
 #[derive(Debug, clap::Args)]
-pub struct Chosen {
+pub struct HeldTaskSelection {
     /// IDs or idempotency keys of the tasks
     #[arg(required_unless_present_any = ["kind", "all"], conflicts_with_all = ["kind", "all"])]
     tasks: Vec<TaskName>,
@@ -65,8 +65,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     match verb {
         Verb::Ls { kind, origin, command, after, limit } => {
             let after = after.or(Some(TaskName::Id(TaskId(0))));
-            let filter = Filter { kind, command, after, limit, ..Filter::default() };
-            list(Selection::Held, Args { origin, filter }, frame).await
+            let filter = TaskFilterArgs { kind, command, after, limit, ..TaskFilterArgs::default() };
+            list(TaskSelection::Held, Args { origin, filter }, frame).await
         }
         Verb::Release(chosen) => decide(held_tasks::RELEASE, "released", chosen, frame).await,
         Verb::Drop(chosen) => decide(held_tasks::DROP, "dropped", chosen, frame).await,
@@ -77,7 +77,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
 async fn decide(
     endpoint: Endpoint<(), Body<WantedHeldTasks>, DecidedTasks>,
     done: &str,
-    Chosen { tasks, kind, all }: Chosen,
+    HeldTaskSelection { tasks, kind, all }: HeldTaskSelection,
     frame: &Frame,
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);

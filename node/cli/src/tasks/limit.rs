@@ -17,7 +17,7 @@ pub enum Verb {
     /// Create a concurrency or rate limit, or replace the limit with this name
     ///
     /// The limit applies to all tasks that name it with `--limit`. Tasks that are already running continue.
-    Set(Set),
+    Set(SetLimitArgs),
     /// List the limits, including names that tasks use but that have not been set
     Ls,
     /// Remove a limit, so that the tasks that wait for it can start
@@ -29,7 +29,7 @@ pub enum Verb {
 
 /// Flags of `limit set`.
 #[derive(Debug, clap::Args)]
-pub struct Set {
+pub struct SetLimitArgs {
     /// Name of the limit
     name: String,
     /// Maximum number of tasks that run concurrently
@@ -71,7 +71,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-impl Set {
+impl SetLimitArgs {
     fn limit(&self) -> NewLimit {
         let rates = [(self.per_second, SECOND_MS), (self.per_minute, MINUTE_MS), (self.per_hour, HOUR_MS)];
         let rate = rates.into_iter().find_map(|(starts, per_ms)| Some((starts?, per_ms)));

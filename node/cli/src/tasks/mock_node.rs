@@ -16,7 +16,7 @@ impl MockNode {
     }
 
     /// Waits for the next request, which must end with `end`.
-    pub(super) fn receive(&self, end: &str) -> Request {
+    pub(super) fn receive(&self, end: &str) -> MockRequest {
         let (mut stream, _) = self.0.accept().unwrap();
         let (mut request, mut part) = (Vec::new(), [0; 4096]);
         while !request.ends_with(end.as_bytes()) {
@@ -24,14 +24,14 @@ impl MockNode {
             assert!(read > 0, "the request does not end with {end}");
             request.extend_from_slice(&part[..read]);
         }
-        Request(stream)
+        MockRequest(stream)
     }
 }
 
 /// A request that waits for its answer.
-pub(super) struct Request(TcpStream);
+pub(super) struct MockRequest(TcpStream);
 
-impl Request {
+impl MockRequest {
     /// Sends a JSON body with a status like `200 OK`, and closes the connection.
     pub(super) fn answer(mut self, status: &str, body: &str) {
         let headers = format!("content-type: application/json\r\ncontent-length: {}\r\nconnection: close", body.len());

@@ -23,7 +23,7 @@ use crate::shell::value::shown;
 
 /// The settings of new tasks. A command with another default changes the flag with `mut_arg`.
 #[derive(Debug, clap::Args)]
-pub(crate) struct TaskOptions {
+pub(crate) struct TaskOptionArgs {
     /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
     #[arg(long, value_name = "N", visible_alias = "max-retries", help_heading = headings::RETRIES)]
     retries: Option<u32>,
@@ -94,7 +94,7 @@ pub(crate) struct TaskOptions {
     pub(crate) keep: Option<Duration>,
 }
 
-impl TaskOptions {
+impl TaskOptionArgs {
     /// Returns a task with these settings, to which the command adds the kind and the payload.
     pub(crate) fn task(&self) -> Result<NewTask, Diagnostic> {
         check_needs(&self.needs)?;

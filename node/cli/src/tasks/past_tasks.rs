@@ -19,17 +19,17 @@ use crate::shell::times;
 use crate::tasks::options::headings;
 use crate::tasks::states;
 use crate::tasks::task_list::command_cell;
-use crate::tasks::task_list::origin::{self, Origin};
+use crate::tasks::task_list::origin::{self, OriginArgs};
 use crate::tasks::task_name::TaskName;
 
 /// Conditions for ended tasks.
 #[derive(Debug, clap::Args)]
-pub struct Search {
+pub struct HistorySearchArgs {
     /// Only tasks that were submitted with this idempotency key, and their replays
     #[arg(long, value_parser = parse::name, visible_alias = "idempotency-key", help_heading = headings::FILTERS)]
     key: Option<String>,
     #[command(flatten)]
-    origin: Origin,
+    origin: OriginArgs,
     /// Only tasks with this string in the first 256 bytes of their command or input
     #[arg(long, value_name = "TEXT", visible_alias = "input", help_heading = headings::FILTERS)]
     command: Option<String>,
@@ -62,7 +62,7 @@ struct Coverage {
     next: Option<String>,
 }
 
-pub(super) async fn list(search: Search, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn list(search: HistorySearchArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output, limit) = (frame.cluster()?, &frame.output, search.limit);
     let is_wide = output.format() == Format::Wide;
     let further: &[&str] = if is_wide { &["WORKER", "INPUT", "KEY"] } else { &["COMMAND"] };
@@ -192,10 +192,11 @@ async fn read(
     Ok(coverage)
 }
 
-impl Search {
+impl HistorySearchArgs {
     async fn into_query(self, cluster: &Cluster) -> Result<TaskHistoryQuery, Diagnostic> {
-        let Self { key, origin: Origin { job, schedule, parent }, command, kind, state, since, until, before, .. } =
-            self;
+        let Self {
+            key, origin: OriginArgs { job, schedule, parent }, command, kind, state, since, until, before, ..
+        } = self;
         let parent = TaskName::optional_id(parent.as_ref(), cluster).await?;
         let state = (!state.is_empty()).then(|| Vec::from_iter(state.iter().map(states::word)).join(","));
         let (since, until) = (since.and_then(parse::date_text), until.and_then(parse::date_text));

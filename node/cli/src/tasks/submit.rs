@@ -22,11 +22,11 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
 use crate::shell::signals::{interrupted, unread};
-use crate::shell::value::{Short, Source};
-use crate::tasks::attached::Presence;
+use crate::shell::value::{ByteSource, ShortForms};
+use crate::tasks::attached::WaitingSession;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::options::{CommandOptions, TaskOptions, command_task, headings, note_short_keep, payload_task};
-use crate::tasks::outputs::Outputs;
+use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep, payload_task};
+use crate::tasks::outputs::OutputFetcher;
 use crate::tasks::task::{self, ReturnedFiles};
 use crate::tasks::task_name::{TaskName, answered_id};
 
@@ -48,7 +48,7 @@ pub struct Args {
     #[arg(short, long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
-    submission: Submission,
+    submission: SubmissionArgs,
     /// Wait until the task has finished, and print its output. If this program exits first, the task is cancelled,
     /// unless it has stored a step or has a --key (other clients may then be waiting for it)
     #[arg(long)]
@@ -57,13 +57,13 @@ pub struct Args {
 
 /// The flags that `submit` and `run` have in common.
 #[derive(Debug, clap::Args)]
-pub(super) struct Submission {
+pub(super) struct SubmissionArgs {
     /// Idempotency key: a second submission with the same key returns the first task instead of creating another. With
     /// --wait, it is an error if that task has a different type
     #[arg(long, visible_alias = "idempotency-key")]
     pub(super) key: Option<String>,
     #[command(flatten)]
-    options: TaskOptions,
+    options: TaskOptionArgs,
     #[command(flatten)]
     pub(super) command_options: CommandOptions,
     #[command(flatten)]
@@ -78,7 +78,7 @@ pub(super) struct Submission {
     after_any: Vec<TaskName>,
 }
 
-impl Submission {
+impl SubmissionArgs {
     /// Returns a task with these settings, to which the command adds the input and the once key.
     pub(super) async fn settings(&self, kind: &str, cluster: &Cluster, output: &Output) -> Result<NewTask, Diagnostic> {
         let task = self.options.task()?;
@@ -125,8 +125,9 @@ impl Args {
     }
 
     fn read_payload(&self, is_literal: bool) -> Result<Option<Vec<u8>>, Diagnostic> {
-        let short = if is_literal { Short::None } else { Short::StdinAndFile };
-        let payload = Source::of(self.payload.as_deref(), self.file.as_deref(), short).map(Source::read).transpose();
+        let short = if is_literal { ShortForms::None } else { ShortForms::StdinAndFile };
+        let payload =
+            ByteSource::of(self.payload.as_deref(), self.file.as_deref(), short).map(ByteSource::read).transpose();
         payload.map_err(|error| {
             if self.payload.is_none() || error.hint.is_some() {
                 return error;
@@ -236,7 +237,7 @@ pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Clus
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
 /// cancelled, unless it has stored a step.
 async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
-    let presence = Presence::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
+    let presence = WaitingSession::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
     let mut open = None;
     let result = tokio::select! {
         result = finish(task, (&cluster, &presence), &mut open, frame) => result,
@@ -247,7 +248,7 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
     if let Some(id) = open {
         // If a request fails, the nodes cancel the task when the session has ended.
         let fate = abandon(id, &cluster.timeout(GOODBYE)).await.ok();
-        goes_on = fate == Some(Fate::GoesOn);
+        goes_on = fate == Some(AbandonedTask::GoesOn);
         if goes_on {
             frame
                 .output
@@ -267,25 +268,25 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
 
 /// The fate of a task for which this program has stopped waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum AbandonedTask {
     Cancelled,
     GoesOn,
 }
 
 /// Cancels a task, unless a step has detached it. Such a task may sleep for days, and a cancellation would undo its steps.
-async fn abandon(id: TaskId, cluster: &Cluster) -> Result<Fate, Diagnostic> {
+async fn abandon(id: TaskId, cluster: &Cluster) -> Result<AbandonedTask, Diagnostic> {
     let known = cluster.fetch(GET.at(&id)).await?;
     if known.is_detached && known.step_count.is_some() && !known.is_final {
-        return Ok(Fate::GoesOn);
+        return Ok(AbandonedTask::GoesOn);
     }
     let reason = CancelTask { reason: "`tenure submit --wait` stopped waiting for it".to_owned() };
-    cluster.call(CANCEL, &id, &reason).await.map(|_| Fate::Cancelled)
+    cluster.call(CANCEL, &id, &reason).await.map(|_| AbandonedTask::Cancelled)
 }
 
 /// Records a task and waits for its end. As long as the task may run, `open` holds its id.
 async fn finish(
     task: &NewTask,
-    (cluster, presence): (&Cluster, &Presence),
+    (cluster, presence): (&Cluster, &WaitingSession),
     open: &mut Option<TaskId>,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
@@ -311,7 +312,7 @@ async fn finish(
             recorded = wait_state.answered(frame, || record(cluster, &again)).await?;
             continue;
         }
-        let outputs = Outputs::new(cluster.clone(), &frame.output, frame.timeout);
+        let outputs = OutputFetcher::new(cluster.clone(), &frame.output, frame.timeout);
         let is_whole = task::print_end(&end, false, ReturnedFiles::Fetch, &outputs, &frame.output).await?;
         return Ok(if is_whole { Exit::OK } else { Exit::FAILED });
     }
@@ -368,6 +369,6 @@ mod tests {
     fn a_token_with_a_prefix_may_use_the_key_that_this_program_makes_up() {
         let team = Access { role: ClientRole::Submitter, prefix: "photos/".into() };
         let task = TaskSpec { once_key: Some(new_key("photos/resize")), ..TaskSpec::new("photos/resize", "") };
-        assert_eq!(judge(&team, access::Request::Write(&Operation::Submit(vec![task]))), Ok(Vec::new()));
+        assert_eq!(judge(&team, access::AccessRequest::Write(&Operation::Submit(vec![task]))), Ok(Vec::new()));
     }
 }

@@ -11,7 +11,7 @@ use api::types::{Budget, Document, PurgeTasks, PurgedTasks, Step, Task, TaskInpu
 use protocol::TaskId;
 use protocol::state::Resources;
 use sdk::handler::exec;
-use sdk::handler::exec::{Report, Usage, Waiting};
+use sdk::handler::exec::{Report, Usage, WaitGuard};
 use sdk::tasks::explanation::follower_hint;
 
 use crate::shell::exit::Exit;
@@ -20,14 +20,14 @@ use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::times;
 use crate::tasks::options::headings;
-use crate::tasks::outputs::{CommandOutput, Copied, OutputError, Outputs};
+use crate::tasks::outputs::{CommandOutput, CopiedPrefix, OutputError, OutputFetcher};
 use crate::tasks::steps::{standing, timeline};
 use crate::tasks::task_name::TaskName;
 use crate::tasks::{cut, description, history, past_tasks, states};
 
 /// Conditions by which operators choose tasks that they change together.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Conditions {
+pub(crate) struct TaskConditionArgs {
     /// Only tasks of this type
     #[arg(long, visible_alias = "type", help_heading = headings::SELECTION)]
     pub(crate) kind: Option<String>,
@@ -44,9 +44,9 @@ pub(crate) struct Conditions {
 
 /// The tasks to remove.
 #[derive(Debug, clap::Args)]
-pub struct Purge {
+pub struct PurgeArgs {
     #[command(flatten)]
-    conditions: Conditions,
+    conditions: TaskConditionArgs,
     /// Instead of waiting tasks, remove the records of done and cancelled tasks, with their results and idempotency
     /// keys
     #[arg(long, conflicts_with = "reason")]
@@ -84,7 +84,7 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Frame
             id => ids.push(id),
         }
     }
-    let outputs = Outputs::new(cluster, &frame.output, frame.timeout);
+    let outputs = OutputFetcher::new(cluster, &frame.output, frame.timeout);
     let mut exit = Exit::OK;
     for id in ids {
         let end = async { end_of(id?, &mut wait_state, frame).await };
@@ -135,7 +135,7 @@ pub(crate) async fn end_of(
     frame: &Frame,
 ) -> Result<Document<Task>, Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(10));
-    let mut waiting = Waiting::begin();
+    let mut waiting = WaitGuard::begin();
     waiting.name(Some(id));
     let begin = wait_state.begin;
     let left = || frame.timeout.map_or(LONG_POLL, |timeout| timeout.saturating_sub(begin.elapsed()).min(LONG_POLL));
@@ -164,12 +164,12 @@ pub(crate) async fn print_end(
     task: &Document<Task>,
     is_followed: bool,
     files: ReturnedFiles,
-    outputs: &Outputs,
+    outputs: &OutputFetcher,
     output: &Output,
 ) -> Result<bool, Diagnostic> {
     let printed = CommandOutput::of(task);
     let mut fetched = if matches!(output.format(), Format::Table | Format::Wide) {
-        let mut copied = Copied::default();
+        let mut copied = CopiedPrefix::default();
         let fetched = outputs.print_stdout(&printed, &mut copied).await;
         if copied.is_in_line && (is_followed || output.has_terminal()) {
             output.bytes(b"\n");
@@ -207,9 +207,9 @@ pub(crate) async fn print_end(
     }
 }
 
-pub(crate) async fn purge(wanted: Purge, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn purge(wanted: PurgeArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let Purge { conditions: Conditions { kind, since, before, after }, ended, all, reason } = wanted;
+    let PurgeArgs { conditions: TaskConditionArgs { kind, since, before, after }, ended, all, reason } = wanted;
     let which = if ended { "ended" } else { "waiting" };
     let mut request = PurgeTasks {
         kind,

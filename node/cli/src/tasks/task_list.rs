@@ -14,12 +14,12 @@ use api::types::{Document, Task, TaskState};
 use futures_util::future::try_join_all;
 use serde_json::json;
 
-pub use self::filter::Filter;
-use self::origin::Origin;
+pub use self::filter::TaskFilterArgs;
+use self::origin::OriginArgs;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::shell::times;
-use crate::tasks::ages::Now;
+use crate::tasks::ages::CurrentTime;
 use crate::tasks::steps::standing;
 use crate::tasks::{description, states};
 
@@ -27,9 +27,9 @@ use crate::tasks::{description, states};
 #[derive(Debug, clap::Args)]
 pub struct Args {
     #[command(flatten)]
-    pub(super) origin: Origin,
+    pub(super) origin: OriginArgs,
     #[command(flatten)]
-    pub(super) filter: Filter,
+    pub(super) filter: TaskFilterArgs,
 }
 
 /// Flags of `ps`.
@@ -53,21 +53,26 @@ impl From<PsArgs> for Args {
 
 /// The tasks that a command lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Selection {
+pub(crate) enum TaskSelection {
     All,
     Dead,
     Held,
 }
 
 /// Lists the tasks of a job.
-pub(crate) async fn of_job(name: String, filter: Filter, frame: &Frame) -> Result<(), Diagnostic> {
-    list(Selection::All, Args { origin: Origin { job: Some(name), ..Origin::default() }, filter }, frame).await
+pub(crate) async fn of_job(name: String, filter: TaskFilterArgs, frame: &Frame) -> Result<(), Diagnostic> {
+    list(TaskSelection::All, Args { origin: OriginArgs { job: Some(name), ..OriginArgs::default() }, filter }, frame)
+        .await
 }
 
-pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn list(
+    selection: TaskSelection,
+    Args { origin, filter }: Args,
+    frame: &Frame,
+) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (mut query, only) = filter.query(origin, &cluster).await?;
-    (query.dead, query.held) = (selection == Selection::Dead, selection == Selection::Held);
+    (query.dead, query.held) = (selection == TaskSelection::Dead, selection == TaskSelection::Held);
     let (words, has_keys) = (filter.words(&query), query.dead);
     let is_wide = output.format() == Format::Wide;
     let is_table = is_wide || output.format() == Format::Table;
@@ -88,7 +93,7 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     while let Some(mut page) = current {
         page.tasks.retain(|task| only.is_none_or(|only| task.id == only.to_string()));
         let lacks_dates = is_table && page.tasks.iter().any(|task| task.submitted_at.is_none());
-        let now = if lacks_dates { Now::with_cluster_time(&cluster).await } else { Now::local() };
+        let now = if lacks_dates { CurrentTime::with_cluster_time(&cluster).await } else { CurrentTime::local() };
         let inputs = if is_wide { inputs(&cluster, &page.tasks).await? } else { BTreeMap::new() };
         let cells = |task: &Document<Task>| {
             let mut cells = row(task, now, output);
@@ -114,7 +119,8 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     {
         output.warning(&error.message);
     }
-    let may_have_expired = selection == Selection::All && !filter.state.iter().any(|state| UNFINISHED.contains(state));
+    let may_have_expired =
+        selection == TaskSelection::All && !filter.state.iter().any(|state| UNFINISHED.contains(state));
     if let Some(next) = next.filter(|_| is_table) {
         let cursor = if filter.after.is_some() { "after" } else { "before" };
         output.note(format!("more: tenure task {} --{cursor} {next}{words}", selection.verb()));
@@ -124,7 +130,7 @@ pub(crate) async fn list(selection: Selection, Args { origin, filter }: Args, fr
     Ok(())
 }
 
-impl Selection {
+impl TaskSelection {
     fn verb(self) -> &'static str {
         match self {
             Self::All => "ls",
@@ -144,7 +150,7 @@ async fn inputs(cluster: &Cluster, tasks: &[Document<Task>]) -> Result<BTreeMap<
     Ok(inputs)
 }
 
-fn row(task: &Task, now: Now, output: &Output) -> Vec<String> {
+fn row(task: &Task, now: CurrentTime, output: &Output) -> Vec<String> {
     let progress = task.progress.as_ref().map(|progress| match &task.label {
         Some(node) => format!("{node}: {progress}"),
         None => progress.to_string(),

@@ -9,8 +9,8 @@ use crate::shell::frame::Frame;
 use crate::shell::signals::unread;
 use crate::tasks::outputs::erase;
 use crate::tasks::steps::{resume, signals, timeline};
-use crate::tasks::task::{Purge, ReturnedFiles, get, purge, wait};
-use crate::tasks::task_list::{self, Selection};
+use crate::tasks::task::{PurgeArgs, ReturnedFiles, get, purge, wait};
+use crate::tasks::task_list::{self, TaskSelection};
 use crate::tasks::task_name::TaskName;
 use crate::tasks::{dead_tasks, held_tasks, past_tasks, task_logs};
 
@@ -32,7 +32,7 @@ pub enum Verb {
     ///
     /// The history includes tasks whose records have expired. If the history has a gap, a warning names the period. `-o
     /// wide` adds the worker, more of the command or input, and the idempotency key.
-    History(past_tasks::Search),
+    History(past_tasks::HistorySearchArgs),
     /// Print the log of a running or finished task
     ///
     /// The log is everything that the task's command has written to stdout and stderr, or that its handler has logged.
@@ -71,12 +71,12 @@ pub enum Verb {
     Cancel(cancel::Args),
     /// Submit dead tasks again; short for `tenure task dead replay`
     #[command(visible_alias = "retry")]
-    Replay(dead_tasks::Replayed),
+    Replay(dead_tasks::ReplayArgs),
     /// Remove waiting tasks, or the records of finished tasks
     ///
     /// Without --ended, only waiting tasks are removed, which is why there is no --state flag. Running tasks continue.
     /// A client that waits for a removed task sees it as cancelled.
-    Purge(Purge),
+    Purge(PurgeArgs),
     /// Erase finished tasks with their outputs, logs and history, on all nodes
     ///
     /// Their children, hooks, undo tasks and events are erased as well. An idempotency key selects all runs with that
@@ -99,7 +99,7 @@ pub enum Verb {
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { task } => get(&task, frame).await?,
-        Verb::Ls(args) => task_list::list(Selection::All, args, frame).await?,
+        Verb::Ls(args) => task_list::list(TaskSelection::All, args, frame).await?,
         Verb::History(search) => past_tasks::list(search, frame).await?,
         Verb::Logs(args) => return task_logs::run(args, frame).await,
         Verb::Wait { tasks, fetch } => {

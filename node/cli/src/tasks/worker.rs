@@ -15,7 +15,7 @@ use serde_json::json;
 
 use self::exec::ExecArgs;
 use self::python::PythonArgs;
-use crate::cluster::fleet::{self, Filter};
+use crate::cluster::fleet::{self, FleetFilterArgs};
 use crate::cluster::roster::Whom;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -69,7 +69,7 @@ pub struct ListArgs {
     #[arg(long, value_delimiter = ',', value_parser = fleet::WORKER_STATES)]
     state: Vec<String>,
     #[command(flatten)]
-    filter: Filter,
+    filter: FleetFilterArgs,
 }
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {

@@ -46,7 +46,7 @@ pub(super) async fn measure(
     length: Duration,
     output: &Output,
 ) -> Result<Vec<Figure>, Diagnostic> {
-    let empty = repeat(rig, "backlog.master_killed_task_empty", Case::MasterKilled, rounds, output).await?;
+    let empty = repeat(rig, "backlog.master_killed_task_empty", BacklogCase::MasterKilled, rounds, output).await?;
     rig.mend().await?;
     // A new cluster begins with the first version, which has room for few tasks.
     let has_room = |status: &Status| status.version >= Some(Version::NEWEST.0);
@@ -56,16 +56,16 @@ pub(super) async fn measure(
     let largest = resident(rig)?;
     output.note(format!("the largest node has {largest:.0} MiB in RAM"));
     figures.push(Figure::new("backlog.rss", largest, "MiB"));
-    let full = repeat(rig, "backlog.master_killed_task", Case::MasterKilled, rounds, output).await?;
+    let full = repeat(rig, "backlog.master_killed_task", BacklogCase::MasterKilled, rounds, output).await?;
     let ratio = full[0].value / empty[0].value;
     figures.extend(full.into_iter().chain(empty));
     figures.push(Figure::new("backlog.master_killed_task.ratio", ratio, ""));
-    figures.extend(repeat(rig, "backlog.restart", Case::Restarted, rounds, output).await?);
+    figures.extend(repeat(rig, "backlog.restart", BacklogCase::Restarted, rounds, output).await?);
     Ok(figures)
 }
 
 #[derive(Clone, Copy)]
-enum Case {
+enum BacklogCase {
     MasterKilled,
     Restarted,
 }
@@ -74,7 +74,7 @@ enum Case {
 async fn repeat(
     rig: &mut Rig,
     name: &str,
-    case: Case,
+    case: BacklogCase,
     rounds: u32,
     output: &Output,
 ) -> Result<[Figure; 2], Diagnostic> {
@@ -82,8 +82,8 @@ async fn repeat(
     for round in 1..=rounds {
         rig.mend().await?;
         let span = match case {
-            Case::MasterKilled => to_next_result(rig).await?,
-            Case::Restarted => to_catch_up(rig).await?,
+            BacklogCase::MasterKilled => to_next_result(rig).await?,
+            BacklogCase::Restarted => to_catch_up(rig).await?,
         };
         output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
         spans.push(span);

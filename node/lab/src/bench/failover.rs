@@ -33,12 +33,12 @@ pub(super) async fn measure(rig: &mut Rig, rounds: u32, output: &Output) -> Resu
         for round in 1..=rounds {
             rig.mend().await?;
             let span = match case {
-                Case::MasterKilled => kill_master(rig).await?,
-                Case::MasterPaused => to_next_write(rig, Harm::Pause).await?,
-                Case::Graceful => to_next_write(rig, Harm::Terminate).await?,
-                Case::MasterKilledTask => to_new_run(rig).await?,
-                Case::WorkerKilled => to_next_run(rig, false).await?,
-                Case::BothKilled => to_next_run(rig, true).await?,
+                FailoverCase::MasterKilled => kill_master(rig).await?,
+                FailoverCase::MasterPaused => to_next_write(rig, FailoverFault::Pause).await?,
+                FailoverCase::Graceful => to_next_write(rig, FailoverFault::Terminate).await?,
+                FailoverCase::MasterKilledTask => to_new_run(rig).await?,
+                FailoverCase::WorkerKilled => to_next_run(rig, false).await?,
+                FailoverCase::BothKilled => to_next_run(rig, true).await?,
             };
             output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
             spans.push(span);
@@ -49,7 +49,7 @@ pub(super) async fn measure(rig: &mut Rig, rounds: u32, output: &Output) -> Resu
 }
 
 #[derive(Clone, Copy)]
-enum Case {
+enum FailoverCase {
     MasterKilled,
     MasterPaused,
     Graceful,
@@ -59,19 +59,19 @@ enum Case {
 }
 
 #[derive(Clone, Copy)]
-enum Harm {
+enum FailoverFault {
     Kill,
     Pause,
     Terminate,
 }
 
-const CASES: [(&str, Case); 6] = [
-    ("failover.master_killed", Case::MasterKilled),
-    ("failover.master_paused", Case::MasterPaused),
-    ("failover.graceful", Case::Graceful),
-    ("failover.worker_killed", Case::WorkerKilled),
-    ("failover.both_killed", Case::BothKilled),
-    ("failover.master_killed_task", Case::MasterKilledTask),
+const CASES: [(&str, FailoverCase); 6] = [
+    ("failover.master_killed", FailoverCase::MasterKilled),
+    ("failover.master_paused", FailoverCase::MasterPaused),
+    ("failover.graceful", FailoverCase::Graceful),
+    ("failover.worker_killed", FailoverCase::WorkerKilled),
+    ("failover.both_killed", FailoverCase::BothKilled),
+    ("failover.master_killed_task", FailoverCase::MasterKilledTask),
 ];
 
 /// Ensures that the client has its session and has found the master. So only the failover is measured.
@@ -84,25 +84,25 @@ async fn warm_up(client: &Client) -> Result<(), Diagnostic> {
 
 /// Kills the master. Returns the time until the next write is acknowledged.
 pub(super) async fn kill_master(rig: &mut Rig) -> Result<Duration, Diagnostic> {
-    to_next_write(rig, Harm::Kill).await
+    to_next_write(rig, FailoverFault::Kill).await
 }
 
-async fn to_next_write(rig: &mut Rig, harm: Harm) -> Result<Duration, Diagnostic> {
+async fn to_next_write(rig: &mut Rig, harm: FailoverFault) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
     let client = rig.client.clone();
     let processes = rig.own_mut()?;
     let begin = Instant::now();
     match harm {
-        Harm::Kill => processes.kill(master),
-        Harm::Pause => processes.pause(master),
-        Harm::Terminate => processes.ask_to_end(master),
+        FailoverFault::Kill => processes.kill(master),
+        FailoverFault::Pause => processes.pause(master),
+        FailoverFault::Terminate => processes.ask_to_end(master),
     }
     let written = client.kv().put(KEY, "after").await;
     let span = begin.elapsed();
     processes.resume(master);
     written?;
-    if let Harm::Terminate = harm {
+    if let FailoverFault::Terminate = harm {
         // The node is restarted only after it has ended by itself, because the whole shutdown belongs to this case.
         let begin = Instant::now();
         while rig.own_mut()?.is_alive(master) && begin.elapsed() < TIMEOUT {

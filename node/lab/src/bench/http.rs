@@ -22,7 +22,7 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
     let failed = |error| Diagnostic::new(Code::Unreachable, format!("a request to {address} has failed: {error}"));
     let mut connections = Vec::new();
     for _ in 0..CONNECTIONS {
-        connections.push(Mutex::new(Connection::open(address).await.map_err(failed)?));
+        connections.push(Mutex::new(KeepAliveConnection::open(address).await.map_err(failed)?));
     }
     let mut figures = Vec::new();
     for (name, method, body) in [("write", "PUT", "v".repeat(VALUE_BYTES)), ("read_lin", "GET", String::new())] {
@@ -37,12 +37,12 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
 }
 
 /// A connection that stays open.
-struct Connection {
+struct KeepAliveConnection {
     stream: BufReader<TcpStream>,
     line: String,
 }
 
-impl Connection {
+impl KeepAliveConnection {
     async fn open(address: SocketAddr) -> io::Result<Self> {
         Ok(Self { stream: BufReader::new(TcpStream::connect(address).await?), line: String::new() })
     }

@@ -15,7 +15,7 @@ use cli::shell::output::{Output, ms};
 
 use super::figure::{Figure, median_and_max};
 use super::rig::Rig;
-use super::usage::{Usage, own_mib, resident_mib};
+use super::usage::{ProcessUsage, own_mib, resident_mib};
 
 /// Measures all figures. The start is measured `rounds` times.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
@@ -39,12 +39,13 @@ async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     // After this pause, the cluster has finished all work that belongs to its start.
     tokio::time::sleep(length.min(SETTLED)).await;
     let pids: Vec<u32> = (0..rig.own()?.len()).filter_map(|index| rig.own().ok()?.pid(index)).collect();
-    let before: Vec<Usage> = pids.iter().map(|&pid| Usage::of(pid)).collect();
+    let before: Vec<ProcessUsage> = pids.iter().map(|&pid| ProcessUsage::of(pid)).collect();
     let begin = Instant::now();
     tokio::time::sleep(length).await;
     let seconds = begin.elapsed().as_secs_f64();
-    let used: Vec<Usage> = pids.iter().zip(&before).map(|(&pid, &before)| Usage::of(pid).since(before)).collect();
-    let greatest = |of: &dyn Fn(&Usage) -> f64| used.iter().map(of).fold(f64::NAN, f64::max);
+    let used: Vec<ProcessUsage> =
+        pids.iter().zip(&before).map(|(&pid, &before)| ProcessUsage::of(pid).since(before)).collect();
+    let greatest = |of: &dyn Fn(&ProcessUsage) -> f64| used.iter().map(of).fold(f64::NAN, f64::max);
     let largest = |mib: fn(u32) -> Option<f64>| pids.iter().copied().filter_map(mib).fold(f64::NAN, f64::max);
     Ok(vec![
         Figure::new("node.rss_idle", largest(resident_mib), "MiB"),

@@ -21,35 +21,35 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
 
 /// Measures only the writes, with `width` of them in flight.
 pub(super) async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
-    one(rig, Kind::Write, "write", width, length).await
+    one(rig, KvLoad::Write, "write", width, length).await
 }
 
-async fn one(rig: &Rig, kind: Kind, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+async fn one(rig: &Rig, kind: KvLoad, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let name = format!("kv.{name}_{width}");
     let load = Load { name: &name, width, length };
     let once = async |index: usize| {
         let (kv, key) = (rig.client.kv(), format!("bench/{index}"));
         match kind {
-            Kind::Write => kv.put(key, VALUE).await.map(drop),
-            Kind::ReadLinearizable => kv.get(key).await.map(drop),
-            Kind::ReadStale => kv.get(key).stale().await.map(drop),
+            KvLoad::Write => kv.put(key, VALUE).await.map(drop),
+            KvLoad::ReadLinearizable => kv.get(key).await.map(drop),
+            KvLoad::ReadStale => kv.get(key).stale().await.map(drop),
         }
     };
     Ok(load.run(rig, once).await?)
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum KvLoad {
     Write,
     ReadLinearizable,
     ReadStale,
 }
 
 /// The operation, its name, and the numbers of operations in flight.
-const CASES: [(Kind, &str, &[usize]); 3] = [
-    (Kind::Write, "write", &[1, 128, 512]),
-    (Kind::ReadLinearizable, "read_lin", &[1, 128]),
-    (Kind::ReadStale, "read_stale", &[1, 128]),
+const CASES: [(KvLoad, &str, &[usize]); 3] = [
+    (KvLoad::Write, "write", &[1, 128, 512]),
+    (KvLoad::ReadLinearizable, "read_lin", &[1, 128]),
+    (KvLoad::ReadStale, "read_stale", &[1, 128]),
 ];
 
 /// 256 bytes, like a small record.

@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 
 use super::figure::{Figure, Latencies};
 use super::rig::Rig;
-use super::usage::Usage;
+use super::usage::ProcessUsage;
 
 /// A load and its name.
 pub(super) struct Load<'a> {
@@ -31,7 +31,7 @@ impl Load<'_> {
         let rate = latencies.count() as f64 / took.as_secs_f64();
         let mut figures = vec![Figure::new(format!("{}.per_s", self.name), rate, "1/s")];
         figures.extend(latencies.figures(self.name));
-        figures.extend(used.into_iter().flat_map(|used: Usage| used.figures(self.name, latencies.count())));
+        figures.extend(used.into_iter().flat_map(|used: ProcessUsage| used.figures(self.name, latencies.count())));
         Ok(figures)
     }
 

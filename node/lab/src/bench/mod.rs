@@ -51,7 +51,7 @@ use serde_json::{Value, json};
 pub struct Args {
     /// The benchmark to run
     #[arg(value_enum, default_value = "all")]
-    name: Name,
+    name: BenchmarkName,
     /// Number of times to measure each fault, each start of a cluster, and each mode of `secure`
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
@@ -76,7 +76,7 @@ pub struct Args {
 
 /// The benchmarks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-pub enum Name {
+pub enum BenchmarkName {
     /// Time from the failure of a master or worker until the next write, or until a task runs
     Failover,
     /// Reads and writes of keys
@@ -131,7 +131,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Runs on threads of its own. They handle Ctrl-C themselves, because they must remove their networks.
 async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    if !matches!(args.name, Name::Failover | Name::Secure) || frame.names_nodes() {
+    if !matches!(args.name, BenchmarkName::Failover | BenchmarkName::Secure) || frame.names_nodes() {
         return Err(Diagnostic::new(
             Code::Usage,
             "--netns works only with the benchmarks `failover` and `secure`, and not with --node",
@@ -141,7 +141,7 @@ async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = frame.output.clone();
     let mut interrupts = Interrupts::listen();
     let measure = move || match args.name {
-        Name::Secure => netns::inside(3, &mut interrupts, async |network| {
+        BenchmarkName::Secure => netns::inside(3, &mut interrupts, async |network| {
             secure::measure(args.rounds, args.length, Some(network), &output).await
         }),
         _ => netns::measure(args.rounds, &mut interrupts, &output),
@@ -154,61 +154,61 @@ async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let wants = |name: Name| args.name == name || args.name == Name::All;
+    let wants = |name: BenchmarkName| args.name == name || args.name == BenchmarkName::All;
     let mut figures = Vec::new();
-    if frame.names_nodes() && !matches!(args.name, Name::Kv | Name::Tasks) {
+    if frame.names_nodes() && !matches!(args.name, BenchmarkName::Kv | BenchmarkName::Tasks) {
         return Err(Diagnostic::new(
             Code::Usage,
             "only `kv` and `tasks` can use --node; the other benchmarks start their own clusters",
         )
         .hint("leave out --node, or run `kv` or `tasks`"));
     }
-    if wants(Name::Kv) || wants(Name::Tasks) {
+    if wants(BenchmarkName::Kv) || wants(BenchmarkName::Tasks) {
         let rig =
             if frame.names_nodes() { Rig::find(&frame.cluster()?).await? } else { Rig::start(SLOTS_MANY).await? };
-        if wants(Name::Kv) {
+        if wants(BenchmarkName::Kv) {
             figures.extend(kv::measure(&rig, args.length).await?);
         }
-        if wants(Name::Tasks) {
+        if wants(BenchmarkName::Tasks) {
             figures.extend(tasks::measure(&rig, args.length).await?);
         }
     }
-    if wants(Name::Failover) {
+    if wants(BenchmarkName::Failover) {
         let mut rig = Rig::start(SLOTS_FEW).await?;
         figures.extend(failover::measure(&mut rig, args.rounds, &frame.output).await?);
     }
-    if wants(Name::Node) {
+    if wants(BenchmarkName::Node) {
         figures.extend(idle::measure(args.rounds, args.length, &frame.output).await?);
     }
-    if wants(Name::Primitives) {
+    if wants(BenchmarkName::Primitives) {
         figures.extend(primitives::measure(args.rounds, args.length, &frame.output).await?);
     }
-    if wants(Name::Http) {
+    if wants(BenchmarkName::Http) {
         figures.extend(http::measure(&Rig::start(SLOTS_FEW).await?, args.length).await?);
     }
-    if wants(Name::Commands) {
+    if wants(BenchmarkName::Commands) {
         figures.extend(commands::measure(args.length).await?);
     }
-    if args.name == Name::Actors {
+    if args.name == BenchmarkName::Actors {
         figures.extend(actors::measure(args.actors, args.rounds, args.length, &frame.output).await?);
     }
-    if args.name == Name::Secure {
+    if args.name == BenchmarkName::Secure {
         figures.extend(secure::measure(args.rounds, args.length, None, &frame.output).await?);
     }
-    if args.name == Name::Strangers {
+    if args.name == BenchmarkName::Strangers {
         figures.extend(strangers::measure(args.rounds, args.length, &frame.output).await?);
     }
-    if args.name == Name::Zookeeper {
+    if args.name == BenchmarkName::Zookeeper {
         figures.extend(zookeeper::measure(args.rounds, args.length, &frame.output).await?);
     }
-    if args.name == Name::Fleet {
+    if args.name == BenchmarkName::Fleet {
         figures.extend(fleet::measure(&args.fleet, args.length, &frame.output).await?);
     }
-    if args.name == Name::Backlog {
+    if args.name == BenchmarkName::Backlog {
         let mut rig = Rig::start(SLOTS_FEW).await?;
         figures.extend(backlog::measure(&mut rig, args.waiting, args.rounds, args.length, &frame.output).await?);
     }
-    if args.name == Name::Decisions {
+    if args.name == BenchmarkName::Decisions {
         figures.extend(decisions::measure(args.waiting, args.length, &frame.output).await?);
     }
     Ok(show(&figures, &frame.output))

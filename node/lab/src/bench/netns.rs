@@ -42,7 +42,7 @@ pub(super) fn measure(
     output: &Output,
 ) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
     let mut figures = Vec::new();
-    let parts: [(u8, Part); 2] = [(3, Part::Three), (5, Part::Five)];
+    let parts: [(u8, NetnsPart); 2] = [(3, NetnsPart::Three), (5, NetnsPart::Five)];
     for (nodes, part) in parts {
         match inside(nodes, interrupts, async |network| part.measure(network, rounds, output).await)? {
             Ok(more) => figures.extend(more),
@@ -74,17 +74,17 @@ pub(super) fn inside(
 
 /// A part of the benchmark that needs a cluster of its own.
 #[derive(Clone, Copy)]
-enum Part {
+enum NetnsPart {
     Three,
     Five,
 }
 
-impl Part {
+impl NetnsPart {
     async fn measure(self, network: &Arc<Network>, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-        let mut stage = Stage::start(network.clone(), self).await?;
+        let mut stage = NetworkCluster::start(network.clone(), self).await?;
         match self {
             Self::Three => {
-                let mut totals = Totals::default();
+                let mut totals = FaultTotals::default();
                 let mut figures = failovers(&mut stage, rounds, &mut totals, output).await?;
                 figures.extend(outages(&mut stage, rounds, &mut totals, output).await?);
                 figures.extend(totals.figures());
@@ -97,13 +97,13 @@ impl Part {
 }
 
 /// A cluster on a network.
-struct Stage {
+struct NetworkCluster {
     rig: Rig,
     network: Arc<Network>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Harm {
+enum NetworkFault {
     Killed,
     Frozen,
     CutOff,
@@ -122,7 +122,7 @@ enum Outage {
 
 /// The consequences of one fault.
 #[derive(Default)]
-struct Outcome {
+struct FaultOutcome {
     /// Time until the next acknowledged write.
     gap: Duration,
     minority_acks: usize,
@@ -134,14 +134,14 @@ struct Outcome {
 
 /// Numbers over all rounds of all faults.
 #[derive(Default)]
-struct Totals {
+struct FaultTotals {
     healed: Vec<Duration>,
     healed_epochs: u64,
     minority_acks: usize,
     lost_acks: usize,
 }
 
-impl Totals {
+impl FaultTotals {
     fn figures(&self) -> Vec<Figure> {
         let mut figures = Vec::from(median_and_max("failover.netns.healed", &self.healed));
         let counts = [
@@ -155,9 +155,9 @@ impl Totals {
 }
 
 async fn failovers(
-    stage: &mut Stage,
+    stage: &mut NetworkCluster,
     rounds: u32,
-    totals: &mut Totals,
+    totals: &mut FaultTotals,
     output: &Output,
 ) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
@@ -184,9 +184,9 @@ async fn failovers(
 /// Measures outages, in which no node can lead for a while: the time until the cluster works again, and the number of
 /// lost writes.
 async fn outages(
-    stage: &mut Stage,
+    stage: &mut NetworkCluster,
     rounds: u32,
-    totals: &mut Totals,
+    totals: &mut FaultTotals,
     output: &Output,
 ) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
@@ -214,7 +214,7 @@ async fn outages(
 }
 
 /// Measures cuts during which the master always reaches a majority. Clients should not notice them.
-async fn partial_cuts(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+async fn partial_cuts(stage: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for name in ["bridge", "ring"] {
         let (mut gap, mut changes) = (Duration::ZERO, 0);
@@ -242,7 +242,7 @@ async fn partial_cuts(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>,
     Ok(figures)
 }
 
-async fn losses(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+async fn losses(stage: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     let mut lossless = f64::NAN;
     for percent in [0, 5, 10, 20] {
@@ -266,17 +266,17 @@ async fn losses(stage: &mut Stage, output: &Output) -> Result<Vec<Figure>, Diagn
     Ok(figures)
 }
 
-impl Stage {
-    async fn start(network: Arc<Network>, part: Part) -> Result<Self, Diagnostic> {
-        let nodes = if let Part::Three = part { 3 } else { 5 };
+impl NetworkCluster {
+    async fn start(network: Arc<Network>, part: NetnsPart) -> Result<Self, Diagnostic> {
+        let nodes = if let NetnsPart::Three = part { 3 } else { 5 };
         Ok(Self { rig: Rig::on(network.clone(), nodes).await?, network })
     }
 
-    async fn harm(&mut self, harm: Harm) -> Result<Outcome, Diagnostic> {
+    async fn harm(&mut self, harm: NetworkFault) -> Result<FaultOutcome, Diagnostic> {
         self.rig.mend().await?;
         let (master, _) = self.reign().await?;
         let count = self.rig.own()?.len();
-        let victim = if harm == Harm::Follower { (master + 1) % count } else { master };
+        let victim = if harm == NetworkFault::Follower { (master + 1) % count } else { master };
         let lonely = Lonely::begin(self.rig.client_of(victim).await?).await?;
         let client = self.rig.client.clone();
         for _ in 0..3 {
@@ -284,16 +284,18 @@ impl Stage {
         }
         let begin = Instant::now();
         match harm {
-            Harm::Killed => self.rig.own_mut()?.kill(victim),
-            Harm::Frozen => self.rig.own_mut()?.pause(victim),
-            Harm::CutOff | Harm::Follower => self.network.allow(|from, to| from != victim && to != victim)?,
-            Harm::Deaf => self.network.allow(|_, to| to != victim)?,
-            Harm::Mute => self.network.allow(|from, _| from != victim)?,
+            NetworkFault::Killed => self.rig.own_mut()?.kill(victim),
+            NetworkFault::Frozen => self.rig.own_mut()?.pause(victim),
+            NetworkFault::CutOff | NetworkFault::Follower => {
+                self.network.allow(|from, to| from != victim && to != victim)?
+            }
+            NetworkFault::Deaf => self.network.allow(|_, to| to != victim)?,
+            NetworkFault::Mute => self.network.allow(|from, _| from != victim)?,
         }
         let cut = Instant::now();
         client.kv().put(KEY, "after").await?;
-        let mut outcome = Outcome { gap: begin.elapsed(), ..Outcome::default() };
-        if harm == Harm::Killed {
+        let mut outcome = FaultOutcome { gap: begin.elapsed(), ..FaultOutcome::default() };
+        if harm == NetworkFault::Killed {
             lonely.end().await;
             return Ok(outcome);
         }
@@ -301,7 +303,7 @@ impl Stage {
         let (_, before) = self.reign().await?;
         let heal = Instant::now();
         match harm {
-            Harm::Frozen => self.rig.own_mut()?.resume(victim),
+            NetworkFault::Frozen => self.rig.own_mut()?.resume(victim),
             _ => self.network.heal()?,
         }
         outcome.healed = Some(lonely.first_ack_after(heal).await?);
@@ -332,7 +334,7 @@ impl Stage {
 
     /// Cuts every node off from every other for a while. Returns the time from the end of the cut to the first
     /// acknowledged write through the former master.
-    async fn lose_quorum(&mut self, totals: &mut Totals) -> Result<Duration, Diagnostic> {
+    async fn lose_quorum(&mut self, totals: &mut FaultTotals) -> Result<Duration, Diagnostic> {
         let (master, _) = self.reign().await?;
         let lonely = Lonely::begin(self.rig.client_of(master).await?).await?;
         self.network.allow(|_, _| false)?;
@@ -450,13 +452,13 @@ async fn repeat(client: &Client, width: usize, length: Duration) -> Vec<Instant>
     acks
 }
 
-const HARMS: [(&str, Harm); 6] = [
-    ("killed", Harm::Killed),
-    ("frozen", Harm::Frozen),
-    ("cut_off", Harm::CutOff),
-    ("deaf", Harm::Deaf),
-    ("mute", Harm::Mute),
-    ("follower_cut_off", Harm::Follower),
+const HARMS: [(&str, NetworkFault); 6] = [
+    ("killed", NetworkFault::Killed),
+    ("frozen", NetworkFault::Frozen),
+    ("cut_off", NetworkFault::CutOff),
+    ("deaf", NetworkFault::Deaf),
+    ("mute", NetworkFault::Mute),
+    ("follower_cut_off", NetworkFault::Follower),
 ];
 
 /// Duration of a freeze or cut after the other nodes have continued. Gossip has noticed it by then.

@@ -14,7 +14,7 @@ use protocol::Profile;
 use sdk::client::Client;
 use sdk::remote::ClientSettings;
 
-use super::usage::Usage;
+use super::usage::ProcessUsage;
 
 /// A cluster and a client of it.
 pub(super) struct Rig {
@@ -146,8 +146,8 @@ impl Rig {
     }
 
     /// Returns the usage of all nodes together so far, if the benchmark has started them.
-    pub(super) fn usage(&self) -> Option<Usage> {
-        self.processes.as_ref().map(Usage::of_all)
+    pub(super) fn usage(&self) -> Option<ProcessUsage> {
+        self.processes.as_ref().map(ProcessUsage::of_all)
     }
 
     pub(super) fn own(&self) -> Result<&Processes, Diagnostic> {

@@ -27,7 +27,7 @@ use super::rig::Rig;
 use super::{SLOTS_MANY, kv, tasks};
 
 /// The figures of the clusters with or without a secret, of all rounds.
-struct Mode<'a> {
+struct SecurityFigures<'a> {
     name: &'static str,
     secret: Option<&'a Path>,
     figures: Vec<Figure>,
@@ -48,8 +48,11 @@ pub(super) async fn measure(
         .hint("run `env -u TENURE_SECRET_FILE tenure bench secure`"));
     }
     let (_folder, file) = new_secret()?;
-    let mut modes =
-        [("open", None), ("encrypted", Some(&*file))].map(|(name, secret)| Mode { name, secret, figures: Vec::new() });
+    let mut modes = [("open", None), ("encrypted", Some(&*file))].map(|(name, secret)| SecurityFigures {
+        name,
+        secret,
+        figures: Vec::new(),
+    });
     for round in 1..=rounds {
         for mode in &mut modes {
             mode.figures.extend(loads(&Rig::with(SLOTS_MANY, mode.secret, network.cloned()).await?, length).await?);
@@ -78,7 +81,7 @@ async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
 }
 
 /// Returns the medians of one figure in both modes, and their ratio.
-fn compare(name: &str, unit: &'static str, modes: &[Mode<'_>; 2]) -> [Figure; 3] {
+fn compare(name: &str, unit: &'static str, modes: &[SecurityFigures<'_>; 2]) -> [Figure; 3] {
     let [open, encrypted] = modes.each_ref().map(|mode| {
         let values = mode.figures.iter().filter(|figure| figure.name == name).map(|figure| figure.value);
         median(values.collect())
@@ -103,7 +106,7 @@ mod tests {
     fn medians_are_compared_and_have_targets() {
         let mode = |values: [f64; 3]| {
             let figures = values.map(|value| Figure::new("kv.write_1.p50", value, "ms")).into();
-            Mode { name: "", secret: None, figures }
+            SecurityFigures { name: "", secret: None, figures }
         };
         let figures = compare("kv.write_1.p50", "ms", &[mode([9.0, 2.0, 1.0]), mode([3.0, 1.0, 4.0])]);
         assert_eq!(figures.map(|figure| figure.value), [2.0, 3.0, 1.5]);

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::output::Output;
 use futures_util::future::join_all;
-use security::{Files, Keyring, Seal};
+use security::{Keyring, KeyringFiles, Seal};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 
@@ -77,7 +77,7 @@ struct Flood {
 impl Flood {
     fn start(nodes: &[SocketAddr], secret: PathBuf) -> Result<Self, Diagnostic> {
         // A real datagram of the cluster, as it could have been recorded.
-        let keyring = Keyring::open(CLUSTER, Files { secret, tls: None }).map_err(failed)?;
+        let keyring = Keyring::open(CLUSTER, KeyringFiles { secret, tls: None }).map_err(failed)?;
         let recorded = Seal::new(keyring, rand::random()).seal(&[0; 100]);
         let (is_over, nodes) = (Arc::new(AtomicBool::new(false)), nodes.to_vec());
         let end = is_over.clone();

@@ -7,14 +7,14 @@ use super::figure::Figure;
 
 /// Processor time and bytes written, of one process or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Usage {
+pub(super) struct ProcessUsage {
     /// Processor time, in microseconds.
     pub(super) cpu_us: f64,
     /// Bytes that were sent to the disk.
     pub(super) disk: f64,
 }
 
-impl Usage {
+impl ProcessUsage {
     /// Returns the usage of all running nodes together.
     pub(super) fn of_all(processes: &Processes) -> Self {
         let nodes = (0..processes.len()).filter_map(|index| processes.pid(index)).map(Self::of);
@@ -86,8 +86,8 @@ mod tests {
     #[test]
     fn this_process_has_used_something() {
         let own = std::process::id();
-        let before = Usage::of(own);
-        while Usage::of(own).since(before).cpu_us <= 0.0 {}
+        let before = ProcessUsage::of(own);
+        while ProcessUsage::of(own).since(before).cpu_us <= 0.0 {}
         assert!(resident_mib(own).is_some_and(|mib| mib > 0.1));
         assert!(own_mib(own).is_some_and(|mib| mib > 0.0));
     }

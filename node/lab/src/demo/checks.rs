@@ -10,19 +10,19 @@ use api::types::{Status, TaskEventKind};
 use harness::Processes;
 use render::{FRAMES, golden};
 
-use super::faults::{Fault, Late};
+use super::faults::{DemoFault, Late};
 use super::job::{self, Result as Drawn};
 
 /// One check and its result.
 #[derive(Clone, Debug)]
-pub(super) struct Check {
+pub(super) struct DemoCheck {
     pub(super) name: &'static str,
     pub(super) pass: bool,
     pub(super) text: String,
 }
 
 /// Checks that every frame exists and matches the checksum in the source.
-pub(super) fn frames(results: &BTreeMap<u32, Drawn>) -> Check {
+pub(super) fn frames(results: &BTreeMap<u32, Drawn>) -> DemoCheck {
     let wrong: Vec<String> = golden()
         .enumerate()
         .filter_map(|(number, sum)| {
@@ -40,11 +40,11 @@ pub(super) fn frames(results: &BTreeMap<u32, Drawn>) -> Check {
     if let Some(first) = wrong.first() {
         text = format!("{text} ({first})");
     }
-    Check { name: "frames", pass: wrong.is_empty(), text }
+    DemoCheck { name: "frames", pass: wrong.is_empty(), text }
 }
 
 /// Checks that every task has exactly one recorded result, by the histories of the tasks and by the cluster's count.
-pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, Drawn>) -> Result<Check, Diagnostic> {
+pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, Drawn>) -> Result<DemoCheck, Diagnostic> {
     let (mut recorded, mut attempts, mut doubled) = (0, 0, 0);
     for result in results.values() {
         let history = job::history(cluster, &result.task).await?;
@@ -60,7 +60,7 @@ pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, Drawn>) -
     if counted != Some(FRAMES.into()) {
         text = format!("{text} (the cluster counts {})", counted.map_or("?".into(), |count| count.to_string()));
     }
-    Ok(Check { name: "results", pass, text })
+    Ok(DemoCheck { name: "results", pass, text })
 }
 
 /// Returns the number of results that the cluster has recorded, by its own count. A node reports what it has applied,
@@ -79,26 +79,28 @@ async fn counted(cluster: &Cluster) -> Result<Option<u64>, Diagnostic> {
 }
 
 /// Checks that a late result of the paused master was refused. Returns `None` if there was no pause.
-pub(super) fn late(faults: &BTreeSet<Fault>, late: Option<&Late>) -> Option<Check> {
-    faults.contains(&Fault::Pause).then(|| match late {
-        Some(late) => Check { name: "late-result", pass: true, text: format!("1 late result refused ({})", late.task) },
-        None => Check { name: "late-result", pass: false, text: "no late result was refused".into() },
+pub(super) fn late(faults: &BTreeSet<DemoFault>, late: Option<&Late>) -> Option<DemoCheck> {
+    faults.contains(&DemoFault::Pause).then(|| match late {
+        Some(late) => {
+            DemoCheck { name: "late-result", pass: true, text: format!("1 late result refused ({})", late.task) }
+        }
+        None => DemoCheck { name: "late-result", pass: false, text: "no late result was refused".into() },
     })
 }
 
 /// Checks that no epoch had two masters.
-pub(super) fn masters(leaders: &BTreeMap<u64, BTreeSet<usize>>) -> Check {
+pub(super) fn masters(leaders: &BTreeMap<u64, BTreeSet<usize>>) -> DemoCheck {
     let doubled: Vec<u64> = leaders.iter().filter(|(_, nodes)| nodes.len() > 1).map(|(epoch, _)| *epoch).collect();
     let text = match doubled.first() {
         None => format!("never two masters in one epoch (epochs seen: {})", leaders.len()),
         Some(epoch) => format!("two masters in epoch {epoch}"),
     };
-    Check { name: "masters", pass: doubled.is_empty() && !leaders.is_empty(), text }
+    DemoCheck { name: "masters", pass: doubled.is_empty() && !leaders.is_empty(), text }
 }
 
 /// Checks that all nodes hold the same state. They are compared at the same index of the log, which each of them must
 /// reach first.
-pub(super) async fn states(processes: &Processes) -> Check {
+pub(super) async fn states(processes: &Processes) -> DemoCheck {
     let begin = Instant::now();
     let mut text = "the nodes were never seen at the same log index, so their states could not be compared".to_owned();
     while begin.elapsed() < TIMEOUT {
@@ -117,11 +119,11 @@ pub(super) async fn states(processes: &Processes) -> Check {
             let word = if pass { "identical" } else { "different" };
             let Status { revision, state_hash, .. } = first;
             text = format!("state of {} {word} at revision {revision} (digest {state_hash})", names.join(", "));
-            return Check { name: "states", pass, text };
+            return DemoCheck { name: "states", pass, text };
         }
         tokio::time::sleep(LOOK_EVERY).await;
     }
-    Check { name: "states", pass: false, text }
+    DemoCheck { name: "states", pass: false, text }
 }
 
 const TIMEOUT: Duration = Duration::from_secs(20);

@@ -18,13 +18,13 @@ use render::FRAMES;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use super::job::{self, Open};
+use super::job::{self, JobProgress};
+use super::node_poller::{NodePoller, Reign};
 use super::screen::Screen;
-use super::watch::{Reign, Watch};
 
 /// A fault that the demo can cause.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub enum Fault {
+pub enum DemoFault {
     /// Kill the master with `kill -9` after 40 % of the frames, and restart it 3 s later
     Kill,
     /// Freeze the master with SIGSTOP after 75 % of the frames, and resume it 7 s later
@@ -36,7 +36,7 @@ pub enum Fault {
 /// A change of master that a fault caused.
 #[derive(Clone, Debug)]
 pub(super) struct Failover {
-    pub(super) fault: Fault,
+    pub(super) fault: DemoFault,
     pub(super) from: Reign,
     pub(super) to: Reign,
     /// Time from the fault until the next master was at work.
@@ -52,16 +52,20 @@ pub(super) struct Late {
 }
 
 /// Access to the cluster for causing faults.
-pub(super) struct Faults<'a> {
+pub(super) struct FaultInjector<'a> {
     pub(super) processes: &'a mut Processes,
-    pub(super) watch: &'a Watch,
-    pub(super) open: watch::Receiver<Open>,
+    pub(super) watch: &'a NodePoller,
+    pub(super) open: watch::Receiver<JobProgress>,
 }
 
 impl Failover {
     pub(super) fn to_json(&self, label: impl Fn(usize) -> String) -> Value {
         json!({
-            "fault": match self.fault { Fault::Kill => "kill", Fault::Pause => "pause", Fault::None => "none" },
+            "fault": match self.fault {
+                DemoFault::Kill => "kill",
+                DemoFault::Pause => "pause",
+                DemoFault::None => "none",
+            },
             "from": label(self.from.index),
             "from_epoch": self.from.epoch,
             "to": label(self.to.index),
@@ -71,7 +75,7 @@ impl Failover {
     }
 }
 
-impl Faults<'_> {
+impl FaultInjector<'_> {
     /// Waits until this many frames are done.
     pub(super) async fn until(&mut self, frames: u32) -> Result<(), Diagnostic> {
         self.open.wait_for(|open| open.ended >= frames).await.map(drop).map_err(|_| over("the job ended early"))
@@ -85,7 +89,7 @@ impl Faults<'_> {
         screen.event(Paint::Bad, "✕", &format!("kill -9 {label} (master, epoch {}) — on purpose", from.epoch));
         let at = Instant::now();
         self.processes.kill(from.index);
-        let failover = self.failover(Fault::Kill, from, at, screen).await?;
+        let failover = self.failover(DemoFault::Kill, from, at, screen).await?;
         if !held.is_empty() && self.again(&failover.from, &held, at).await? {
             screen.event(Paint::Odd, "↻", &format!("tasks of {label} assigned to other nodes: {}", held.join(", ")));
         }
@@ -106,7 +110,7 @@ impl Faults<'_> {
             screen.event(Paint::Bad, "✕", &words);
             let at = Instant::now();
             self.processes.pause(from.index);
-            let failover = self.failover(Fault::Pause, from, at, screen).await?;
+            let failover = self.failover(DemoFault::Pause, from, at, screen).await?;
             // The frame may have been recorded just before the pause. Then this pause leads to no late result.
             let held = self.held(&failover.from).await?;
             if held.is_empty() {
@@ -135,7 +139,7 @@ impl Faults<'_> {
 
     async fn failover(
         &self,
-        fault: Fault,
+        fault: DemoFault,
         from: Reign,
         at: Instant,
         screen: &Screen<'_>,

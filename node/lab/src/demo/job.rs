@@ -13,11 +13,11 @@ use api::diagnostic::{Code, Diagnostic};
 use api::tasks::task;
 use api::types::{NewTask, NewTasks, Task, TaskEvent, TaskState};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use render::{FRAMES, Frame, KIND, picture};
+use render::{FRAMES, KIND, RenderedFrame, picture};
 use tokio::sync::{mpsc, watch};
 
 /// The tasks of all frames that were submitted so far.
-pub(super) struct Job {
+pub(super) struct RenderJob {
     cluster: Cluster,
     run: String,
     /// Number of frames that were submitted.
@@ -26,7 +26,7 @@ pub(super) struct Job {
 
 /// The progress of the job.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Open {
+pub(super) struct JobProgress {
     /// The recorded tasks that have not ended, as far as this process knows.
     pub(super) tasks: BTreeSet<String>,
     /// Number of tasks that have ended.
@@ -39,10 +39,10 @@ pub(super) struct Result {
     pub(super) frame: u32,
     pub(super) task: String,
     /// The frame, or the reason why there is none.
-    pub(super) drawn: std::result::Result<Frame, String>,
+    pub(super) drawn: std::result::Result<RenderedFrame, String>,
 }
 
-impl Job {
+impl RenderJob {
     pub(super) fn new(cluster: Cluster) -> Self {
         Self { cluster, run: format!("demo-{:032x}", rand::random::<u128>()), submitted: 0 }
     }
@@ -73,7 +73,7 @@ impl Job {
 pub(super) async fn collect(
     cluster: Cluster,
     mut tasks: mpsc::Receiver<(u32, String)>,
-    open: watch::Sender<Open>,
+    open: watch::Sender<JobProgress>,
 ) -> std::result::Result<BTreeMap<u32, Result>, Diagnostic> {
     let mut waits = FuturesUnordered::new();
     let mut results = BTreeMap::new();

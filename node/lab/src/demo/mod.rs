@@ -17,8 +17,8 @@ mod checks;
 mod faults;
 mod job;
 mod lock;
+mod node_poller;
 mod screen;
-mod watch;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -27,21 +27,21 @@ use std::time::{Duration, Instant};
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::millis;
-use checks::Check;
+use checks::DemoCheck;
 use cli::shell::context::Context;
 use cli::shell::exit::Exit;
 use cli::shell::frame::Frame as CliFrame;
 use cli::shell::output::{Output, Paint};
 use cli::shell::signals::Interrupts;
-use faults::{Failover, Fault, Faults, Late};
+use faults::{DemoFault, Failover, FaultInjector, Late};
 use harness::{Processes, Settings};
-use job::{Job, Open};
+use job::{JobProgress, RenderJob};
+use node_poller::NodePoller;
 use protocol::sorting::CollectTree as _;
 use render::{FRAMES, picture};
 use screen::Screen;
 use serde_json::{Value, json};
 use tokio::sync::{mpsc, watch as tokio_watch};
-use watch::Watch;
 
 use crate::process_table::table;
 
@@ -62,7 +62,7 @@ pub struct Args {
     show: Show,
     /// Faults to inject during the `render` demo
     #[arg(long, value_enum, value_delimiter = ',', default_value = "kill,pause", value_name = "FAULT[,FAULT]")]
-    faults: Vec<Fault>,
+    faults: Vec<DemoFault>,
     /// After the demo, keep the cluster running until Ctrl-C, and keep its directory
     #[arg(long)]
     keep: bool,
@@ -76,8 +76,8 @@ pub struct Args {
 
 /// The result of the demo.
 #[derive(Debug)]
-struct Verdict {
-    checks: Vec<Check>,
+struct DemoResult {
+    checks: Vec<DemoCheck>,
     failovers: Vec<Failover>,
     ready: Duration,
     elapsed: Duration,
@@ -187,11 +187,12 @@ async fn play(
     processes: &mut Processes,
     screen: Screen<'_>,
     ready: Duration,
-) -> Result<Verdict, Diagnostic> {
-    let faults: BTreeSet<Fault> = args.faults.iter().copied().filter(|fault| *fault != Fault::None).collect_tree();
+) -> Result<DemoResult, Diagnostic> {
+    let faults: BTreeSet<DemoFault> =
+        args.faults.iter().copied().filter(|fault| *fault != DemoFault::None).collect_tree();
     let cluster = Cluster::new(processes.https()).timeout(job::TIMEOUT).patient();
-    let watch = Watch::new((0..processes.len()).map(|index| processes.http(index)).collect());
-    let (open, opened) = tokio_watch::channel(Open::default());
+    let watch = NodePoller::new((0..processes.len()).map(|index| processes.http(index)).collect());
+    let (open, opened) = tokio_watch::channel(JobProgress::default());
     let (tasks, recorded) = mpsc::channel(FRAMES as usize);
     let mut progress = opened.clone();
     let show = async {
@@ -201,8 +202,8 @@ async fn play(
         }
         Ok(())
     };
-    let at = Faults { processes: &mut *processes, watch: &watch, open: opened };
-    let cause = cause(at, &faults, Job::new(cluster.clone()), tasks, &screen);
+    let at = FaultInjector { processes: &mut *processes, watch: &watch, open: opened };
+    let cause = cause(at, &faults, RenderJob::new(cluster.clone()), tasks, &screen);
     let collect = job::collect(cluster.clone(), recorded, open);
     let (results, (failovers, late), ()) = tokio::try_join!(collect, cause, show)?;
     screen.finish(u32::try_from(results.values().filter(|result| result.drawn.is_ok()).count()).unwrap_or(0));
@@ -215,14 +216,14 @@ async fn play(
     let frames: Vec<_> =
         (0..FRAMES).map(|number| results.get(&number).and_then(|result| result.drawn.clone().ok())).collect();
     let picture = save_picture(&args.out, &frames)?;
-    Ok(Verdict { checks, failovers, ready, elapsed, picture })
+    Ok(DemoResult { checks, failovers, ready, elapsed, picture })
 }
 
 /// Records the tasks and causes the faults.
 async fn cause(
-    mut at: Faults<'_>,
-    faults: &BTreeSet<Fault>,
-    mut job: Job,
+    mut at: FaultInjector<'_>,
+    faults: &BTreeSet<DemoFault>,
+    mut job: RenderJob,
     tasks: mpsc::Sender<(u32, String)>,
     screen: &Screen<'_>,
 ) -> Result<(Vec<Failover>, Option<Late>), Diagnostic> {
@@ -230,13 +231,13 @@ async fn cause(
     // The last quarter is recorded when the killed node is back. On a fast machine, no frame would otherwise be left
     // by then.
     hand_on(job.submit(FRAMES * 3 / 4).await?, &tasks).await;
-    if faults.contains(&Fault::Kill) {
+    if faults.contains(&DemoFault::Kill) {
         at.until(FRAMES * 2 / 5).await?;
         failovers.push(at.kill(screen).await?);
     }
     hand_on(job.submit(FRAMES).await?, &tasks).await;
     drop(tasks);
-    if faults.contains(&Fault::Pause) {
+    if faults.contains(&DemoFault::Pause) {
         at.until(FRAMES * 3 / 4).await?;
         let (failover, refused) = at.pause(screen).await?;
         failovers.push(failover);
@@ -252,7 +253,7 @@ async fn hand_on(recorded: Vec<(u32, String)>, tasks: &mpsc::Sender<(u32, String
     }
 }
 
-fn save_picture(folder: &Path, frames: &[Option<render::Frame>]) -> Result<PathBuf, Diagnostic> {
+fn save_picture(folder: &Path, frames: &[Option<render::RenderedFrame>]) -> Result<PathBuf, Diagnostic> {
     let path = folder.join("contact-sheet.png");
     std::fs::create_dir_all(folder).and_then(|()| std::fs::write(&path, picture::contact_sheet(frames))).map_err(
         |error| {
@@ -263,7 +264,7 @@ fn save_picture(folder: &Path, frames: &[Option<render::Frame>]) -> Result<PathB
     Ok(path)
 }
 
-impl Verdict {
+impl DemoResult {
     fn show(&self, processes: &Processes, output: &Output, is_shown: bool) {
         if output.is_json() {
             output.json(self.to_json(processes));

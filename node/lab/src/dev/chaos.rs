@@ -36,14 +36,14 @@ pub(super) enum FaultName {
 
 /// The settings of a schedule.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Plan {
+pub(super) struct ChaosSettings {
     pub(super) duration: Duration,
     pub(super) seed: u64,
     /// The faults, or all if this is empty.
     pub(super) faults: Vec<FaultName>,
 }
 
-impl Plan {
+impl ChaosSettings {
     /// Injects the faults, and returns when the cluster has recovered from the last one.
     pub(super) async fn run(&self, testbed: &mut Testbed) -> Result<(), Diagnostic> {
         let mut chaos = Chaos::seeded(self.duration, self.seed);

@@ -17,10 +17,10 @@ use harness::chaos::{InjectedFault, Target as _};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 
-use super::chaos::{FaultName, Plan};
+use super::chaos::{ChaosSettings, FaultName};
 
 #[derive(Debug, PartialEq, Eq)]
-enum Order {
+enum ControlCommand {
     Kill(usize),
     Shutdown(usize),
     Restart(usize),
@@ -29,7 +29,7 @@ enum Order {
     Partition(Vec<Vec<usize>>),
     Heal,
     Recover,
-    Chaos(Plan),
+    Chaos(ChaosSettings),
     End,
 }
 
@@ -47,8 +47,9 @@ pub(super) async fn run(testbed: &mut Testbed, is_followed: &AtomicBool, output:
             }
         };
         let Some(line) = line else { return };
-        let order = Order::parse(&line, testbed.processes.len()).map_err(|why| Diagnostic::new(Code::Usage, why));
-        let (is_chaos, earlier) = (matches!(order, Ok(Order::Chaos(_))), testbed.timeline.faults().len());
+        let order =
+            ControlCommand::parse(&line, testbed.processes.len()).map_err(|why| Diagnostic::new(Code::Usage, why));
+        let (is_chaos, earlier) = (matches!(order, Ok(ControlCommand::Chaos(_))), testbed.timeline.faults().len());
         testbed.timeline.note(format_args!("order: {line}"));
         is_followed.store(is_chaos, Ordering::Relaxed);
         let mut reply = match async { order?.carry_out(testbed).await }.await {
@@ -89,7 +90,7 @@ fn read_lines() -> mpsc::Receiver<String> {
     lines
 }
 
-impl Order {
+impl ControlCommand {
     fn parse(line: &str, nodes: usize) -> Result<Self, String> {
         let node = |name: &str| {
             let number = name.strip_prefix('n').and_then(|number| number.parse::<usize>().ok());
@@ -141,11 +142,11 @@ impl Order {
 }
 
 /// Parses `DURATION SEED FAULT…`.
-fn parse_plan(settings: &str) -> Result<Plan, String> {
+fn parse_plan(settings: &str) -> Result<ChaosSettings, String> {
     let mut words = settings.split_whitespace();
     let (duration, seed) = words.next().zip(words.next()).ok_or("use `chaos DURATION SEED`, such as `chaos 30s 7`")?;
     let fault = |word| FaultName::from_str(word, false).map_err(|_| format!("{word:?} is not a fault"));
-    Ok(Plan {
+    Ok(ChaosSettings {
         duration: api::parse::duration(duration)?,
         seed: seed.parse().map_err(|_| format!("the seed {seed:?} is not a number"))?,
         faults: words.map(fault).collect::<Result<_, _>>()?,
@@ -163,10 +164,13 @@ mod tests {
 
     #[test]
     fn orders_name_existing_nodes() {
-        assert_eq!(Order::parse("freeze n3", 3), Ok(Order::Pause(2)));
-        assert_eq!(Order::parse("partition n1|n2  n3", 3), Ok(Order::Partition(vec![vec![0], vec![1, 2]])));
-        let plan = Plan { duration: Duration::from_secs(30), seed: 7, faults: vec![FaultName::KillAll] };
-        assert_eq!(Order::parse("chaos 30s 7 kill-all", 3), Ok(Order::Chaos(plan)));
+        assert_eq!(ControlCommand::parse("freeze n3", 3), Ok(ControlCommand::Pause(2)));
+        assert_eq!(
+            ControlCommand::parse("partition n1|n2  n3", 3),
+            Ok(ControlCommand::Partition(vec![vec![0], vec![1, 2]]))
+        );
+        let plan = ChaosSettings { duration: Duration::from_secs(30), seed: 7, faults: vec![FaultName::KillAll] };
+        assert_eq!(ControlCommand::parse("chaos 30s 7 kill-all", 3), Ok(ControlCommand::Chaos(plan)));
         for line in [
             "chaos 30s",
             "chaos 30s 7 fire",
@@ -179,7 +183,7 @@ mod tests {
             "heal n1",
             "explode",
         ] {
-            assert!(Order::parse(line, 3).is_err(), "{line}");
+            assert!(ControlCommand::parse(line, 3).is_err(), "{line}");
         }
     }
 
@@ -190,9 +194,11 @@ mod tests {
         for mut seed in 0..20_000 {
             let mut draw = |bound| split_mix::next(&mut seed) as usize % bound;
             let line: String = (0..draw(7)).map(|_| words[draw(words.len())]).collect();
-            match Order::parse(&line, 2) {
-                Ok(Order::Kill(index)) => assert!(index < 2, "{line}"),
-                Ok(Order::Partition(groups)) => assert!(groups.concat().iter().all(|index| *index < 2), "{line}"),
+            match ControlCommand::parse(&line, 2) {
+                Ok(ControlCommand::Kill(index)) => assert!(index < 2, "{line}"),
+                Ok(ControlCommand::Partition(groups)) => {
+                    assert!(groups.concat().iter().all(|index| *index < 2), "{line}")
+                }
                 _ => {}
             }
         }

@@ -33,7 +33,7 @@ use sdk::client::Client;
 use sdk::remote::ClientSettings;
 use serde_json::json;
 
-use self::chaos::{FaultName, Plan};
+use self::chaos::{ChaosSettings, FaultName};
 use self::program::ProgramArgs;
 use crate::process_table::table;
 
@@ -212,7 +212,7 @@ async fn supervise(
     if let Some(faults) = args.chaos.clone() {
         let seed = args.seed.unwrap_or_else(|| rand::random::<u32>().into());
         output.note(format!("to repeat this schedule, add --seed {seed}"));
-        Plan { duration: args.duration.unwrap_or(Duration::MAX), seed, faults }.run(testbed).await?;
+        ChaosSettings { duration: args.duration.unwrap_or(Duration::MAX), seed, faults }.run(testbed).await?;
         return testbed.shut_down_copies().await;
     }
     if args.control {

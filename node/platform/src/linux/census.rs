@@ -20,7 +20,7 @@ use rustix::process::{WaitId, WaitIdOptions, waitid};
 
 use super::mark::mark_of;
 use super::proc;
-use crate::Mark;
+use crate::ProcessMark;
 
 /// Returns the running processes of a session. The list may also have the ids of their threads.
 pub(super) fn members(session: Pid) -> Vec<Pid> {
@@ -41,7 +41,7 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
 /// Returns a session and then its inner sessions, each with its [`members`]. A session is **inner** while one of its
 /// processes has the mark, or is the child of an earlier member. Parents count, too, because a program can lose its mark.
 /// A member may be a worker that gives its own commands other marks, and these count like the first.
-pub(super) fn with_inner(session: Pid, mark: Option<Mark>) -> Vec<(Pid, Vec<Pid>)> {
+pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, Vec<Pid>)> {
     let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
     let mut marks = BTreeSet::from_iter(mark);
     let marked = mark.into_iter().flat_map(marked_sessions);
@@ -63,7 +63,7 @@ pub(super) fn with_inner(session: Pid, mark: Option<Mark>) -> Vec<(Pid, Vec<Pid>
 }
 
 /// Returns the session of each process that has this mark.
-fn marked_sessions(mark: Mark) -> impl Iterator<Item = Pid> {
+fn marked_sessions(mark: ProcessMark) -> impl Iterator<Item = Pid> {
     let later = ids_from_now_on(last_id);
     let ids = with_census(|census, last| census.marked_candidates(mark, last));
     ids.into_iter().chain(later).filter_map(move |id| getsid(Some(id)).ok().filter(|_| mark_of(id) == Some(mark)))
@@ -131,7 +131,7 @@ struct Census {
     /// Each process with its session.
     sessions: Vec<(Pid, Pid)>,
     /// The processes that have a mark. `None` until a search needs them, because each process costs a file.
-    marks: Option<Vec<(Pid, Mark)>>,
+    marks: Option<Vec<(Pid, ProcessMark)>>,
 }
 
 impl Census {
@@ -154,7 +154,7 @@ impl Census {
     }
 
     /// Returns the listed processes with this mark, and all newer ids.
-    fn marked_candidates(&mut self, mark: Mark, last: Option<i32>) -> Vec<Pid> {
+    fn marked_candidates(&mut self, mark: ProcessMark, last: Option<i32>) -> Vec<Pid> {
         let newer = self.newer(last).into_iter().flatten().map(Pid::from_raw);
         // Most processes of a large machine belong to the kernel, and have no session.
         let listed = self.sessions.iter().filter(|(_, session)| session.as_raw() != 0);

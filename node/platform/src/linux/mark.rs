@@ -12,18 +12,18 @@ use nix::unistd::Pid;
 use rustix::process::pidfd_send_signal;
 
 use super::{Linux, field, proc, read};
-use crate::{Mark, System as _};
+use crate::{ProcessMark, System as _};
 
 /// Sets or removes the mark of this process. Only makes system calls.
-pub(super) fn set_own(mark: Option<Mark>) {
+pub(super) fn set_own(mark: Option<ProcessMark>) {
     if let Ok((_, hard)) = getrlimit(Resource::RLIMIT_LOCKS) {
         // Under a finite hard limit, the process stays without a mark.
-        let _ = setrlimit(Resource::RLIMIT_LOCKS, mark.map_or(hard, Mark::number), hard);
+        let _ = setrlimit(Resource::RLIMIT_LOCKS, mark.map_or(hard, ProcessMark::number), hard);
     }
 }
 
 /// Kills all visible processes that have one of these marks.
-pub(super) fn kill_all(marks: &BTreeSet<Mark>) {
+pub(super) fn kill_all(marks: &BTreeSet<ProcessMark>) {
     let mut killed = BTreeSet::new();
     // A process can start a child between the search and the signal.
     for _ in 0..SEARCHES_MAX {
@@ -36,7 +36,7 @@ pub(super) fn kill_all(marks: &BTreeSet<Mark>) {
 }
 
 /// Returns true if the process has one of these marks, and was killed.
-fn kill_if_marked(id: Pid, marks: &BTreeSet<Mark>) -> bool {
+fn kill_if_marked(id: Pid, marks: &BTreeSet<ProcessMark>) -> bool {
     // The descriptor is opened before the check, so the signal cannot reach a later process with the same id.
     let Ok(descriptor) = Linux.process_descriptor(id) else { return false };
     if mark_of(id).is_none_or(|mark| !marks.contains(&mark)) {
@@ -49,9 +49,13 @@ fn kill_if_marked(id: Pid, marks: &BTreeSet<Mark>) -> bool {
 }
 
 /// Returns `None` for an ordinary limit, which unrelated processes can share.
-pub(super) fn mark_of(id: Pid) -> Option<Mark> {
+pub(super) fn mark_of(id: Pid) -> Option<ProcessMark> {
     let limits = read(&format!("/proc/{id}/limits"));
-    field(&limits, "Max file locks")?.parse().ok().map(Mark).filter(|mark| *mark == Mark::new(mark.number()))
+    field(&limits, "Max file locks")?
+        .parse()
+        .ok()
+        .map(ProcessMark)
+        .filter(|mark| *mark == ProcessMark::new(mark.number()))
 }
 
 /// Maximum number of searches for new processes during one kill.

@@ -6,8 +6,8 @@ mod gpus;
 mod machine;
 mod mark;
 mod oom;
-mod pages;
 mod proc;
+mod process_memory;
 mod sockets;
 mod spawn;
 mod timer;
@@ -37,7 +37,7 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use tokio::net::TcpStream;
 
 use super::portable::Portable;
-use super::{Launch, Listener, Mark, Peer, Process, Sample, SignalReader, Stat, System, Timer};
+use super::{FileStat, Launch, Listener, Process, ProcessMark, ProcessSample, SignalReader, SocketPeer, System, Timer};
 
 /// The system with all calls of Linux.
 pub(super) struct Linux;
@@ -49,12 +49,15 @@ impl System for Linux {
 
     /// Does not ask for the times of the file. Since Linux 6.13, the next write would then store a new time, and its
     /// fsync would take a third longer.
-    fn stat(&self, path: &Path) -> io::Result<Stat> {
+    fn stat(&self, path: &Path) -> io::Result<FileStat> {
         let Ok(file) = statx(CWD, path, AtFlags::empty(), StatxFlags::INO | StatxFlags::BLOCKS) else {
             // Old kernels and some containers have no `statx`.
             return Portable.stat(path);
         };
-        Ok(Stat { identity: (makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino), blocks: file.stx_blocks })
+        Ok(FileStat {
+            identity: (makedev(file.stx_dev_major, file.stx_dev_minor), file.stx_ino),
+            blocks: file.stx_blocks,
+        })
     }
 
     /// Does not use `faccessat`, for which the C library needs a system call that older containers forbid.
@@ -95,9 +98,9 @@ impl System for Linux {
         SocketAddr::from_abstract_name(name)
     }
 
-    fn peer(&self, stream: &UnixStream) -> io::Result<Peer> {
+    fn peer(&self, stream: &UnixStream) -> io::Result<SocketPeer> {
         let credentials = getsockopt(stream, sockopt::PeerCredentials)?;
-        Ok(Peer { user: credentials.uid(), id: Pid::from_raw(credentials.pid()) })
+        Ok(SocketPeer { user: credentials.uid(), id: Pid::from_raw(credentials.pid()) })
     }
 
     fn listeners(&self, port: u16) -> Vec<Listener> {
@@ -221,11 +224,11 @@ impl System for Linux {
         Some(census::members(leader))
     }
 
-    fn inner_sessions(&self, leader: Pid, mark: Mark) -> Vec<Pid> {
+    fn inner_sessions(&self, leader: Pid, mark: ProcessMark) -> Vec<Pid> {
         census::with_inner(leader, Some(mark)).into_iter().skip(1).map(|(session, _)| session).collect()
     }
 
-    fn kill_marked(&self, marks: &BTreeSet<Mark>) {
+    fn kill_marked(&self, marks: &BTreeSet<ProcessMark>) {
         mark::kill_all(marks);
     }
 
@@ -257,12 +260,12 @@ impl System for Linux {
         kib(&read(&format!("/proc/{id}/status")), "RssAnon:")
     }
 
-    fn sample(&self, leader: Pid, mark: Option<Mark>) -> Option<Sample> {
+    fn sample(&self, leader: Pid, mark: Option<ProcessMark>) -> Option<ProcessSample> {
         Some(usage::sample(leader, mark))
     }
 
     fn own_memory(&self, processes: &[Pid], begun: SystemTime) -> Option<u64> {
-        Some(pages::own_memory(processes, begun))
+        Some(process_memory::own_memory(processes, begun))
     }
 
     fn final_processor_time(&self, child: Pid) -> Option<Duration> {

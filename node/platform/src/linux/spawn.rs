@@ -34,7 +34,7 @@ use crate::{Command, Launch, lower_open_files};
 
 /// Starts the child, and returns when its program runs.
 pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
-    let (child, begun) = (Child::prepare(launch)?, Instant::now());
+    let (child, begun) = (SpawnArguments::prepare(launch)?, Instant::now());
     let (id, failure) = launch.abort.guard(|pipe| create(&child, pipe))?;
     let Some(error) = failure else {
         census::STARTS.note(id, begun);
@@ -47,7 +47,7 @@ pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
 }
 
 /// Creates the process, and waits until it runs its program or has ended. Returns its id, and its error if it has one.
-fn create(child: &Child<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid, Option<Errno>)> {
+fn create(child: &SpawnArguments<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid, Option<Errno>)> {
     // For a script without `#!`, the C library copies the list of arguments to the stack.
     let mut stack = vec![0; STACK + size_of_val(&child.arguments.pointers[..])];
     let mut failure = None;
@@ -67,7 +67,7 @@ fn create(child: &Child<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid, Option<E
 }
 
 /// All that the child needs, in the form of the system calls.
-struct Child<'a> {
+struct SpawnArguments<'a> {
     launch: &'a Launch<'a>,
     parent: Pid,
     /// The files that may be the program, in the order of the search.
@@ -78,7 +78,7 @@ struct Child<'a> {
     folder: Option<CString>,
 }
 
-impl<'a> Child<'a> {
+impl<'a> SpawnArguments<'a> {
     fn prepare(launch: &'a Launch<'a>) -> io::Result<Self> {
         let command = &launch.command;
         let arguments = [&command.program].into_iter().chain(&command.arguments);

@@ -8,18 +8,19 @@ use nix::libc;
 use nix::unistd::{Pid, getsid};
 
 use super::{census, field, kib, proc, read};
-use crate::{Mark, Sample};
+use crate::{ProcessMark, ProcessSample};
 
 /// Measures a session and its inner ones by the counters of the kernel, which are cheap to read.
 ///
 /// The search for inner sessions reads one file for each thread. A command without a limit needs it, too: users choose
 /// the limit by its peak. Orphans in other sessions are found only by a mark, which a command with resources has.
-pub(super) fn sample(leader: Pid, mark: Option<Mark>) -> Sample {
+pub(super) fn sample(leader: Pid, mark: Option<ProcessMark>) -> ProcessSample {
     let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
-    let members: BTreeMap<Pid, Member> = ids.filter_map(|id| Some((id, Member::numbered(id)?))).collect();
+    let members: BTreeMap<Pid, ProcessCounters> =
+        ids.filter_map(|id| Some((id, ProcessCounters::numbered(id)?))).collect();
     let mut known = members.keys().copied().flat_map(proc::children_of).chain([leader]);
     let has_hidden = known.any(|id| !members.contains_key(&id) && is_hidden(id));
-    let mut sample = Sample { has_hidden, ..Sample::default() };
+    let mut sample = ProcessSample { has_hidden, ..ProcessSample::default() };
     for (id, member) in &members {
         sample.cpu_time += member.cpu_time;
         // After `vfork`, a child shows the memory of its parent until it runs its program.
@@ -52,7 +53,7 @@ pub(super) fn final_processor_time(child: Pid) -> Option<Duration> {
 }
 
 /// The counters of one process.
-struct Member {
+struct ProcessCounters {
     parent: Pid,
     cpu_time: Duration,
     anonymous: u64,
@@ -61,7 +62,7 @@ struct Member {
     sizes: [Option<u64>; 4],
 }
 
-impl Member {
+impl ProcessCounters {
     /// Returns `None` for a thread, whose files repeat the counters of its process.
     fn numbered(id: Pid) -> Option<Self> {
         let status = read(&format!("/proc/{id}/status"));
@@ -111,7 +112,7 @@ mod tests {
         let id = crate::linux::spawn::spawn(&launch).unwrap();
         output.read_exact(&mut [0; 7]).unwrap();
         let (sample, early) = (sample(id, None), final_processor_time(id));
-        let joint = crate::linux::pages::own_memory(&sample.processes, SystemTime::now());
+        let joint = crate::linux::process_memory::own_memory(&sample.processes, SystemTime::now());
         ProcessSession::led_by(id).kill();
         assert!(sample.memory_of_largest >= SIZE && !sample.has_hidden, "{sample:?}");
         assert!((SIZE..sample.memory_max / 3).contains(&joint), "{joint} {sample:?}");
@@ -123,8 +124,8 @@ mod tests {
 
     #[test]
     fn a_thread_is_not_a_member() {
-        assert!(Member::numbered(Pid::this()).is_some());
-        assert!(thread::spawn(|| Member::numbered(nix::unistd::gettid()).is_none()).join().unwrap());
+        assert!(ProcessCounters::numbered(Pid::this()).is_some());
+        assert!(thread::spawn(|| ProcessCounters::numbered(nix::unistd::gettid()).is_none()).join().unwrap());
     }
 
     #[test]

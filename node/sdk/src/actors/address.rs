@@ -7,7 +7,7 @@ use protocol::state::ActorId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::call::Outcome;
+use super::call::ResultSource;
 use super::durable::{decode_state, encode};
 use super::{Call, DurableActor};
 use crate::client::Client;
@@ -53,7 +53,7 @@ impl<A: DurableActor> Address<A> {
     }
 
     pub(super) fn prepare<R: DeserializeOwned>(&self, message: &impl Serialize) -> Call<R> {
-        let result = Outcome::Reply(|reply| {
+        let result = ResultSource::Reply(|reply| {
             serde_json::from_slice(&reply).map_err(|error| Error::UnreadableReply(error.to_string()))
         });
         Call::new(&self.client, self.id.clone(), encode("message", message).map_err(Error::Codec), result)

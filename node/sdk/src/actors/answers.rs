@@ -4,12 +4,12 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use protocol::state::bounds::MAX_ACTOR_VALUE;
-use protocol::state::{Answered, MessageOrigin, TaskSpec, TurnEffect};
+use protocol::state::{AwaitedOutcome, MessageOrigin, TaskSpec, TurnEffect};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::durable::encode;
-use super::turn::Effects;
+use super::turn::TurnEffects;
 use super::{DurableActor, Turn};
 use crate::error::{Error, TaskEnd};
 use crate::handler::task::{TaskHandler, decode};
@@ -27,7 +27,7 @@ use crate::handler::task::{TaskHandler, decode};
 /// * `Error::Codec`: the reply or result has a different type.
 /// * `Error::NotFound`: the idempotency key refers to a task whose record has been removed.
 pub struct Pending<'t, A, X> {
-    effects: &'t mut Effects,
+    effects: &'t mut TurnEffects,
     types: PhantomData<fn(A) -> X>,
 }
 
@@ -63,12 +63,12 @@ impl<A: DurableActor> Turn<A> {
     pub fn answer<T: DeserializeOwned>(&self) -> Option<Result<T, Error>> {
         let MessageOrigin::Answer(answered) = &self.origin else { return None };
         let unreadable = |error| Error::Codec(format!("the answer cannot be read: {error}"));
-        Some(value_of(Answered::clone(answered)).and_then(|json| decode(&json).map_err(unreadable)))
+        Some(value_of(AwaitedOutcome::clone(answered)).and_then(|json| decode(&json).map_err(unreadable)))
     }
 }
 
 impl<'t, A, X> Pending<'t, A, X> {
-    pub(super) fn last_of(effects: &'t mut Effects) -> Self {
+    pub(super) fn last_of(effects: &'t mut TurnEffects) -> Self {
         Self { effects, types: PhantomData }
     }
 
@@ -92,15 +92,17 @@ impl<A, X> std::fmt::Debug for Pending<'_, A, X> {
     }
 }
 
-fn value_of(answered: Answered) -> Result<Bytes, Error> {
+fn value_of(answered: AwaitedOutcome) -> Result<Bytes, Error> {
     Err(match answered {
-        Answered::Value(value) => return Ok(value),
-        Answered::ActorFailed(failure) => Error::Actor(failure),
-        Answered::TaskFailed(why) => Error::Task(TaskEnd::Failed(why)),
-        Answered::TaskCancelled(why) => Error::Task(TaskEnd::Cancelled(why)),
-        Answered::TaskLost => Error::Task(TaskEnd::Lost),
-        Answered::TooLarge(len) => Error::TooLarge { len, limit: MAX_ACTOR_VALUE as u64 },
-        Answered::NoRoom => Error::Quota("the task is done, but the cluster has no space to deliver its result".into()),
-        Answered::Expired => Error::NotFound,
+        AwaitedOutcome::Value(value) => return Ok(value),
+        AwaitedOutcome::ActorFailed(failure) => Error::Actor(failure),
+        AwaitedOutcome::TaskFailed(why) => Error::Task(TaskEnd::Failed(why)),
+        AwaitedOutcome::TaskCancelled(why) => Error::Task(TaskEnd::Cancelled(why)),
+        AwaitedOutcome::TaskLost => Error::Task(TaskEnd::Lost),
+        AwaitedOutcome::TooLarge(len) => Error::TooLarge { len, limit: MAX_ACTOR_VALUE as u64 },
+        AwaitedOutcome::NoRoom => {
+            Error::Quota("the task is done, but the cluster has no space to deliver its result".into())
+        }
+        AwaitedOutcome::Expired => Error::NotFound,
     })
 }

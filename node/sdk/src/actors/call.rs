@@ -45,12 +45,12 @@ pub struct Call<R> {
     once: Option<Arc<str>>,
     keep: Duration,
     frees_key: bool,
-    result: Outcome<R>,
+    result: ResultSource<R>,
 }
 
 /// The source of the result of a [`Call`].
 #[derive(Debug)]
-pub(super) enum Outcome<R> {
+pub(super) enum ResultSource<R> {
     Reply(fn(Bytes) -> Result<R, Error>),
     Accepted(fn(MessageId) -> R),
 }
@@ -61,13 +61,13 @@ pub(super) enum Outcome<R> {
 pub(crate) struct Received(Mutex<HashMap<SetId, Vec<MessageId>>>);
 
 impl<R> Call<R> {
-    pub(super) fn new(client: &Client, actor: ActorId, body: Result<Bytes, Error>, result: Outcome<R>) -> Self {
+    pub(super) fn new(client: &Client, actor: ActorId, body: Result<Bytes, Error>, result: ResultSource<R>) -> Self {
         Self { client: client.clone(), actor, body, once: None, keep: KEEP, frees_key: true, result }
     }
 
     pub(super) fn without_reply(self) -> Call<MessageId> {
         let Self { client, actor, body, once, keep, frees_key, .. } = self;
-        Call { client, actor, body, once, keep, frees_key, result: Outcome::Accepted(|id| id) }
+        Call { client, actor, body, once, keep, frees_key, result: ResultSource::Accepted(|id| id) }
     }
 
     /// Sets an idempotency key, which makes it safe to repeat the message, even from another process.
@@ -106,18 +106,18 @@ impl<R: 'static> IntoFuture for Call<R> {
     fn into_future(self) -> Self::IntoFuture {
         let Self { client, actor, body, once, keep, frees_key, result } = self;
         async move {
-            let (is_call, has_key) = (matches!(result, Outcome::Reply(_)), once.is_some());
+            let (is_call, has_key) = (matches!(result, ResultSource::Reply(_)), once.is_some());
             if is_call {
                 own_turn::check_call(&actor, &client)?;
             }
-            let exchange = Exchange::begin(client, actor);
+            let exchange = ActorRequests::begin(client, actor);
             let keep = exchange.keep().max(if has_key { keep } else { Duration::ZERO });
             let message = NewMessage { body: checked(body?)?, is_call, once, keep };
             let id = exchange.send_one(message).await?;
             match result {
-                Outcome::Reply(decode) if has_key => decode(exchange.keyed_reply(id, frees_key).await?),
-                Outcome::Reply(decode) => decode(exchange.reply(id).await?),
-                Outcome::Accepted(convert) => Ok(convert(id)),
+                ResultSource::Reply(decode) if has_key => decode(exchange.keyed_reply(id, frees_key).await?),
+                ResultSource::Reply(decode) => decode(exchange.reply(id).await?),
+                ResultSource::Accepted(convert) => Ok(convert(id)),
             }
         }
         .boxed()
@@ -125,13 +125,13 @@ impl<R: 'static> IntoFuture for Call<R> {
 }
 
 /// Requests for one actor, which share the timeout of their client.
-pub(super) struct Exchange {
+pub(super) struct ActorRequests {
     client: Client,
     actor: ActorId,
     began: Instant,
 }
 
-impl Exchange {
+impl ActorRequests {
     pub(super) fn begin(client: Client, actor: ActorId) -> Self {
         Self { client, actor, began: Instant::now() }
     }

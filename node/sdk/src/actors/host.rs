@@ -13,7 +13,7 @@ use api::diagnostic::{Code, Diagnostic};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _, future};
 use parking_lot::Mutex;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::hosting::{ActorHost, HostInput, HostOrder};
 use protocol::state::bounds::MAX_SHARDS;
 use protocol::state::{
@@ -40,26 +40,26 @@ pub struct Hosted {
     shards: u32,
     /// True if the session may end on evidence that this node has died.
     fast_release: bool,
-    driver: Driver,
+    driver: SessionDriver,
 }
 
 /// The code that works under one session.
 #[derive(Clone)]
-enum Driver {
+enum SessionDriver {
     /// The mailboxes are in the log, and an [`ActorHost`] decides.
     Log(Arc<NewRunner>),
     /// Messages come over the links. The function returns the reason for its end.
     #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only sharded actors use it"))]
-    Links(Arc<dyn Fn(Member) -> BoxFuture<'static, Error> + Send + Sync>),
+    Links(Arc<dyn Fn(HostSession) -> BoxFuture<'static, Error> + Send + Sync>),
 }
 
-type NewRunner = dyn Fn(Member) -> Box<dyn Runner> + Send + Sync;
+type NewRunner = dyn Fn(HostSession) -> Box<dyn ActorRunner> + Send + Sync;
 
 /// The code of the application, for the life of one session. It carries out the [`HostOrder`]s of the same names.
-pub(super) trait Runner: Send {
-    fn start(&mut self, _: Fence, _: &mut Jobs) {}
+pub(super) trait ActorRunner: Send {
+    fn start(&mut self, _: Fence, _: &mut HostFutures) {}
 
-    fn run(&mut self, batch: MessageBatch, jobs: &mut Jobs);
+    fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures);
 
     fn stop(&mut self, _: Fence) {}
 
@@ -70,14 +70,14 @@ pub(super) trait Runner: Send {
 }
 
 /// The requests and handlers in progress. An error ends the host.
-pub(super) type Jobs = JoinSet<Result<(), Error>>;
+pub(super) type HostFutures = JoinSet<Result<(), Error>>;
 
 /// The results of the jobs. Their number is bounded by the orders of the host.
-type Inputs = mpsc::UnboundedReceiver<HostInput>;
+type JobResults = mpsc::UnboundedReceiver<HostInput>;
 
 /// A session in the set of hosts of one kind.
 #[derive(Clone)]
-pub(super) struct Member {
+pub(super) struct HostSession {
     pub(super) client: Client,
     pub(super) kind: SetId,
     #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only singletons read it"))]
@@ -86,16 +86,16 @@ pub(super) struct Member {
     #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only sharded actors read it"))]
     pub(super) node: Arc<str>,
     pub(super) session: Session,
-    pub(super) signals: Arc<Signals>,
+    pub(super) signals: Arc<HostLifecycle>,
     inputs: mpsc::UnboundedSender<HostInput>,
 }
 
 /// The hosts of one node. Dropping this stops them at once.
 #[derive(Debug, Default)]
-pub struct Hosts {
+pub struct ActorHosts {
     tasks: JoinSet<()>,
-    kinds: Vec<Arc<Signals>>,
-    singletons: Vec<Arc<Signals>>,
+    kinds: Vec<Arc<HostLifecycle>>,
+    singletons: Vec<Arc<HostLifecycle>>,
 }
 
 /// The progress of a node in joining the hosts of its kinds.
@@ -104,7 +104,7 @@ pub struct Joining(Vec<CancellationToken>);
 
 /// The steps in the life of the host of one kind. Each token is cancelled at its step.
 #[derive(Debug, Default)]
-pub(super) struct Signals {
+pub(super) struct HostLifecycle {
     /// The node has joined the hosts, or the cluster has refused that.
     joined: CancellationToken,
     /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has quiesced.
@@ -122,12 +122,12 @@ pub(super) struct Signals {
     running: watch::Sender<Option<SessionId>>,
 }
 
-impl Hosts {
+impl ActorHosts {
     /// Begins to host these kinds on the current runtime, for the node with this name.
     pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
         let (mut hosts, mut singletons) = (Self::default(), Vec::new());
         for hosted in kinds {
-            let signals = Arc::<Signals>::default();
+            let signals = Arc::<HostLifecycle>::default();
             if hosted.kind.purpose == SetPurpose::Singleton {
                 singletons.push((hosted.kind.clone(), signals.running.subscribe()));
                 hosts.singletons.push(signals.clone());
@@ -208,10 +208,10 @@ impl Hosted {
     pub(super) fn new(
         kind: SetId,
         version: u32,
-        runner: impl Fn(Member) -> Box<dyn Runner> + Send + Sync + 'static,
+        runner: impl Fn(HostSession) -> Box<dyn ActorRunner> + Send + Sync + 'static,
     ) -> Self {
         let (shards, fast_release) = (kind.purpose.count().unwrap_or(1), is_fenced(&kind));
-        Self { kind, version, shards, fast_release, driver: Driver::Log(Arc::new(runner)) }
+        Self { kind, version, shards, fast_release, driver: SessionDriver::Log(Arc::new(runner)) }
     }
 
     #[cfg(feature = "ractor-0-16")]
@@ -219,10 +219,10 @@ impl Hosted {
         kind: SetId,
         settings: protocol::sharding::HostSettings,
         fast_release: bool,
-        serve: impl Fn(Member) -> BoxFuture<'static, Error> + Send + Sync + 'static,
+        serve: impl Fn(HostSession) -> BoxFuture<'static, Error> + Send + Sync + 'static,
     ) -> Self {
         let (version, shards) = (settings.version, settings.shards);
-        Self { kind, version, shards, fast_release, driver: Driver::Links(Arc::new(serve)) }
+        Self { kind, version, shards, fast_release, driver: SessionDriver::Links(Arc::new(serve)) }
     }
 
     /// Refuses the kinds of a node if a name is invalid, or is used twice.
@@ -241,8 +241,8 @@ impl Hosted {
     }
 
     /// Hosts the kind until the node leaves, with one session after the other.
-    async fn keep(self, client: Client, node: Arc<str>, signals: Arc<Signals>) {
-        let Signals { joined, leaving, left, ended, .. } = &*signals;
+    async fn keep(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
+        let HostLifecycle { joined, leaving, left, ended, .. } = &*signals;
         let _ended = ended.clone().drop_guard();
         // An ordinary ractor actor has no turns to hand over, so its guard is dropped at once.
         let _left = Some(left.clone().drop_guard()).filter(|_| is_fenced(&self.kind));
@@ -268,9 +268,14 @@ impl Hosted {
         }
     }
 
-    async fn join(&self, client: &Client, node: &Arc<str>, signals: &Arc<Signals>) -> Result<(Member, Inputs), Error> {
+    async fn join(
+        &self,
+        client: &Client,
+        node: &Arc<str>,
+        signals: &Arc<HostLifecycle>,
+    ) -> Result<(HostSession, JobResults), Error> {
         #[cfg(feature = "ractor-0-16")]
-        if matches!(self.driver, Driver::Links(_)) && client.backend().router().is_none() {
+        if matches!(self.driver, SessionDriver::Links(_)) && client.backend().router().is_none() {
             return Err(super::sharded::no_links());
         }
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
@@ -282,15 +287,15 @@ impl Hosted {
         let (sender, inputs) = mpsc::unbounded_channel();
         let (kind, version, signals) = (self.kind.clone(), self.version, signals.clone());
         let member =
-            Member { client: client.clone(), kind, version, node: node.clone(), session, signals, inputs: sender };
+            HostSession { client: client.clone(), kind, version, node: node.clone(), session, signals, inputs: sender };
         member.catch_up().await?;
         member.change(ShardAction::Join { count: self.shards, value: node.clone(), version }).await?;
         Ok((member, inputs))
     }
 
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
-    async fn serve(&self, member: Member, inputs: Inputs) -> Error {
-        let mut jobs = Jobs::new();
+    async fn serve(&self, member: HostSession, inputs: JobResults) -> Error {
+        let mut jobs = HostFutures::new();
         let (draining, leaving, session) = (member.clone(), member.signals.leaving.clone(), member.session.clone());
         jobs.spawn(async move {
             leaving.cancelled().await;
@@ -305,11 +310,11 @@ impl Hosted {
             Err(Error::SessionExpired { maybe_applied: false })
         });
         let why = match &self.driver {
-            Driver::Log(runner) => {
+            SessionDriver::Log(runner) => {
                 let host = ActorHost::new(self.kind.clone(), member.session.id(), self.version);
                 member.drive(host, runner(member.clone()), jobs, inputs).await
             }
-            Driver::Links(serve) => {
+            SessionDriver::Links(serve) => {
                 drop(inputs);
                 tokio::select! {
                     Err(why) = join_all(&mut jobs) => why,
@@ -326,10 +331,10 @@ impl Hosted {
     }
 }
 
-impl Member {
+impl HostSession {
     pub(super) async fn change(&self, action: ShardAction) -> Result<(), Error> {
         let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
-        self.request(Work::Write(Operation::Shards(operation))).await
+        self.request(CallWork::Write(Operation::Shards(operation))).await
     }
 
     /// Waits until the state of this node contains the session. A host reads its mail from that state, so its actors
@@ -348,7 +353,11 @@ impl Member {
     }
 
     /// Starts a job whose result is an input of the host.
-    pub(super) fn spawn(&self, jobs: &mut Jobs, job: impl Future<Output = Result<HostInput, Error>> + Send + 'static) {
+    pub(super) fn spawn(
+        &self,
+        jobs: &mut HostFutures,
+        job: impl Future<Output = Result<HostInput, Error>> + Send + 'static,
+    ) {
         let member = self.clone();
         jobs.spawn(async move { job.await.map(|input| member.tell(input)) });
     }
@@ -357,9 +366,9 @@ impl Member {
     async fn drive(
         &self,
         mut host: ActorHost,
-        mut runner: Box<dyn Runner>,
-        mut jobs: Jobs,
-        mut inputs: Inputs,
+        mut runner: Box<dyn ActorRunner>,
+        mut jobs: HostFutures,
+        mut inputs: JobResults,
     ) -> Error {
         let (signals, mut arrived) = (&self.signals, Vec::new());
         loop {
@@ -389,7 +398,7 @@ impl Member {
         }
     }
 
-    fn carry_out(&self, order: HostOrder, runner: &mut dyn Runner, jobs: &mut Jobs) {
+    fn carry_out(&self, order: HostOrder, runner: &mut dyn ActorRunner, jobs: &mut HostFutures) {
         match order {
             HostOrder::Start(fence) => {
                 self.signals.running.send_replace(Some(self.session.id()));
@@ -399,7 +408,7 @@ impl Member {
             HostOrder::Stop(fence) => runner.stop(fence),
             HostOrder::Fetch(fetch) => {
                 let query = Query::Actors(ActorQuery::Mail(fetch));
-                let mail = self.request::<Option<Mail>>(Work::Read(query, Consistency::Linearizable));
+                let mail = self.request::<Option<Mail>>(CallWork::Read(query, Consistency::Linearizable));
                 let client = self.client.clone();
                 self.spawn(jobs, async move {
                     let mail = mail.await?;
@@ -409,16 +418,18 @@ impl Member {
                 });
             }
             HostOrder::Report(number, operation) => {
-                let verdicts = self.request(Work::Write(Operation::Actors(operation)));
+                let verdicts = self.request(CallWork::Write(Operation::Actors(operation)));
                 self.spawn(jobs, async move { Ok(HostInput::Judged(number, verdicts.await?)) });
             }
             HostOrder::Release(operation) => {
-                jobs.spawn(self.request(Work::Write(Operation::Shards(operation))).or_else(async |why| has_left(why)));
+                jobs.spawn(
+                    self.request(CallWork::Write(Operation::Shards(operation))).or_else(async |why| has_left(why)),
+                );
             }
         }
     }
 
-    pub(super) fn request<T>(&self, work: Work) -> impl Future<Output = Result<T, Error>> + use<T>
+    pub(super) fn request<T>(&self, work: CallWork) -> impl Future<Output = Result<T, Error>> + use<T>
     where
         T: TryFrom<Answer, Error = UnexpectedAnswer>,
     {
@@ -433,7 +444,7 @@ pub(super) fn has_left(why: Error) -> Result<(), Error> {
 }
 
 /// Waits until all jobs have ended, or one has failed. Cancellation safe.
-pub(super) async fn join_all(jobs: &mut Jobs) -> Result<(), Error> {
+pub(super) async fn join_all(jobs: &mut HostFutures) -> Result<(), Error> {
     while let Some(ended) = jobs.join_next().await {
         ended.map_err(|panic| Error::Invalid(panic.to_string()))??;
     }

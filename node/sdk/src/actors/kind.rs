@@ -8,7 +8,7 @@ use protocol::state::{
 };
 
 use super::Call;
-use super::call::Outcome;
+use super::call::ResultSource;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
@@ -73,12 +73,12 @@ impl Client {
 impl ActorKind {
     /// Does the same as [`Address::call`](super::Address::call).
     pub fn call(&self, key: &str, json: impl Into<Bytes>) -> Call<Bytes> {
-        Call::new(&self.client, self.id(key), Ok(json.into()), Outcome::Reply(Ok))
+        Call::new(&self.client, self.id(key), Ok(json.into()), ResultSource::Reply(Ok))
     }
 
     /// Does the same as [`Address::send`](super::Address::send).
     pub fn send(&self, key: &str, json: impl Into<Bytes>) -> Call<MessageId> {
-        Call::new(&self.client, self.id(key), Ok(json.into()), Outcome::Accepted(|id| id))
+        Call::new(&self.client, self.id(key), Ok(json.into()), ResultSource::Accepted(|id| id))
     }
 
     /// Returns the state, the timers and the host of an actor, even if nothing is stored for it.

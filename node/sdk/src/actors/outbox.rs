@@ -19,23 +19,23 @@ use crate::error::Error;
 /// The newest group of each kind, for the clients that have one backend and may write. So messages of two tokens share
 /// no request.
 #[derive(Default)]
-pub(crate) struct Outbox(Mutex<HashMap<SetId, Weak<Group>>>);
+pub(crate) struct Outbox(Mutex<HashMap<SetId, Weak<OutboxGroup>>>);
 
 /// The messages for one kind whose callers have the same timeout.
-struct Group {
+struct OutboxGroup {
     client: Client,
     kind: SetId,
-    stage: Mutex<Stage>,
+    stage: Mutex<GroupStage>,
 }
 
-enum Stage {
+enum GroupStage {
     Open(Vec<Keyed>),
-    Sent(Request),
+    Sent(OutboxRequest),
 }
 
 type Keyed = (Arc<str>, NewMessage);
 type Results = Arc<[Result<Sent, Refused>]>;
-type Request = Shared<BoxFuture<'static, Result<Results, Error>>>;
+type OutboxRequest = Shared<BoxFuture<'static, Result<Results, Error>>>;
 
 impl Outbox {
     /// Sends a message together with others. Returns `None` if it must be sent alone.
@@ -63,23 +63,23 @@ impl Outbox {
         if is_small { self.open(client, &to.kind, keyed()).result(0).await.map(Some) } else { Ok(None) }
     }
 
-    fn newest(&self, kind: &SetId) -> Option<Arc<Group>> {
+    fn newest(&self, kind: &SetId) -> Option<Arc<OutboxGroup>> {
         self.0.lock().get(kind)?.upgrade()
     }
 
-    fn open(&self, client: &Client, kind: &SetId, first: Keyed) -> Arc<Group> {
-        let stage = Mutex::new(Stage::Open(vec![first]));
-        let group = Arc::new(Group { client: client.clone(), kind: kind.clone(), stage });
+    fn open(&self, client: &Client, kind: &SetId, first: Keyed) -> Arc<OutboxGroup> {
+        let stage = Mutex::new(GroupStage::Open(vec![first]));
+        let group = Arc::new(OutboxGroup { client: client.clone(), kind: kind.clone(), stage });
         self.0.lock().insert(kind.clone(), Arc::downgrade(&group));
         group
     }
 }
 
-impl Group {
+impl OutboxGroup {
     /// Adds a message and returns its index, unless the group is closed or full.
     fn join(&self, message: Keyed) -> Option<usize> {
         match &mut *self.stage.lock() {
-            Stage::Open(messages) if messages.len() < MAX_BATCH_MESSAGES => {
+            GroupStage::Open(messages) if messages.len() < MAX_BATCH_MESSAGES => {
                 messages.push(message);
                 Some(messages.len() - 1)
             }
@@ -94,20 +94,20 @@ impl Group {
         Ok(sent.ok_or_else(|| Error::UnreadableReply("the cluster has not answered every message".into()))??)
     }
 
-    fn close(&self) -> Request {
+    fn close(&self) -> OutboxRequest {
         let mut stage = self.stage.lock();
         let request = match &mut *stage {
-            Stage::Sent(request) => return request.clone(),
-            Stage::Open(messages) => {
+            GroupStage::Sent(request) => return request.clone(),
+            GroupStage::Open(messages) => {
                 write(self.client.clone(), self.kind.clone(), std::mem::take(messages)).boxed().shared()
             }
         };
-        *stage = Stage::Sent(request.clone());
+        *stage = GroupStage::Sent(request.clone());
         request
     }
 }
 
-impl Drop for Group {
+impl Drop for OutboxGroup {
     fn drop(&mut self) {
         let mut groups = self.client.outbox().0.lock();
         if groups.get(&self.kind).is_some_and(|newest| newest.strong_count() == 0) {

@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use protocol::hosting::{Handled, HostInput, Run};
+use protocol::hosting::{BatchRun, Handled, HostInput};
 use protocol::state::ActorFailure::{self, Failed, UnreadableMessage};
 use protocol::state::{ActorId, MessageBatch, SetId, SetPurpose};
 
 use super::durable::{decode_state, encode};
-use super::host::{Hosted, Jobs, Member, Runner};
+use super::host::{ActorRunner, HostFutures, HostSession, Hosted};
 use super::{DurableActor, Turn, own_turn};
 use crate::canonical::Canonical;
 use crate::client::{Client, ClientInternals as _};
@@ -22,17 +22,17 @@ use crate::client::{Client, ClientInternals as _};
 pub fn durable<A: DurableActor>(actor: A) -> Hosted {
     let actor = Arc::new(actor);
     Hosted::new(SetId::new(SetPurpose::Actors, A::KIND), A::VERSION, move |member| {
-        Box::new(Durable { actor: actor.clone(), member })
+        Box::new(DurableRunner { actor: actor.clone(), member })
     })
 }
 
-struct Durable<A> {
+struct DurableRunner<A> {
     actor: Arc<A>,
-    member: Member,
+    member: HostSession,
 }
 
-impl<A: DurableActor> Runner for Durable<A> {
-    fn run(&mut self, batch: MessageBatch, jobs: &mut Jobs) {
+impl<A: DurableActor> ActorRunner for DurableRunner<A> {
+    fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures) {
         let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.member.client.clone());
         let turns = run_batch(self.actor.clone(), client.clone(), batch);
         self.member.spawn(jobs, own_turn::scope(id, client, turns).map(Ok));
@@ -42,7 +42,7 @@ impl<A: DurableActor> Runner for Durable<A> {
 async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: MessageBatch) -> HostInput {
     let (key, fence, stamp, began) = (batch.key.clone(), batch.fence, batch.stamp, Instant::now());
     let cluster = client.seen_version().unwrap_or_default();
-    let (mut run, mut decoded) = (Run::new(batch, A::VERSION, A::RETRY, cluster), None);
+    let (mut run, mut decoded) = (BatchRun::new(batch, A::VERSION, A::RETRY, cluster), None);
     while let Some(message) = run.message() {
         let turn = Turn::new(key.clone(), message, fence, client.clone());
         let turn = take_turn(&*actor, turn, &message.body, &run, &mut decoded);
@@ -69,7 +69,7 @@ async fn take_turn<A: DurableActor>(
     actor: &A,
     mut turn: Turn<A>,
     message: &[u8],
-    run: &Run,
+    run: &BatchRun,
     decoded: &mut Option<(Bytes, A::State)>,
 ) -> Result<Handled, ActorFailure> {
     let stored = run.state()?;

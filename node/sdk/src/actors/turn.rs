@@ -25,13 +25,13 @@ pub struct Turn<A> {
     fence: Fence,
     client: AssertUnwindSafe<Client>,
     pub(super) origin: MessageOrigin,
-    pub(super) effects: Effects,
+    pub(super) effects: TurnEffects,
     pub(super) is_deleted: bool,
     actor: PhantomData<fn(A)>,
 }
 
 /// The effects of a turn. An error stands for a value that cannot be encoded, and fails the turn.
-pub(super) type Effects = Vec<Result<TurnEffect, String>>;
+pub(super) type TurnEffects = Vec<Result<TurnEffect, String>>;
 
 impl<A: DurableActor> Turn<A> {
     pub(super) fn new(key: Arc<str>, message: &ActorMessage, fence: Fence, client: Client) -> Self {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Query, WorkerView};
 use protocol::version::Version;
 use tokio::time::Instant;
@@ -40,26 +40,26 @@ impl SeenVersion {
 }
 
 /// Returns the first cluster version that has this work.
-pub(super) fn needed_by(work: &Work) -> Version {
+pub(super) fn needed_by(work: &CallWork) -> Version {
     match work {
-        Work::Read(query, _) => query.since(),
-        Work::Write(operation) => operation.since(),
+        CallWork::Read(query, _) => query.since(),
+        CallWork::Write(operation) => operation.since(),
         _ => Version::FIRST,
     }
 }
 
 /// Returns this work in a form that the cluster understands, or an error if there is none within `timeout`.
-pub(super) async fn adapt(client: &Client, work: Work, timeout: Duration) -> Result<Work, Error> {
+pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) -> Result<CallWork, Error> {
     let (began, needed, client) = (Instant::now(), needed_by(&work), client.clone().timeout(timeout));
-    let consistency = if let Work::Read(_, consistency) = &work { *consistency } else { Consistency::Linearizable };
+    let consistency = if let CallWork::Read(_, consistency) = &work { *consistency } else { Consistency::Linearizable };
     let spoken = spoken(&client, needed, consistency).await?;
     let seen = client.memo.version.get();
     let reached = seen.unwrap_or(spoken);
-    if let Work::Write(operation) = &work
+    if let CallWork::Write(operation) = &work
         && reached < needed
         && let Some(old) = operation.clone().downgraded(reached)
     {
-        return Ok(Work::Write(old));
+        return Ok(CallWork::Write(old));
     }
     if is_worth_waiting(seen, needed, consistency) {
         await_rise(&client.timeout(timeout.saturating_sub(began.elapsed())), needed).await?;
@@ -88,7 +88,7 @@ pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consis
         return Ok(seen.get().unwrap_or_default());
     }
     if seen.covers(Query::Version.since()) {
-        seen.note(client.send(Work::Read(Query::Version, consistency), client.timeout).await?.try_into()?);
+        seen.note(client.send(CallWork::Read(Query::Version, consistency), client.timeout).await?.try_into()?);
         return Ok(seen.get().unwrap_or_default());
     }
     let oldest = ask(client, consistency).await?;
@@ -141,7 +141,8 @@ async fn read_own_log(client: &Client) -> bool {
 pub(super) fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Version, Error>> {
     async move {
         let began = Instant::now();
-        let read = |query| client.send(Work::Read(query, consistency), client.timeout.saturating_sub(began.elapsed()));
+        let read =
+            |query| client.send(CallWork::Read(query, consistency), client.timeout.saturating_sub(began.elapsed()));
         let nodes: Vec<WorkerView> = read(Query::OLDEST_NODE).await?.try_into()?;
         let oldest = nodes.iter().map(|node| node.offer.speaks()).min().unwrap_or(Version::NEWEST);
         if oldest >= Query::Version.since() {
@@ -205,8 +206,8 @@ mod tests {
     }
 
     impl Backend for Remote {
-        fn call(&self, work: Work, waited: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-            let Work::Read(query, _) = work else { panic!("a write was sent") };
+        fn call(&self, work: CallWork, waited: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            let CallWork::Read(query, _) = work else { panic!("a write was sent") };
             let answer = self.state.lock().as_ref().map(|state| state.query(&query));
             self.asked.lock().push(query);
             std::future::ready(answer.ok_or(Error::NoQuorum { maybe_applied: false, waited, master: None })).boxed()

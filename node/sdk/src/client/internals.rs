@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use api::diagnostic::Diagnostic;
 use protocol::access::Access;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::state::{
     Answer, Changes, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails, TaskPart,
@@ -142,18 +142,18 @@ impl ClientInternals for Client {
     }
 
     async fn read(&self, query: Query) -> Result<Answer, Error> {
-        self.call(Work::Read(query, self.consistency), self.timeout).await
+        self.call(CallWork::Read(query, self.consistency), self.timeout).await
     }
 
     async fn read_stale(&self, query: Query) -> Result<Answer, Error> {
-        self.call(Work::Read(query, Consistency::Stale), self.timeout).await
+        self.call(CallWork::Read(query, Consistency::Stale), self.timeout).await
     }
 
     async fn write(&self, operation: Operation) -> Result<Answer, Error> {
         if self.consistency == Consistency::Stale {
             return Err(Error::Invalid("a client for stale reads cannot write".into()));
         }
-        self.call(Work::Write(operation), self.timeout).await
+        self.call(CallWork::Write(operation), self.timeout).await
     }
 
     async fn read_if_known<T>(&self, query: Query) -> Result<Option<T>, Error>
@@ -163,7 +163,7 @@ impl ClientInternals for Client {
         if !self.speaks(query.since()).await? {
             return Ok(None);
         }
-        Ok(Some(self.send(Work::Read(query, self.consistency), self.timeout).await?.try_into()?))
+        Ok(Some(self.send(CallWork::Read(query, self.consistency), self.timeout).await?.try_into()?))
     }
 
     async fn version(&self) -> Result<Option<Version>, Error> {
@@ -213,7 +213,7 @@ impl ClientInternals for Client {
     }
 
     async fn renew_session(&self, session: SessionId) -> Result<(), Error> {
-        match self.call(Work::Renew(session), self.timeout).await? {
+        match self.call(CallWork::Renew(session), self.timeout).await? {
             Answer::Renewed { ended } if ended.is_empty() => Ok(()),
             Answer::Renewed { .. } => Err(Error::NoSession(session)),
             other => Err(unexpected(&other)),
@@ -222,21 +222,21 @@ impl ClientInternals for Client {
 
     async fn changes(&self, prefix: &str, after: Revision, timeout: Duration) -> Result<Changes, Error> {
         let query = Query::Watch(Watch { prefix: prefix.into(), after });
-        Ok(self.call(Work::Read(query, Consistency::Stale), timeout).await?.try_into()?)
+        Ok(self.call(CallWork::Read(query, Consistency::Stale), timeout).await?.try_into()?)
     }
 
     async fn changes_so_far(&self, prefix: &str, after: Revision) -> Result<Changes, Error> {
         let query = Query::Watch(Watch { prefix: prefix.into(), after });
-        Ok(self.call(Work::Read(query, Consistency::Linearizable), self.timeout).await?.try_into()?)
+        Ok(self.call(CallWork::Read(query, Consistency::Linearizable), self.timeout).await?.try_into()?)
     }
 
     async fn hand_over(&self, to: Option<NodeId>, epoch: Epoch) -> Result<Answer, Error> {
-        self.call(Work::HandOver { to, epoch }, self.timeout).await
+        self.call(CallWork::HandOver { to, epoch }, self.timeout).await
     }
 
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error> {
         if !timeout.is_zero() {
-            match self.call(Work::Read(Query::Await(task), self.consistency), timeout).await {
+            match self.call(CallWork::Read(Query::Await(task), self.consistency), timeout).await {
                 Ok(answer) => return Ok(answer.try_into()?),
                 // A task that takes longer is no error. The query below reports any real problem.
                 Err(Error::NoQuorum { .. }) => {}
@@ -257,13 +257,13 @@ impl ClientInternals for Client {
         let (role, prefix) = (access.role.to_string(), access.prefix.clone());
         let new = NewToken { name: name.clone(), hash: TokenHash(Token::hash(token.as_str())), access, ttl };
         let () = self.write(Operation::Token(TokenOperation::Create(new))).await?.try_into()?;
-        audit::record(&audit::Event::ClientTokenCreated { name, role, prefix, by });
+        audit::record(&audit::AuditEvent::ClientTokenCreated { name, role, prefix, by });
         Ok(token)
     }
 
     async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error> {
         let () = self.write(Operation::Token(TokenOperation::Revoke(name.clone()))).await?.try_into()?;
-        audit::record(&audit::Event::ClientTokenRevoked { name, by });
+        audit::record(&audit::AuditEvent::ClientTokenRevoked { name, by });
         Ok(())
     }
 
@@ -278,7 +278,7 @@ impl ClientInternals for Client {
             let waits = !left.is_zero();
             let query = Query::Events(EventsAfter { after, prefix: prefix.to_owned(), waits });
             let timeout = if waits { left } else { self.call_timeout() };
-            match self.call(Work::Read(query, Consistency::Stale), timeout).await {
+            match self.call(CallWork::Read(query, Consistency::Stale), timeout).await {
                 Ok(Answer::Events(page)) if waits && page.events.is_empty() && page.missing_up_to.is_none() => {
                     after = page.next;
                 }

@@ -17,7 +17,7 @@ use protocol::version::Version;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::details;
-use crate::tasks::replays::{Wanted, dead, describe_own, older};
+use crate::tasks::replays::{ReplaySettings, dead, describe_own, older};
 
 /// Returns true if the cluster makes replays itself, and finds them by the keys of their work.
 pub(crate) async fn are_known(client: &Client) -> Result<bool, Error> {
@@ -36,7 +36,7 @@ pub(crate) async fn adapted(client: &Client, mut retry: JobRetry) -> Result<JobR
 pub(crate) async fn submit(
     client: &Client,
     known: &[TaskDetails],
-    wanted: &Wanted,
+    wanted: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
     let tasks = oldest_lines_first(client, known).await?;
     let mut replays = Replays { client, wanted, gathered: Vec::new(), done: BTreeMap::new() };
@@ -62,7 +62,7 @@ async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Ve
 /// Replays that are submitted together where possible.
 struct Replays<'a> {
     client: &'a Client,
-    wanted: &'a Wanted,
+    wanted: &'a ReplaySettings,
     /// Each dead task with a needed task that its replay lacks, and that replay.
     gathered: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
     done: BTreeMap<TaskId, Replayed>,

@@ -7,7 +7,7 @@ use protocol::version::Version;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::search::{self, Found, PAGE, beyond};
+use crate::tasks::search::{self, PAGE, SearchResult, beyond};
 
 /// Does the same as [`search::find`] in a cluster of any version.
 pub async fn find(
@@ -16,7 +16,7 @@ pub async fn find(
     range: TaskRange,
     limit: u32,
     timeout: Duration,
-) -> Result<Found, Error> {
+) -> Result<SearchResult, Error> {
     if client.speaks(Version::V3).await? {
         search::find(client, filter, range, limit, timeout).await
     } else {
@@ -36,7 +36,7 @@ async fn find_in_pages(
     mut range: TaskRange,
     limit: u32,
     timeout: Duration,
-) -> Result<Found, Error> {
+) -> Result<SearchResult, Error> {
     // Without a condition, every task matches, so pages of the requested size are enough.
     let asked = if filter == TaskFilter::default() { limit } else { PAGE };
     let is_meant = |task: &TaskView| {
@@ -44,7 +44,7 @@ async fn find_in_pages(
             && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
     };
     let begin = Instant::now();
-    let mut found = Found::default();
+    let mut found = SearchResult::default();
     loop {
         let page = match range {
             TaskRange::After(after) => client.tasks(after, asked).await?,

@@ -22,37 +22,37 @@ use crate::client::{Client, long};
 /// The watched claims of one session. Dropping this ends the queries.
 #[derive(Debug)]
 pub(crate) struct ClaimWatch {
-    held: watch::Sender<Held>,
+    held: watch::Sender<WatchedClaims>,
 }
 
 /// A claim that is watched until this value is dropped.
 #[derive(Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedClaim {
     claim: ClaimId,
-    held: watch::Sender<Held>,
+    held: watch::Sender<WatchedClaims>,
     is_over: watch::Receiver<bool>,
 }
 
 /// Each claim, with a flag that is true when the claim has ended.
-type Held = BTreeMap<ClaimId, watch::Sender<bool>>;
+type WatchedClaims = BTreeMap<ClaimId, watch::Sender<bool>>;
 
 impl ClaimWatch {
     /// Starts to watch the claims of a session. Must be called within a Tokio runtime.
     pub(crate) fn new(client: Client, session: SessionId) -> Self {
-        let held = watch::Sender::new(Held::new());
+        let held = watch::Sender::new(WatchedClaims::new());
         tokio::spawn(ask(client, session, held.subscribe()));
         Self { held }
     }
 
     /// Adds a claim to the watched ones.
-    pub(crate) fn watch(&self, claim: ClaimId) -> Watched {
+    pub(crate) fn watch(&self, claim: ClaimId) -> WatchedClaim {
         let (over, is_over) = watch::channel(false);
         self.held.send_modify(|held| drop(held.insert(claim, over)));
-        Watched { claim, held: self.held.clone(), is_over }
+        WatchedClaim { claim, held: self.held.clone(), is_over }
     }
 }
 
-impl Watched {
+impl WatchedClaim {
     /// Returns true if the cluster has reported the end of the claim.
     pub(crate) fn is_over(&self) -> bool {
         *self.is_over.borrow()
@@ -67,7 +67,7 @@ impl Watched {
     }
 }
 
-impl Drop for Watched {
+impl Drop for WatchedClaim {
     fn drop(&mut self) {
         // Receivers are not notified. The open query ends by itself when the claim is released.
         self.held.send_if_modified(|held| {
@@ -78,7 +78,7 @@ impl Drop for Watched {
 }
 
 /// Sends queries until the session is dropped.
-async fn ask(client: Client, session: SessionId, mut held: watch::Receiver<Held>) {
+async fn ask(client: Client, session: SessionId, mut held: watch::Receiver<WatchedClaims>) {
     loop {
         let claims = standing(&mut held);
         if claims.is_empty() {
@@ -101,12 +101,12 @@ async fn ask(client: Client, session: SessionId, mut held: watch::Receiver<Held>
 }
 
 /// Returns the claims that are not known to have ended.
-fn standing(held: &mut watch::Receiver<Held>) -> Vec<ClaimId> {
+fn standing(held: &mut watch::Receiver<WatchedClaims>) -> Vec<ClaimId> {
     let held = held.borrow_and_update();
     held.iter().filter(|(_, over)| !*over.borrow()).map(|(claim, _)| *claim).take(MAX_OWNED).collect()
 }
 
-fn note(held: &watch::Receiver<Held>, ended: &[ClaimId]) {
+fn note(held: &watch::Receiver<WatchedClaims>, ended: &[ClaimId]) {
     let held = held.borrow();
     for over in ended.iter().filter_map(|claim| held.get(claim)) {
         over.send_replace(true);

@@ -9,7 +9,7 @@ use protocol::Fence;
 use protocol::state::Condition;
 
 use super::held_right::HeldRight;
-use super::pause::Pauses;
+use super::pause::TestPauses;
 use crate::coordination::session::Lost;
 
 /// A lock, a leadership or another coordination primitive that this process holds and may lose.
@@ -76,7 +76,7 @@ pub trait Guard: Send + Sync {
 
 /// Runs `work` until a right has ended. `check` decides before every step, and `over` waits for the end.
 pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
-    mut pauses: Pauses<'_>,
+    mut pauses: TestPauses<'_>,
     check: impl Fn() -> Result<Duration, Lost>,
     over: impl Fn() -> O,
     work: F,

@@ -12,9 +12,9 @@ use protocol::state::{Grant, Mode, RightId, RightKind};
 use tokio::time::Instant;
 
 use super::claim::{ClaimHandle, ClaimRequest, WaitLimit};
-use super::pause::Pauses;
+use super::pause::TestPauses;
 use crate::client::{Client, ClientInternals as _};
-use crate::coordination::claim_watch::Watched;
+use crate::coordination::claim_watch::WatchedClaim;
 use crate::coordination::session::{Lost, Session};
 use crate::error::Error;
 
@@ -23,7 +23,7 @@ pub struct HeldRight {
     claim: ClaimHandle,
     grant: Grant,
     session: Session,
-    watched: Watched,
+    watched: WatchedClaim,
 }
 
 impl HeldRight {
@@ -42,7 +42,7 @@ impl HeldRight {
         self.session.step(self.watched.is_over())
     }
 
-    pub(super) fn pauses(&self) -> Pauses<'_> {
+    pub(super) fn pauses(&self) -> TestPauses<'_> {
         self.session.pauses()
     }
 
@@ -190,7 +190,7 @@ impl<G: 'static> IntoFuture for Acquire<G> {
     fn into_future(self) -> Self::IntoFuture {
         let Self { client, right, mode, value, timeout, session, make } = self;
         async move {
-            let request = Request { client, right, mode, value, timeout, began: Instant::now() };
+            let request = PendingAcquire { client, right, mode, value, timeout, began: Instant::now() };
             match session {
                 Some(session) => request.take(session).await,
                 None => request.take_with_shared_session().await,
@@ -202,7 +202,7 @@ impl<G: 'static> IntoFuture for Acquire<G> {
 }
 
 /// An [`Acquire`] that is being awaited.
-struct Request {
+struct PendingAcquire {
     client: Client,
     right: RightId,
     mode: Mode,
@@ -211,7 +211,7 @@ struct Request {
     began: Instant,
 }
 
-impl Request {
+impl PendingAcquire {
     /// Claims the right and waits for the grant. The result is valid when it is returned.
     async fn take(&self, session: Session) -> Result<HeldRight, Error> {
         let (right, value, timeout) = (self.right.clone(), self.value.clone(), self.time_left());

@@ -30,13 +30,13 @@ impl Pause {
 }
 
 /// The view that one future has of the pauses. Outside of a test cluster, there are none.
-pub(crate) struct Pauses<'a> {
+pub(crate) struct TestPauses<'a> {
     pause: Option<&'a Pause>,
     /// The number of pauses that had ended when the future was last polled.
     seen: Option<u64>,
 }
 
-impl<'a> Pauses<'a> {
+impl<'a> TestPauses<'a> {
     pub(crate) fn new(pause: Option<&'a Pause>) -> Self {
         Self { pause, seen: None }
     }

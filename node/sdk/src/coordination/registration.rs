@@ -49,7 +49,7 @@ impl Registration {
         let (listed, is_listed) = watch::channel(false);
         let ((stop, stopped), (has_left, left)) = (oneshot::channel(), oneshot::channel());
         let label = format!("member {:016x}", rand::random::<u64>());
-        let mut member = Member { client, group, value, label, session: None };
+        let mut member = RegistrationTask { client, group, value, label, session: None };
         tokio::spawn(async move {
             tokio::select! {
                 _ = stopped => {}
@@ -80,7 +80,7 @@ impl Registration {
 }
 
 /// The state of the background task.
-struct Member {
+struct RegistrationTask {
     client: Client,
     group: RightId,
     value: Bytes,
@@ -89,7 +89,7 @@ struct Member {
     session: Option<Session>,
 }
 
-impl Member {
+impl RegistrationTask {
     /// Keeps the member listed. Never returns. Cancellation safe.
     async fn stay(&mut self, is_listed: &watch::Sender<bool>) {
         let (group, mut has_failed) = (self.group.name.clone(), false);

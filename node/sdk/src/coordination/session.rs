@@ -16,15 +16,15 @@ use std::time::Duration;
 use actors::Clock;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{GuardPolicy, Loss, Validity};
+use protocol::client::{GuardPolicy, SessionLoss, Validity};
 use protocol::state::{About, ClientEnd, OpenSession, Operation};
 use protocol::{ClaimId, SessionId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::client::{Client, ClientInternals as _};
-use crate::coordination::claim_watch::{ClaimWatch, Watched};
-use crate::coordination::pause::Pauses;
+use crate::coordination::claim_watch::{ClaimWatch, WatchedClaim};
+use crate::coordination::pause::TestPauses;
 use crate::error::Error;
 
 /// A session, which ties ephemeral keys, locks and other coordination primitives to the life of this process. If the
@@ -50,7 +50,7 @@ use crate::error::Error;
 #[must_use = "a session ends when it is dropped"]
 #[derive(Clone)]
 pub struct Session {
-    inside: Arc<Inside>,
+    inside: Arc<SessionInner>,
 }
 
 /// A session that is about to be opened. Await it to open the session. If the future is dropped, a session that the
@@ -85,9 +85,9 @@ pub struct Opening {
 /// }
 /// # }
 /// ```
-pub type Lost = Loss;
+pub type Lost = SessionLoss;
 
-struct Inside {
+struct SessionInner {
     client: Client,
     id: SessionId,
     ttl: Duration,
@@ -178,7 +178,7 @@ impl IntoFuture for Opening {
             let label = if label.is_empty() { UNLABELLED.to_owned() } else { label };
             let about = About { label, host: client.backend().host(), fast_release };
             let kept = client.backend().keep(OpenSession { ttl, about }, timeout).await?;
-            let inside = Inside {
+            let inside = SessionInner {
                 client,
                 id: kept.id,
                 ttl,
@@ -256,7 +256,7 @@ impl Session {
             tokio::select! {
                 changed = validity.changed() => if changed.is_err() && matches!(*validity.borrow(), Validity::Until(_)) {
                     // The client state machine has stopped, so nothing renews the session.
-                    return Loss::Silence;
+                    return SessionLoss::Silence;
                 },
                 // The timer stops while the machine sleeps, but the session's clock does not. So the clock is checked
                 // often.
@@ -266,8 +266,8 @@ impl Session {
     }
 
     /// Watches a claim of this session. Must be called within a Tokio runtime.
-    pub(crate) fn watch(&self, claim: ClaimId) -> Watched {
-        let Inside { client, id, claim_watch, .. } = &*self.inside;
+    pub(crate) fn watch(&self, claim: ClaimId) -> WatchedClaim {
+        let SessionInner { client, id, claim_watch, .. } = &*self.inside;
         claim_watch.get_or_init(|| ClaimWatch::new(client.clone(), *id)).watch(claim)
     }
 
@@ -280,7 +280,7 @@ impl Session {
     /// See [`Error`]. In any case, the session has ended for this process and is not renewed any more.
     pub async fn close(self) -> Result<(), Error> {
         let operation = Operation::EndSession { session: self.id(), cause: ClientEnd::Closed };
-        let mut closing = Closing { session: &self, is_done: false };
+        let mut closing = PendingClose { session: &self, is_done: false };
         let closed = self.inside.client.write(operation).await;
         closing.is_done = matches!(closed, Ok(_) | Err(Error::NoSession(_)));
         match closed {
@@ -305,19 +305,19 @@ impl Session {
         &self.inside.clock
     }
 
-    pub(crate) fn pauses(&self) -> Pauses<'_> {
-        Pauses::new(self.inside.client.backend().pause())
+    pub(crate) fn pauses(&self) -> TestPauses<'_> {
+        TestPauses::new(self.inside.client.backend().pause())
     }
 }
 
 /// A pending request to end a session. If it is dropped before the cluster has confirmed the end, the request continues
 /// in the background.
-struct Closing<'a> {
+struct PendingClose<'a> {
     session: &'a Session,
     is_done: bool,
 }
 
-impl Drop for Closing<'_> {
+impl Drop for PendingClose<'_> {
     fn drop(&mut self) {
         if !self.is_done {
             self.session.inside.client.backend().end(self.session.id());
@@ -325,7 +325,7 @@ impl Drop for Closing<'_> {
     }
 }
 
-impl Drop for Inside {
+impl Drop for SessionInner {
     fn drop(&mut self) {
         if matches!(*self.validity.borrow(), Validity::Until(_)) {
             self.client.backend().end(self.id);
@@ -349,7 +349,7 @@ const UNLABELLED: &str = "client";
 mod tests {
     use actors::KeptSession;
     use parking_lot::Mutex;
-    use protocol::client::Work;
+    use protocol::client::CallWork;
     use protocol::state::Answer;
     use protocol::{Nanos, Profile};
 
@@ -365,7 +365,7 @@ mod tests {
     }
 
     impl Backend for Deaf {
-        fn call(&self, _: Work, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+        fn call(&self, _: CallWork, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
             if self.is_busy { std::future::ready(Err(Error::Busy)).boxed() } else { std::future::pending().boxed() }
         }
 

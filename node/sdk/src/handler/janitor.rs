@@ -8,8 +8,8 @@
 //! Without Linux, the janitor also ends the children themselves.
 //!
 //! A command with resources must also lose its processes in other sessions. The janitor cannot find them by their
-//! parents, because the kernel has already killed the command. So such a command has a [`Mark`], and the janitor kills
-//! all processes that have inherited it.
+//! parents, because the kernel has already killed the command. So such a command has a [`ProcessMark`], and the janitor
+//! kills all processes that have inherited it.
 //!
 //! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this
 //! machine's byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after
@@ -33,7 +33,7 @@ use nix::poll::{PollFd, PollFlags, poll};
 use nix::sys::signal::SigSet;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use platform::{Mark, ProcessSession, system};
+use platform::{ProcessMark, ProcessSession, system};
 
 /// The hidden verb of the janitor.
 pub const VERB: &str = "janitor";
@@ -75,14 +75,14 @@ impl Janitor {
 
 /// A mark that the janitor, if there is one, knows until this value is dropped.
 pub(crate) struct NotedMark {
-    pub(crate) mark: Mark,
+    pub(crate) mark: ProcessMark,
     janitor: Option<Arc<Janitor>>,
 }
 
 impl NotedMark {
     /// Tells the janitor a new mark.
     pub(crate) fn new(janitor: Option<Arc<Janitor>>) -> Self {
-        let noted = Self { mark: Mark::new(rand::random()), janitor };
+        let noted = Self { mark: ProcessMark::new(rand::random()), janitor };
         noted.send();
         noted
     }
@@ -101,7 +101,7 @@ impl Drop for NotedMark {
     }
 }
 
-fn message_of(mark: Mark) -> Vec<u8> {
+fn message_of(mark: ProcessMark) -> Vec<u8> {
     0_i32.to_ne_bytes().into_iter().chain(mark.number().to_ne_bytes()).collect()
 }
 
@@ -123,13 +123,13 @@ pub fn run() {
 }
 
 /// Returns the groups and the marks of the commands that still run when the pipe closes.
-fn left(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<Mark>) {
+fn left(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<ProcessMark>) {
     let (mut groups, mut marks) = (BTreeSet::new(), BTreeSet::new());
     let (mut message, mut number) = ([0; size_of::<i32>()], [0; size_of::<u64>()]);
     while pipe.read_exact(&mut message).is_ok() {
         match i32::from_ne_bytes(message) {
             0 if pipe.read_exact(&mut number).is_ok() => {
-                let mark = Mark::new(u64::from_ne_bytes(number));
+                let mark = ProcessMark::new(u64::from_ne_bytes(number));
                 if !marks.remove(&mark) {
                     marks.insert(mark);
                 }
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn what_has_ended_is_left_alone() {
-        let [ended, running] = [7, u64::MAX].map(Mark::new);
+        let [ended, running] = [7, u64::MAX].map(ProcessMark::new);
         let mut words = [ended, running, ended].map(message_of).concat();
         words.extend([7, 256, -7].map(i32::to_ne_bytes).concat());
         let (reader, mut writer) = io::pipe().unwrap();

@@ -24,14 +24,14 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::known_steps::{KnownSteps, Update};
-use crate::handler::open_steps::{OpenSteps, Ticket};
-use crate::handler::task_error::{Fault, TaskError};
+use crate::handler::open_steps::{OpenSteps, StepTicket};
+use crate::handler::task_error::{ErrorCause, TaskError};
 
 /// The steps of one attempt. It is created at the first one.
 #[derive(Default)]
-pub(crate) struct Journal {
+pub(crate) struct StepJournal {
     halt: OnceLock<TaskError>,
-    /// The first halt with [`Fault::Outcome`].
+    /// The first halt with [`ErrorCause::Outcome`].
     hold: OnceLock<TaskError>,
     /// The first step that was dropped between the beginning of its code and its end.
     pub(crate) cut_off: OnceLock<String>,
@@ -41,7 +41,7 @@ pub(crate) struct Journal {
     /// Set when the stored steps have been read.
     pub(crate) loaded: OnceCell<()>,
     open: Mutex<OpenSteps>,
-    facts: Mutex<Facts>,
+    facts: Mutex<JournalFacts>,
     /// The steps at the last read, once the attempt has read any.
     known: Mutex<Option<KnownSteps>>,
     /// Set when the attempt has warned of a value that is read in another order.
@@ -51,7 +51,7 @@ pub(crate) struct Journal {
 }
 
 #[derive(Default)]
-struct Facts {
+struct JournalFacts {
     /// The stored steps to which the attempt has not come.
     stored: BTreeMap<String, StepRecord>,
     /// The steps to which it has come.
@@ -68,7 +68,7 @@ struct Facts {
     setbacks: usize,
     /// The number of setbacks after which the cluster has learned of a further step.
     announced: usize,
-    failures: Vec<Failure>,
+    failures: Vec<FailedStep>,
     /// The setbacks after which the handler has come to no further step.
     last_setbacks: Vec<String>,
     /// The waits for signals that the handler has dropped, until their withdrawal begins.
@@ -103,11 +103,11 @@ impl Setback {
 }
 
 /// A step that has returned an error or a failed child.
-struct Failure {
+struct FailedStep {
     name: String,
-    began: Ticket,
+    began: StepTicket,
     /// The newest ticket at its end.
-    ended: Ticket,
+    ended: StepTicket,
 }
 
 /// The context that is passed to the code of a [step](super::task_cx::TaskCx::step). It provides the step's idempotency
@@ -154,10 +154,10 @@ impl fmt::Debug for StepCx {
     }
 }
 
-impl Journal {
+impl StepJournal {
     /// Ends the attempt with this error, unless it has a halt of the same or a higher rank.
     pub(crate) fn halt(&self, error: TaskError) {
-        let place = if error.fault() == Fault::Outcome { &self.hold } else { &self.halt };
+        let place = if error.fault() == ErrorCause::Outcome { &self.hold } else { &self.halt };
         place.get_or_init(|| error);
     }
 
@@ -217,7 +217,7 @@ impl Journal {
         has_checkpoint: bool,
         send: impl FnOnce(Vec<(String, bool)>) -> Withdrawals,
     ) -> Option<Withdrawals> {
-        let Facts { cancelled, stored, unreceived, used, withdrawals, .. } = &mut *self.facts.lock();
+        let JournalFacts { cancelled, stored, unreceived, used, withdrawals, .. } = &mut *self.facts.lock();
         if withdrawals.is_none() {
             // The cluster does not know whether a checkpoint contains the signal of a wait.
             if has_checkpoint {
@@ -298,13 +298,13 @@ impl Journal {
     }
 
     /// Notes that a step returns a setback to the handler.
-    pub(crate) fn note_setback(&self, began: Ticket, name: &str, setback: Setback) {
+    pub(crate) fn note_setback(&self, began: StepTicket, name: &str, setback: Setback) {
         let ended = self.open().newest();
         let mut facts = self.facts.lock();
         facts.setbacks += 1;
         facts.last_setbacks.push(name.to_owned());
         if setback == Setback::Failure {
-            facts.failures.push(Failure { name: name.to_owned(), began, ended });
+            facts.failures.push(FailedStep { name: name.to_owned(), began, ended });
         }
     }
 
@@ -341,7 +341,7 @@ impl Journal {
     }
 }
 
-impl Drop for Journal {
+impl Drop for StepJournal {
     /// Drops the contexts without a recursion of a thousand levels.
     fn drop(&mut self) {
         let mut next = self.contexts.take();
@@ -351,8 +351,8 @@ impl Drop for Journal {
     }
 }
 
-impl fmt::Debug for Journal {
+impl fmt::Debug for StepJournal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Journal").field("halt", &self.halted_by()).finish_non_exhaustive()
+        f.debug_struct("StepJournal").field("halt", &self.halted_by()).finish_non_exhaustive()
     }
 }

@@ -30,16 +30,16 @@ pub(crate) struct Update {
 
 /// The known steps of the tasks that this worker has suspended.
 #[derive(Default)]
-pub(crate) struct StepCache(Mutex<Entries>);
+pub(crate) struct StepCache(Mutex<KnownStepTable>);
 
 #[derive(Default)]
-struct Entries {
-    by_task: HashMap<TaskId, Entry>,
+struct KnownStepTable {
+    by_task: HashMap<TaskId, KnownStep>,
     by_age: BTreeMap<u64, TaskId>,
     bytes: usize,
 }
 
-struct Entry {
+struct KnownStep {
     steps: KnownSteps,
     age: u64,
     bytes: usize,
@@ -110,14 +110,14 @@ impl StepCache {
         }
         let age = entries.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
         entries.by_age.insert(age, task);
-        entries.by_task.insert(task, Entry { steps, age, bytes });
+        entries.by_task.insert(task, KnownStep { steps, age, bytes });
         entries.bytes += bytes;
     }
 }
 
-impl Entries {
+impl KnownStepTable {
     fn remove(&mut self, task: TaskId) -> Option<KnownSteps> {
-        let Entry { steps, age, bytes } = self.by_task.remove(&task)?;
+        let KnownStep { steps, age, bytes } = self.by_task.remove(&task)?;
         self.by_age.remove(&age);
         self.bytes -= bytes;
         Some(steps)

@@ -22,10 +22,10 @@ use protocol::state::StepRecord;
 /// The steps that have begun in an attempt and have not returned.
 #[derive(Default)]
 pub(crate) struct OpenSteps {
-    steps: BTreeMap<Ticket, OpenStep>,
-    newest: Ticket,
+    steps: BTreeMap<StepTicket, OpenStep>,
+    newest: StepTicket,
     /// The newest ticket at the time when a step last returned.
-    overtaken: Ticket,
+    overtaken: StepTicket,
     /// True if the order of the step that returned last is stored.
     is_order_stored: bool,
     /// True from the return of a step until the handler is at rest.
@@ -33,14 +33,14 @@ pub(crate) struct OpenSteps {
     /// The number of steps that have begun or returned.
     changes: u64,
     /// The end of the last step that has returned in the stored order.
-    last_end: End,
-    ends: Ends,
+    last_end: StepEndMark,
+    ends: EndOrder,
 }
 
 /// The [`StepRecord::end_order`] of the steps, as far as the attempt knows them.
 #[derive(Default)]
-struct Ends {
-    by_name: HashMap<String, End>,
+struct EndOrder {
+    by_name: HashMap<String, StepEndMark>,
     /// The numbers of the stored steps to which the attempt has not come.
     unreached: BTreeSet<u32>,
     /// True if the handler may skip stored steps because of a checkpoint, so that these are no sign of added ones.
@@ -53,18 +53,18 @@ struct Ends {
 
 /// The number and the time of the end of a step.
 #[derive(Clone, Copy, Default)]
-struct End {
+struct StepEndMark {
     order: u32,
     time: Option<ClusterTime>,
 }
 
 /// The position of a step in the order in which the steps of an attempt began, counted from 1.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Ticket(u64);
+pub(crate) struct StepTicket(u64);
 
 struct OpenStep {
     name: String,
-    phase: Phase,
+    phase: StepPhase,
     /// True if it returns without an outcome, like the start of a timer. Such steps go first.
     is_start: bool,
     /// The number of the last step that had returned in the stored order when this one was opened.
@@ -82,7 +82,7 @@ struct OpenStep {
 
 /// The state of an open step.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Phase {
+pub(crate) enum StepPhase {
     /// Its code or a request runs.
     Active,
     /// It has no outcome, and waits for the permission to begin.
@@ -99,13 +99,13 @@ pub(crate) enum Phase {
 
 /// The next event of a handler that is at rest.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum NextStepEvent {
     /// This step returns. It has this number, or zero if its order is not stored or it was added.
-    Return(Ticket, u32),
+    Return(StepTicket, u32),
     /// The steps without an outcome begin.
     Begin,
     /// This step goes first, but still has work to do.
-    Await(Ticket),
+    Await(StepTicket),
     /// Another step has ended before the one that could return, and the attempt must learn which one.
     Read,
     /// No step waits for its turn.
@@ -113,10 +113,10 @@ pub(crate) enum Next {
 }
 
 impl OpenSteps {
-    pub(crate) fn enter(&mut self, name: &str, is_start: bool) -> Ticket {
+    pub(crate) fn enter(&mut self, name: &str, is_start: bool) -> StepTicket {
         self.newest.0 += 1;
         self.changes += 1;
-        let (name, waker, phase) = (name.to_owned(), Waker::noop().clone(), Phase::Active);
+        let (name, waker, phase) = (name.to_owned(), Waker::noop().clone(), StepPhase::Active);
         let (opened_after, began) = (self.last_end.order, ClusterTime::NEVER);
         let step =
             OpenStep { name, phase, is_start, opened_after, began, waker, ready: None, missed_calls: 0, called_at: 0 };
@@ -130,7 +130,7 @@ impl OpenSteps {
     }
 
     /// Notes that the handler has come to a stored step.
-    pub(crate) fn note_reached(&mut self, ticket: Ticket, stored: &StepRecord) {
+    pub(crate) fn note_reached(&mut self, ticket: StepTicket, stored: &StepRecord) {
         self.ends.unreached.remove(&stored.end_order);
         let began = stored.began.or((stored.attempt > 0).then_some(ClusterTime(0)));
         self.steps.entry(ticket).and_modify(|step| step.began = began.unwrap_or(ClusterTime::NEVER));
@@ -154,12 +154,12 @@ impl OpenSteps {
     }
 
     /// Returns true if this step was added, and the last outcome has overtaken the stored steps that may follow it.
-    pub(crate) fn is_overtaken_addition(&self, ticket: Ticket) -> bool {
+    pub(crate) fn is_overtaken_addition(&self, ticket: StepTicket) -> bool {
         self.steps.get(&ticket).is_some_and(|step| self.is_added_before(step, self.last_end))
     }
 
     /// Removes a step that returns to the handler.
-    pub(crate) fn leave(&mut self, ticket: Ticket) {
+    pub(crate) fn leave(&mut self, ticket: StepTicket) {
         if let Some(step) = self.steps.remove(&ticket).filter(|step| !step.is_start) {
             self.is_order_stored = self.ends.by_name.contains_key(&step.name);
         }
@@ -167,11 +167,11 @@ impl OpenSteps {
         self.changes += 1;
     }
 
-    pub(crate) fn remove(&mut self, ticket: Ticket) {
+    pub(crate) fn remove(&mut self, ticket: StepTicket) {
         self.steps.remove(&ticket);
     }
 
-    pub(crate) fn newest(&self) -> Ticket {
+    pub(crate) fn newest(&self) -> StepTicket {
         self.newest
     }
 
@@ -180,7 +180,7 @@ impl OpenSteps {
     }
 
     /// Returns true if the handler drops this step because of the outcome of another one, and not because of a clock.
-    pub(crate) fn has_lost_race(&self, ticket: Ticket) -> bool {
+    pub(crate) fn has_lost_race(&self, ticket: StepTicket) -> bool {
         ticket <= self.overtaken && (self.is_reacting || self.steps.get(&ticket).is_some_and(|it| !it.is_polled()))
     }
 
@@ -189,24 +189,24 @@ impl OpenSteps {
         self.is_order_stored
     }
 
-    pub(crate) fn name(&self, ticket: Ticket) -> String {
+    pub(crate) fn name(&self, ticket: StepTicket) -> String {
         self.steps.get(&ticket).map(|step| step.name.clone()).unwrap_or_default()
     }
 
     /// Returns the name of another open step.
-    pub(crate) fn sibling_of(&self, ticket: Ticket) -> Option<String> {
+    pub(crate) fn sibling_of(&self, ticket: StepTicket) -> Option<String> {
         self.steps.iter().find(|(other, _)| **other != ticket).map(|(_, step)| step.name.clone())
     }
 
-    pub(crate) fn phase(&self, ticket: Ticket) -> Option<Phase> {
+    pub(crate) fn phase(&self, ticket: StepTicket) -> Option<StepPhase> {
         self.steps.get(&ticket).map(|step| step.phase)
     }
 
-    pub(crate) fn set_phase(&mut self, ticket: Ticket, phase: Phase) {
+    pub(crate) fn set_phase(&mut self, ticket: StepTicket, phase: StepPhase) {
         self.steps.entry(ticket).and_modify(|step| step.phase = phase);
     }
 
-    pub(crate) fn note_poll(&mut self, ticket: Ticket, waker: &Waker) {
+    pub(crate) fn note_poll(&mut self, ticket: StepTicket, waker: &Waker) {
         if let Some(step) = self.steps.get_mut(&ticket) {
             step.waker.clone_from(waker);
             step.missed_calls = 0;
@@ -220,16 +220,16 @@ impl OpenSteps {
 
     /// Returns true if a step is active, and the handler polls it.
     pub(crate) fn has_active(&self) -> bool {
-        self.steps.values().any(|step| step.phase == Phase::Active && step.missed_calls < MISSED_CALLS_MAX)
+        self.steps.values().any(|step| step.phase == StepPhase::Active && step.missed_calls < MISSED_CALLS_MAX)
     }
 
-    pub(crate) fn has(&self, phase: Phase) -> bool {
+    pub(crate) fn has(&self, phase: StepPhase) -> bool {
         self.steps.values().any(|step| step.phase == phase)
     }
 
     /// Returns the names of the steps that wait.
     pub(crate) fn awaited(&self) -> Vec<String> {
-        let waiting = self.steps.values().filter(|step| matches!(step.phase, Phase::Parked | Phase::Deferred));
+        let waiting = self.steps.values().filter(|step| matches!(step.phase, StepPhase::Parked | StepPhase::Deferred));
         waiting.map(|step| step.name.clone()).collect()
     }
 
@@ -243,7 +243,7 @@ impl OpenSteps {
     pub(crate) fn note_end(&mut self, record: &StepRecord) {
         let ends = &mut self.ends;
         if record.end_order > 0 {
-            ends.by_name.insert(record.name.clone(), End { order: record.end_order, time: record.ended });
+            ends.by_name.insert(record.name.clone(), StepEndMark { order: record.end_order, time: record.ended });
             ends.scattered.extend((record.end_order > ends.complete).then_some(record.end_order));
         }
         while ends.scattered.remove(&ends.complete.saturating_add(1)) {
@@ -258,15 +258,15 @@ impl OpenSteps {
         // A replay lacks the numbers of the steps that it has not inherited.
         self.ends.complete = ready.values().map(|record| record.end_order).fold(self.ends.complete, u32::max);
         ready.values().for_each(|record| self.note_end(record));
-        for step in self.steps.values_mut().filter(|step| step.phase == Phase::Parked) {
+        for step in self.steps.values_mut().filter(|step| step.phase == StepPhase::Parked) {
             if let Some(&record) = ready.get(step.name.as_str()) {
-                (step.phase, step.ready) = (Phase::Active, Some(Box::new(record.clone())));
+                (step.phase, step.ready) = (StepPhase::Active, Some(Box::new(record.clone())));
                 step.waker.wake_by_ref();
             }
         }
     }
 
-    pub(crate) fn take_ready(&mut self, ticket: Ticket) -> Option<StepRecord> {
+    pub(crate) fn take_ready(&mut self, ticket: StepTicket) -> Option<StepRecord> {
         self.steps.get_mut(&ticket)?.ready.take().map(|record| *record)
     }
 
@@ -276,38 +276,48 @@ impl OpenSteps {
     }
 
     /// Returns the next event of a handler that is at rest.
-    pub(crate) fn next(&self) -> Next {
-        let polled = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != Phase::Halted);
+    pub(crate) fn next(&self) -> NextStepEvent {
+        let polled = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
         let Some((rank, ticket)) = polled().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min() else {
-            return if polled().any(|(_, step)| step.phase == Phase::Beginning) { Next::Begin } else { Next::Nothing };
+            return if polled().any(|(_, step)| step.phase == StepPhase::Beginning) {
+                NextStepEvent::Begin
+            } else {
+                NextStepEvent::Nothing
+            };
         };
         let end = self.ends.by_name.get(&self.steps[&ticket].name).filter(|_| rank > 0).copied().unwrap_or_default();
-        let can_finish = |step: &OpenStep| !matches!(step.phase, Phase::Parked | Phase::Deferred);
+        let can_finish = |step: &OpenStep| !matches!(step.phase, StepPhase::Parked | StepPhase::Deferred);
         let mut others = polled().filter(|(other, step)| **other != ticket && can_finish(step));
         if let Some((&added, step)) = others.find(|(_, step)| self.is_added_before(step, end)) {
-            return if step.phase == Phase::Active { Next::Await(added) } else { Next::Return(added, 0) };
+            return if step.phase == StepPhase::Active {
+                NextStepEvent::Await(added)
+            } else {
+                NextStepEvent::Return(added, 0)
+            };
         }
         let may_have_ended = |step: &OpenStep| self.rank(step).is_none();
         match self.steps[&ticket].phase {
-            Phase::Returning if rank > self.ends.complete && polled().any(|(_, it)| may_have_ended(it)) => Next::Read,
-            Phase::Returning | Phase::Beginning => Next::Return(ticket, rank),
-            Phase::Parked | Phase::Deferred => Next::Read,
-            Phase::Active | Phase::Halted => Next::Await(ticket),
+            StepPhase::Returning if rank > self.ends.complete && polled().any(|(_, it)| may_have_ended(it)) => {
+                NextStepEvent::Read
+            }
+            StepPhase::Returning | StepPhase::Beginning => NextStepEvent::Return(ticket, rank),
+            StepPhase::Parked | StepPhase::Deferred => NextStepEvent::Read,
+            StepPhase::Active | StepPhase::Halted => NextStepEvent::Await(ticket),
         }
     }
 
     /// Wakes the steps of an event. Returns false if there are none.
-    pub(crate) fn proceed(&mut self, next: Next) -> bool {
-        if let Next::Return(ticket, 1..) = next {
+    pub(crate) fn proceed(&mut self, next: NextStepEvent) -> bool {
+        if let NextStepEvent::Return(ticket, 1..) = next {
             self.last_end = self.ends.by_name[&self.steps[&ticket].name];
         }
         let (changes, mut has_woken) = (self.changes, false);
         for (ticket, step) in &mut self.steps {
             match next {
-                Next::Return(chosen, _) if chosen == *ticket => step.phase = Phase::Active,
-                Next::Begin if step.phase == Phase::Beginning => step.phase = Phase::Active,
+                NextStepEvent::Return(chosen, _) if chosen == *ticket => step.phase = StepPhase::Active,
+                NextStepEvent::Begin if step.phase == StepPhase::Beginning => step.phase = StepPhase::Active,
                 // The call shows whether the handler still polls the step.
-                Next::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
+                NextStepEvent::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
                 _ => continue,
             }
             step.call();
@@ -317,7 +327,7 @@ impl OpenSteps {
     }
 
     /// Returns true if a step began only after this end, and a stored step is missing between its opening and that end.
-    fn is_added_before(&self, step: &OpenStep, end: End) -> bool {
+    fn is_added_before(&self, step: &OpenStep, end: StepEndMark) -> bool {
         let missing = self.ends.unreached.range(step.opened_after..).next();
         !self.ends.has_checkpoint && missing.is_some_and(|order| *order < end.order) && Some(step.began) >= end.time
     }
@@ -325,7 +335,7 @@ impl OpenSteps {
     /// Returns the position of a step among those that return, if it is known.
     fn rank(&self, step: &OpenStep) -> Option<u32> {
         let stored = self.ends.by_name.get(&step.name).map(|end| end.order).filter(|_| !step.is_start);
-        stored.or((step.is_start || step.phase == Phase::Returning).then_some(0))
+        stored.or((step.is_start || step.phase == StepPhase::Returning).then_some(0))
     }
 }
 

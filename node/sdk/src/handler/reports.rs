@@ -39,14 +39,14 @@ pub struct Reports(Arc<Shared>);
 #[derive(Debug, Default)]
 struct Shared {
     log: AttemptLog,
-    progress: Mutex<Progress>,
+    progress: Mutex<ProgressChannel>,
     /// True if a checkpoint of the task is stored.
     has_checkpoint: AtomicBool,
 }
 
 /// The connection to the future that stores the progress.
 #[derive(Debug, Default)]
-enum Progress {
+enum ProgressChannel {
     #[default]
     None,
     Reported(watch::Sender<TaskProgress>),
@@ -59,7 +59,7 @@ pub struct UntilEnd(Arc<Shared>);
 impl Drop for UntilEnd {
     fn drop(&mut self) {
         self.0.log.close();
-        *self.0.progress.lock() = Progress::Ended;
+        *self.0.progress.lock() = ProgressChannel::Ended;
     }
 }
 
@@ -83,27 +83,27 @@ impl Reports {
     pub(crate) fn set_progress(&self, client: &Client, attempt: (Attempt, Fence), runtime: &Handle, now: TaskProgress) {
         let mut progress = self.0.progress.lock();
         match &*progress {
-            Progress::None => {
+            ProgressChannel::None => {
                 let (sender, changes) = watch::channel(now);
                 runtime.spawn(keep_progress(client.clone(), attempt, changes));
-                *progress = Progress::Reported(sender);
+                *progress = ProgressChannel::Reported(sender);
             }
-            Progress::Reported(sender) => {
+            ProgressChannel::Reported(sender) => {
                 sender.send_if_modified(|known| {
                     let is_new = *known != now;
                     *known = now;
                     is_new
                 });
             }
-            Progress::Ended => {}
+            ProgressChannel::Ended => {}
         }
     }
 
     /// Tries to store the last progress at once, because it stays visible while the task waits.
     pub(crate) async fn flush_progress(&self, cx: &TaskCx) {
         let last = match &*self.0.progress.lock() {
-            Progress::Reported(sender) => TaskProgress::clone(&sender.borrow()),
-            Progress::None | Progress::Ended => return,
+            ProgressChannel::Reported(sender) => TaskProgress::clone(&sender.borrow()),
+            ProgressChannel::None | ProgressChannel::Ended => return,
         };
         let report = AttemptReport::Progress(state::Progress::new(last.fraction, &last.text));
         let _ = store_detail(cx.client(), cx, report).await;

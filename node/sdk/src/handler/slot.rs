@@ -17,16 +17,16 @@ pub struct Slot {
 }
 
 struct Lender {
-    waits: Mutex<Waits>,
+    waits: Mutex<WaitCounts>,
     /// Tells the worker whether the slot is lent.
     tell: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 /// The numbers of waits in progress, by their task if it is known. No number is zero.
-type Waits = BTreeMap<Option<TaskId>, usize>;
+type WaitCounts = BTreeMap<Option<TaskId>, usize>;
 
 /// A wait in progress.
-pub(crate) struct Wait {
+pub(crate) struct SlotWait {
     lender: Arc<Lender>,
     task: Option<TaskId>,
 }
@@ -68,8 +68,8 @@ impl Slot {
     }
 
     /// Lends the slot of the calling handler, if there is one, until the result is dropped.
-    pub(crate) fn lend_current(task: Option<TaskId>) -> Option<Wait> {
-        Some(Wait::begin(Lender::current()?, task))
+    pub(crate) fn lend_current(task: Option<TaskId>) -> Option<SlotWait> {
+        Some(SlotWait::begin(Lender::current()?, task))
     }
 
     /// Waits for a task or a job. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
@@ -79,13 +79,13 @@ impl Slot {
         if let Ok(done) = tokio::time::timeout(SHORT_WAIT, &mut wait).await {
             return done;
         }
-        let _lent = Wait::begin(lender, task);
+        let _lent = SlotWait::begin(lender, task);
         wait.await
     }
 
     /// Lends the same slot as [`Self::lend_during`], until the result is dropped.
-    pub(crate) fn lend(&self, task: Option<TaskId>) -> Option<Wait> {
-        Some(Wait::begin(self.lender()?, task))
+    pub(crate) fn lend(&self, task: Option<TaskId>) -> Option<SlotWait> {
+        Some(SlotWait::begin(self.lender()?, task))
     }
 
     /// Returns true if a wait of the caller lends a slot.
@@ -117,14 +117,14 @@ impl Lender {
     }
 }
 
-impl Wait {
+impl SlotWait {
     fn begin(lender: Arc<Lender>, task: Option<TaskId>) -> Self {
         lender.count(task, 1);
         Self { lender, task }
     }
 }
 
-impl Drop for Wait {
+impl Drop for SlotWait {
     fn drop(&mut self) {
         self.lender.count(self.task, -1);
     }

@@ -36,7 +36,7 @@ use crate::handler::conversions::IntoTaskError;
 use crate::handler::lost_attempt::LostAttempt;
 use crate::handler::newer_input::is_newer;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::{Fault, TaskError};
+use crate::handler::task_error::{ErrorCause, TaskError};
 
 /// A handler: the code that runs the tasks of one task type.
 ///
@@ -207,7 +207,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
             })?;
             let output = self.0.run(cx, input).await?;
             let output = serde_json::to_vec(&output).map_err(|error| {
-                TaskError::fatal(format!("cannot convert the output to JSON: {error}")).caused_by(Fault::Bug)
+                TaskError::fatal(format!("cannot convert the output to JSON: {error}")).caused_by(ErrorCause::Bug)
             })?;
             // An empty output is sent as no bytes, so readers need not know the JSON word `null`.
             Ok(if output == b"null" { Bytes::new() } else { output.into() })

@@ -20,7 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard, WaitForCancellationFuture};
 use crate::client::Client;
 use crate::error::Error;
 use crate::handler::effects::Effects;
-use crate::handler::journal::Journal;
+use crate::handler::journal::StepJournal;
 use crate::handler::lease::SharedLease;
 use crate::handler::reports::{CHECKPOINT_MAX, Reports};
 use crate::handler::slot::Slot;
@@ -65,7 +65,7 @@ pub struct TaskCx {
     pub(crate) uploads: Vec<protocol::state::UploadHash>,
     restarts: u32,
     lease: Option<SharedLease>,
-    ending: Ending,
+    ending: StopSignal,
     shared: Arc<Shared>,
     client: Client,
     reports: Reports,
@@ -85,7 +85,7 @@ struct Shared {
     /// The beginning of the keys of the steps, if the task is a replay, has restarted, or has the idempotency key of
     /// undone work.
     resumed_key: Option<String>,
-    journal: OnceLock<Box<Journal>>,
+    journal: OnceLock<Box<StepJournal>>,
     pauses_on_errors: AtomicBool,
     /// True if the handler has called [`TaskCx::cancelled`].
     watches_cancellation: AtomicBool,
@@ -95,7 +95,7 @@ struct Shared {
 
 /// The signal that an attempt must stop.
 #[derive(Clone, Debug)]
-pub struct Ending(Arc<EndingState>);
+pub struct StopSignal(Arc<EndingState>);
 
 #[derive(Debug)]
 struct EndingState {
@@ -106,13 +106,13 @@ struct EndingState {
     needs_time: AtomicBool,
 }
 
-impl From<CancellationToken> for Ending {
+impl From<CancellationToken> for StopSignal {
     fn from(cancel: CancellationToken) -> Self {
         Self(Arc::new(EndingState { cancel, has_time: false.into(), needs_time: false.into() }))
     }
 }
 
-impl Ending {
+impl StopSignal {
     /// Cancels the attempt. The handler gets more time if no other attempt waits for its end.
     pub fn begin(&self, has_time: bool) {
         self.0.has_time.store(has_time, Ordering::SeqCst);
@@ -127,7 +127,7 @@ impl Ending {
 
 impl TaskCx {
     #[doc(hidden)]
-    pub fn new(run: &Run, cluster: impl Into<Arc<str>>, ending: impl Into<Ending>, client: Client) -> Self {
+    pub fn new(run: &Run, cluster: impl Into<Arc<str>>, ending: impl Into<StopSignal>, client: Client) -> Self {
         let grant = &run.grant;
         let cluster: Arc<str> = cluster.into();
         let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
@@ -193,12 +193,12 @@ impl TaskCx {
         self.runtime.as_ref()
     }
 
-    pub(crate) fn journal(&self) -> &Journal {
+    pub(crate) fn journal(&self) -> &StepJournal {
         self.shared.journal.get_or_init(Box::default)
     }
 
     /// Returns the journal if the attempt has come to a step.
-    pub(crate) fn begun_journal(&self) -> Option<&Journal> {
+    pub(crate) fn begun_journal(&self) -> Option<&StepJournal> {
         self.shared.journal.get().map(Box::as_ref)
     }
 
@@ -497,7 +497,7 @@ pub trait TaskCxInternals {
     fn reports(&self) -> &Reports;
 
     /// Returns the signal that ends the attempt.
-    fn ending(&self) -> &Ending;
+    fn ending(&self) -> &StopSignal;
 
     /// Asks for more time to end, if that is possible. Processes need longer than futures.
     fn need_time(&self);
@@ -584,7 +584,7 @@ impl TaskCxInternals for TaskCx {
         &self.reports
     }
 
-    fn ending(&self) -> &Ending {
+    fn ending(&self) -> &StopSignal {
         &self.ending
     }
 

@@ -32,17 +32,17 @@ use protocol::state::{FailureCause, Suspension};
 #[derive(Clone, Debug, Eq)]
 pub struct TaskError {
     message: String,
-    next: Next,
+    next: RetryRequest,
     output: Bytes,
     /// The step that has stored or caused this error. Like the fault, it makes no difference to a comparison.
     step: Option<Box<str>>,
-    fault: Fault,
+    fault: ErrorCause,
     cause: Option<FailureCause>,
 }
 
 /// The cause of an error. Only failed work is a reason to undo steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fault {
+pub(crate) enum ErrorCause {
     Work,
     /// A limit is exceeded, or a rule is broken.
     Rule,
@@ -54,7 +54,7 @@ pub(crate) enum Fault {
 
 /// The next attempt that an error asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Next {
+enum RetryRequest {
     None,
     AfterBackoff,
     After(Duration),
@@ -72,10 +72,10 @@ impl TaskError {
     pub fn retry(message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
-            next: Next::AfterBackoff,
+            next: RetryRequest::AfterBackoff,
             output: Bytes::new(),
             step: None,
-            fault: Fault::Work,
+            fault: ErrorCause::Work,
             cause: None,
         }
     }
@@ -84,13 +84,13 @@ impl TaskError {
     /// failure uses up a retry like any other failure.
     #[must_use]
     pub fn retry_after(delay: Duration, message: impl Into<String>) -> Self {
-        Self { next: Next::After(delay), ..Self::retry(message) }
+        Self { next: RetryRequest::After(delay), ..Self::retry(message) }
     }
 
     /// Creates a permanent failure: another attempt would fail, too.
     #[must_use]
     pub fn fatal(message: impl Into<String>) -> Self {
-        Self { next: Next::None, ..Self::retry(message) }
+        Self { next: RetryRequest::None, ..Self::retry(message) }
     }
 
     /// Creates an error that pauses the task instead of failing it. The task does not use up a retry, none of its steps
@@ -99,7 +99,7 @@ impl TaskError {
     #[must_use]
     pub fn pause(why: impl Into<String>) -> Self {
         let why: String = why.into();
-        Self { next: Next::Resume(Box::new(Suspension::pause("", &why))), ..Self::retry(why) }
+        Self { next: RetryRequest::Resume(Box::new(Suspension::pause("", &why))), ..Self::retry(why) }
     }
 
     /// Creates the error for an exceeded limit or a broken rule. It pauses a task with steps, and fails others
@@ -107,14 +107,14 @@ impl TaskError {
     #[doc(hidden)]
     #[must_use]
     pub fn mistake(why: impl Into<String>) -> Self {
-        Self::fatal(why).caused_by(Fault::Rule)
+        Self::fatal(why).caused_by(ErrorCause::Rule)
     }
 
     /// Creates the end of an attempt that has stopped at a step. It is no failure.
     #[doc(hidden)]
     #[must_use]
     pub fn suspended(suspension: Suspension) -> Self {
-        Self { next: Next::Resume(Box::new(suspension)), ..Self::retry("the attempt is suspended") }
+        Self { next: RetryRequest::Resume(Box::new(suspension)), ..Self::retry("the attempt is suspended") }
     }
 
     /// Adds output that the attempt produced before it failed.
@@ -140,20 +140,20 @@ impl TaskError {
     /// retryable.
     #[must_use]
     pub fn is_retryable(&self) -> bool {
-        self.next != Next::None
+        self.next != RetryRequest::None
     }
 
     /// Returns the retry delay, if the error was created by [`Self::retry_after`].
     #[must_use]
     pub fn delay(&self) -> Option<Duration> {
-        if let Next::After(delay) = self.next { Some(delay) } else { None }
+        if let RetryRequest::After(delay) = self.next { Some(delay) } else { None }
     }
 
     /// Returns the argument of [`Self::suspended`].
     #[doc(hidden)]
     #[must_use]
     pub fn suspension(&self) -> Option<&Suspension> {
-        if let Next::Resume(suspension) = &self.next { Some(&**suspension) } else { None }
+        if let RetryRequest::Resume(suspension) = &self.next { Some(&**suspension) } else { None }
     }
 
     #[doc(hidden)]
@@ -164,7 +164,7 @@ impl TaskError {
     /// Turns the error into the report that the attempt has not started, and should go to another worker. `could_run`
     /// is true if this worker runs the task when it gets the task again.
     pub(crate) fn declining(self, could_run: bool) -> Self {
-        Self { next: Next::Elsewhere { could_run }, ..self }
+        Self { next: RetryRequest::Elsewhere { could_run }, ..self }
     }
 
     /// Creates the error of a node that cannot store the files of a command. A node without room declines the attempt,
@@ -185,7 +185,7 @@ impl TaskError {
     #[doc(hidden)]
     #[must_use]
     pub fn decline(&self) -> Option<bool> {
-        if let Next::Elsewhere { could_run } = self.next { Some(could_run) } else { None }
+        if let RetryRequest::Elsewhere { could_run } = self.next { Some(could_run) } else { None }
     }
 
     /// Adds the cause that clients see in the field `failure`, if this error fails the task.
@@ -219,11 +219,11 @@ impl TaskError {
         Self { step: Some(step.into()), ..self }
     }
 
-    pub(crate) fn caused_by(self, fault: Fault) -> Self {
+    pub(crate) fn caused_by(self, fault: ErrorCause) -> Self {
         Self { fault, ..self }
     }
 
-    pub(crate) fn fault(&self) -> Fault {
+    pub(crate) fn fault(&self) -> ErrorCause {
         self.fault
     }
 

@@ -19,7 +19,7 @@ pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
     oldest: impl Fn() -> Option<TaskId>,
     store: impl Fn(Option<TaskId>) -> F,
 ) -> Infallible {
-    let mut looks = Looks::default();
+    let mut looks = WaitChecks::default();
     loop {
         tokio::time::sleep(LOOK).await;
         if looks.needs_report(oldest()) {
@@ -37,7 +37,7 @@ pub async fn follow_in(cx: &TaskCx, oldest: impl Fn() -> Option<TaskId>) -> Infa
 
 /// The results of the looks at the waits of one attempt.
 #[derive(Default)]
-struct Looks {
+struct WaitChecks {
     /// The awaited task at the last look.
     seen: Option<TaskId>,
     /// The same task, if the look before saw it, too.
@@ -46,7 +46,7 @@ struct Looks {
     must_repeat: bool,
 }
 
-impl Looks {
+impl WaitChecks {
     /// Takes the next look. Returns true if `lasting` must be reported.
     fn needs_report(&mut self, awaited: Option<TaskId>) -> bool {
         let reported = self.lasting;
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn only_lasting_waits_are_reported_and_a_failed_report_is_repeated() {
-        let mut looks = Looks::default();
+        let mut looks = WaitChecks::default();
         let sent = [1, 2, 2, 2, 3, 4].map(|task| looks.needs_report(Some(TaskId(task))).then_some(looks.lasting));
         assert_eq!(sent, [None, None, Some(Some(TaskId(2))), None, Some(None), None]);
         looks.note(Err(Code::Timeout));
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn a_refused_report_is_repeated_only_while_the_wait_lasts() {
-        let (mut looks, task) = (Looks::default(), Some(TaskId(1)));
+        let (mut looks, task) = (WaitChecks::default(), Some(TaskId(1)));
         let sent = [task, task, task, None, None].map(|awaited| {
             let is_sent = looks.needs_report(awaited);
             looks.note(if is_sent { Err(Code::Invalid) } else { Ok(()) });

@@ -17,7 +17,7 @@ pub struct Word(pub OsString);
 /// The forms of a word in JSON.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
-enum Form {
+enum JsonWord {
     Text(String),
     Bytes { base64: String },
 }
@@ -25,8 +25,8 @@ enum Form {
 impl Serialize for Word {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let form = match self.0.to_str() {
-            Some(text) => Form::Text(text.to_owned()),
-            None => Form::Bytes { base64: base64(self.0.as_bytes()) },
+            Some(text) => JsonWord::Text(text.to_owned()),
+            None => JsonWord::Bytes { base64: base64(self.0.as_bytes()) },
         };
         form.serialize(serializer)
     }
@@ -34,14 +34,14 @@ impl Serialize for Word {
 
 impl<'de> Deserialize<'de> for Word {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let form = Form::deserialize(deserializer).map_err(|_| {
+        let form = JsonWord::deserialize(deserializer).map_err(|_| {
             D::Error::custom(
                 "an argument or environment variable must be a string, or {\"base64\": \"…\"} if it is not UTF-8",
             )
         })?;
         match form {
-            Form::Text(text) => Ok(Self(text.into())),
-            Form::Bytes { base64 } => {
+            JsonWord::Text(text) => Ok(Self(text.into())),
+            JsonWord::Bytes { base64 } => {
                 from_base64(&base64).map(|bytes| Self(OsString::from_vec(bytes))).map_err(D::Error::custom)
             }
         }

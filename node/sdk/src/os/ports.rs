@@ -19,7 +19,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use actors::links::rebind::retry_while_in_use;
 
 /// A bound port, which no other program can take.
-pub struct Held {
+pub struct BoundPort {
     /// The address of both sockets.
     pub address: SocketAddr,
     /// The socket for UDP. It alone keeps the port from other searches.
@@ -37,7 +37,7 @@ pub struct Reserved {
 }
 
 /// Finds a free port and binds it.
-pub fn hold(ip: IpAddr) -> io::Result<Held> {
+pub fn hold(ip: IpAddr) -> io::Result<BoundPort> {
     let low = platform::system().first_ephemeral_port().unwrap_or(USUAL_EPHEMERAL).clamp(FIRST + 1000, 60_000);
     for _ in 0..TRIES {
         let port = 2 * rand::random_range(FIRST / 2..low / 2);
@@ -45,7 +45,7 @@ pub fn hold(ip: IpAddr) -> io::Result<Held> {
         let Ok(marker) = UdpSocket::bind((ip, port + 1)) else { continue };
         let Ok(stream) = TcpListener::bind(address) else { continue };
         let Ok(datagrams) = UdpSocket::bind(address) else { continue };
-        return Ok(Held { address, datagrams, _stream: stream, marker });
+        return Ok(BoundPort { address, datagrams, _stream: stream, marker });
     }
     Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no free ports at {ip}")))
 }
@@ -56,7 +56,7 @@ pub fn hold(ip: IpAddr) -> io::Result<Held> {
 ///
 /// If there are not so many.
 pub fn reserve(count: usize) -> io::Result<Vec<Reserved>> {
-    let reserved = |Held { address, marker, .. }| Reserved { address, _marker: marker };
+    let reserved = |BoundPort { address, marker, .. }| Reserved { address, _marker: marker };
     (0..count).map(|_| hold(Ipv4Addr::LOCALHOST.into()).map(reserved)).collect()
 }
 
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_node_that_takes_any_port_has_the_same_one_for_links_and_gossip() {
-        let Held { address, datagrams, .. } = hold(Ipv4Addr::LOCALHOST.into()).unwrap();
+        let BoundPort { address, datagrams, .. } = hold(Ipv4Addr::LOCALHOST.into()).unwrap();
         let links = listen(address).unwrap();
         assert!(UdpSocket::bind(address).is_err(), "nobody else takes it meanwhile");
         drop(datagrams);

@@ -2,7 +2,7 @@
 //!
 //! Without them, the cluster takes the last stored step for the one that ended the task.
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction};
 
 use crate::client::{ClientInternals as _, until_answered};
@@ -33,6 +33,6 @@ async fn blame(cx: &TaskCx, step: &str) {
     let operation =
         Operation::Step { task: cx.task(), name: step.into(), action: StepAction::Blame { fence: cx.fence() } };
     if cx.client().speaks(operation.since()).await.unwrap_or(true) {
-        let _ = until_answered(cx.client(), Work::Write(operation)).await;
+        let _ = until_answered(cx.client(), CallWork::Write(operation)).await;
     }
 }

@@ -19,15 +19,15 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use sha2::{Digest as _, Sha256};
 
-use self::inputs::Inputs;
+use self::inputs::ChildInputs;
 pub use self::outcomes::ChildError;
-pub(super) use self::outcomes::Reader;
-use self::stored::Stored;
+pub(super) use self::outcomes::OutcomeReader;
+use self::stored::StoredChildren;
 pub(super) use self::stored::only_output;
-use self::upload::Upload;
+use self::upload::ChildUpload;
+use super::active_step::{ActiveStep, undo_task};
 use super::hashed;
 use super::started::Started;
-use super::turn::{Turn, undo_task};
 use crate::canonical::{Sorted, has_hash_order};
 use crate::client::ClientInternals as _;
 use crate::handler::journal::StepCx;
@@ -56,7 +56,7 @@ use crate::tasks::submit::{Decode, Submit, from_json};
 pub struct Children<'a, T> {
     cx: &'a TaskCx,
     name: String,
-    upload: Upload<'a, T>,
+    upload: ChildUpload<'a, T>,
     decode: Decode<T>,
     /// Returns true if an output is decoded in another order in each attempt.
     is_reordered: fn(&[u8]) -> bool,
@@ -190,17 +190,17 @@ impl<'a, T: Send + 'a> Children<'a, T> {
         self
     }
 
-    fn open(&self) -> Result<Turn<'a>, TaskError> {
-        Turn::open(self.cx, self.name.clone(), StepKind::Children)
+    fn open(&self) -> Result<ActiveStep<'a>, TaskError> {
+        ActiveStep::open(self.cx, self.name.clone(), StepKind::Children)
     }
 
     /// Submits the children that are missing. Returns the step, and the reader of their outcomes.
-    async fn submit(self, turn: &Turn<'_>) -> (StepRecord, Reader<T>) {
+    async fn submit(self, turn: &ActiveStep<'_>) -> (StepRecord, OutcomeReader<T>) {
         let Self { mut upload, decode, is_reordered, .. } = self;
         let known = turn.reach().await;
         let record = upload.complete(turn, known).await;
         let inputs = turn.accept(upload.into_inputs()).await;
-        (record, Reader { inputs, decode, is_reordered })
+        (record, OutcomeReader { inputs, decode, is_reordered })
     }
 }
 
@@ -253,7 +253,7 @@ impl<'a, T: Send + 'a> Child<'a, T> {
     ///
     /// A fatal error if the task is invalid.
     pub fn detach(self) -> BoxFuture<'a, Result<TaskId, TaskError>> {
-        let Children { cx, name, upload: Upload { mut tasks, undo, .. }, .. } = self.0;
+        let Children { cx, name, upload: ChildUpload { mut tasks, undo, .. }, .. } = self.0;
         let task = tasks.next().expect("a call has one child").into_definition();
         let submit = move |step: &'a StepCx| async move {
             let mut task = task?;
@@ -272,7 +272,7 @@ impl<'a, T: Send + 'a> Child<'a, T> {
     /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn start(self) -> BoxFuture<'a, Result<Started<'a, T>, TaskError>> {
         Box::pin(async move {
-            let turn = Turn::open_start(self.0.cx, self.0.name.clone(), StepKind::Children)?;
+            let turn = ActiveStep::open_start(self.0.cx, self.0.name.clone(), StepKind::Children)?;
             let (record, reader) = turn.run(self.0.submit(&turn).boxed()).await;
             Ok(Started::child(turn.cx, record, reader))
         })
@@ -310,25 +310,25 @@ where
     H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
 {
     let tasks = inputs.into_iter().map(move |input| Submit::typed::<H>(cx.client().clone(), &Sorted(input)));
-    let upload = Upload::new(tasks, Inputs::new(fingerprint::of::<H::Input>));
+    let upload = ChildUpload::new(tasks, ChildInputs::new(fingerprint::of::<H::Input>));
     Children { cx, name, upload, decode: from_json, is_reordered: hashed::fills_hash_collection::<H::Output> }
 }
 
 fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Children<'_, Bytes> {
     let tasks = payloads.into_iter().map(move |payload| cx.client().submit_raw(kind.as_str(), payload));
-    let upload = Upload::new(tasks, Inputs::new(fingerprint::of::<serde_json::Value>));
+    let upload = ChildUpload::new(tasks, ChildInputs::new(fingerprint::of::<serde_json::Value>));
     Children { cx, name, upload, decode: Ok, is_reordered: |_| false }
 }
 
 /// Returns the position of the input of each stored child. The task pauses if a child has none.
-async fn places(turn: &Turn<'_>, inputs: &Inputs, stored: &Stored) -> Vec<usize> {
+async fn places(turn: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredChildren) -> Vec<usize> {
     match inputs.places_of(&stored.inputs) {
         Ok(places) => places,
         Err(child) => other_children(turn, &format!("a child that the code no longer gives: {child}")).await,
     }
 }
 
-fn other_children<T>(turn: &Turn<'_>, difference: &str) -> Pending<T> {
+fn other_children<T>(turn: &ActiveStep<'_>, difference: &str) -> Pending<T> {
     let remedy = format!("give it the same inputs in each attempt, or use {}", turn.rerun());
     turn.pause(&format!("the step has begun with {difference}; {remedy}"))
 }

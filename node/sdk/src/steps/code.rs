@@ -13,19 +13,19 @@ use protocol::state::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::active_step::{ActiveStep, is_finished, lost_right, undo_task};
 use super::blame::announce;
 use super::endings::is_in_workflow;
 use super::order;
 use super::tries::Tries;
-use super::turn::{Turn, is_finished, lost_right, undo_task};
 use crate::compat;
 use crate::error::Error;
 use crate::handler::conversions::IntoTaskError;
 use crate::handler::journal::StepCx;
-use crate::handler::open_steps::Phase;
+use crate::handler::open_steps::StepPhase;
 use crate::handler::task::{TaskHandler, decode};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::{Fault, TaskError};
+use crate::handler::task_error::{ErrorCause, TaskError};
 use crate::step_refusal::StepRefusal;
 use crate::tasks::submit::Submit;
 
@@ -49,13 +49,13 @@ use crate::tasks::submit::Submit;
 pub struct Step<'a, T> {
     cx: &'a TaskCx,
     name: String,
-    code: Code<'a, T>,
+    code: StepCode<'a, T>,
     undo: Option<Result<TaskDefinition, Error>>,
     tries: Option<Tries>,
     is_patch: bool,
 }
 
-type Code<'a, T> = Box<dyn FnOnce(&'a StepCx) -> BoxFuture<'a, Result<T, TaskError>> + Send + 'a>;
+type StepCode<'a, T> = Box<dyn FnOnce(&'a StepCx) -> BoxFuture<'a, Result<T, TaskError>> + Send + 'a>;
 
 impl TaskCx {
     /// Prepares a step: a named piece of code whose value the cluster stores, as JSON of at most 256 KiB. Steps turn a
@@ -234,9 +234,9 @@ impl<T> Step<'_, T> {
 
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
-    async fn outcome(self, turn: &Turn<'_>) -> Result<T, TaskError> {
+    async fn outcome(self, turn: &ActiveStep<'_>) -> Result<T, TaskError> {
         let known = match turn.reach().await {
-            Some(record) if record.is_resting => Some(turn.park(Phase::Parked).await),
+            Some(record) if record.is_resting => Some(turn.park(StepPhase::Parked).await),
             known => known,
         };
         let record = match known {
@@ -258,7 +258,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     }
 
     /// Runs the code, and stores its outcome. `failed` is the number of earlier tries, if the step has a record.
-    async fn try_once(self, turn: &Turn<'_>, failed: Option<u32>) -> StepRecord {
+    async fn try_once(self, turn: &ActiveStep<'_>, failed: Option<u32>) -> StepRecord {
         let Self { cx, code, undo, tries, is_patch, .. } = self;
         let fence = cx.fence();
         hand_over_if_draining(turn).await;
@@ -295,13 +295,13 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T>
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let turn = Turn::open(self.cx, self.name.clone(), StepKind::Run)?;
+            let turn = ActiveStep::open(self.cx, self.name.clone(), StepKind::Run)?;
             turn.run(self.outcome(&turn).boxed()).await
         })
     }
 }
 
-fn boxed<'a, T, F, C>(code: C) -> Code<'a, T>
+fn boxed<'a, T, F, C>(code: C) -> StepCode<'a, T>
 where
     F: Future<Output = Result<T, TaskError>> + Send + 'a,
     C: FnOnce(&'a StepCx) -> F + Send + 'a,
@@ -311,7 +311,7 @@ where
 }
 
 /// Lets another worker continue with the task. Each attempt stores an outcome first, so the task always makes progress.
-async fn hand_over_if_draining(turn: &Turn<'_>) {
+async fn hand_over_if_draining(turn: &ActiveStep<'_>) {
     let (cx, journal) = (turn.cx, turn.cx.journal());
     let is_draining = journal.is_draining() || cx.lease().is_some_and(|lease| lease.is_leaving);
     if is_draining
@@ -323,7 +323,7 @@ async fn hand_over_if_draining(turn: &Turn<'_>) {
 }
 
 /// Returns when the worker has its lease, by the clock. During a freeze, another attempt may have stored the step.
-async fn await_lease(turn: &Turn<'_>) {
+async fn await_lease(turn: &ActiveStep<'_>) {
     let cx = turn.cx;
     while !cx.is_cancelled() && cx.lease().is_some_and(|lease| lease.is_expired_for(cx.survive_outage())) {
         tokio::time::sleep(LEASE_PAUSE).await;
@@ -344,7 +344,13 @@ async fn guarded<T>(code: BoxFuture<'_, Result<T, TaskError>>, limit: Option<Dur
 }
 
 /// Handles the error of the try with this number. Returns only if it is the outcome of the step.
-async fn fail(turn: &Turn<'_>, error: TaskError, tries: Option<Tries>, number: u32, took: Duration) -> StepRecord {
+async fn fail(
+    turn: &ActiveStep<'_>,
+    error: TaskError,
+    tries: Option<Tries>,
+    number: u32,
+    took: Duration,
+) -> StepRecord {
     if error.suspension().is_some() || (error.is_retryable() && tries.is_none()) {
         return turn.halt(error).await;
     }
@@ -352,8 +358,8 @@ async fn fail(turn: &Turn<'_>, error: TaskError, tries: Option<Tries>, number: u
     if turn.cx.is_cancelled() {
         return turn.halt(lost_right()).await;
     }
-    if error.fault() == Fault::Rule && is_in_workflow(turn.cx) {
-        return turn.halt(error.caused_by(Fault::Outcome).at(&turn.name)).await;
+    if error.fault() == ErrorCause::Rule && is_in_workflow(turn.cx) {
+        return turn.halt(error.caused_by(ErrorCause::Outcome).at(&turn.name)).await;
     }
     let (fence, message) = (turn.cx.fence(), error.message().chars().take(MESSAGE_MAX).collect::<String>());
     let Some(pause) = tries.and_then(|tries| tries.pause_after(number, &error)) else {
@@ -361,7 +367,7 @@ async fn fail(turn: &Turn<'_>, error: TaskError, tries: Option<Tries>, number: u
     };
     turn.send(StepAction::Retry { fence, tries: number, message, pause }).await;
     // The code can be called only once.
-    turn.park(Phase::Deferred).await
+    turn.park(StepPhase::Deferred).await
 }
 
 /// Returns the JSON of a value, if later attempts can read it.

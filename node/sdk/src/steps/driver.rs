@@ -23,10 +23,10 @@ use futures_util::future::BoxFuture;
 use protocol::state::Suspension;
 use tokio::time::{Instant, Sleep, sleep};
 
-use super::turn::{pause_beside_wait, quoted, warn_of_other_work};
+use super::active_step::{pause_beside_wait, quoted, warn_of_other_work};
 use super::withdrawals::withdraw_waits;
-use crate::handler::open_steps::{Next, Phase};
-use crate::handler::slot::{Slot, Wait};
+use crate::handler::open_steps::{NextStepEvent, StepPhase};
+use crate::handler::slot::{Slot, SlotWait};
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -42,7 +42,7 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     let returned = match before_steps.await {
         Poll::Ready(returned) => returned,
         // All attempts have this future, and few have steps.
-        Poll::Pending => Box::pin(Driver::new(cx, handler).run()).await,
+        Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
@@ -60,29 +60,29 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
 }
 
 /// The driver of a handler that has come to a step.
-struct Driver<'a> {
+struct WorkflowDriver<'a> {
     cx: &'a TaskCx,
     handler: BoxFuture<'a, Result<Bytes, TaskError>>,
     /// The number of polls since the handler was last at rest.
     restless_polls: u32,
     /// The time until the next roll call, and the next read for parked steps.
-    tick: Timer,
+    tick: WorkflowTimer,
     reading: Option<BoxFuture<'a, ()>>,
     /// The time that is left for a busy handler to come to the steps that have ended before an open one.
-    catching_up: Option<Timer>,
+    catching_up: Option<WorkflowTimer>,
     standstill: Option<Standstill>,
 }
 
-type Timer = Pin<Box<Sleep>>;
+type WorkflowTimer = Pin<Box<Sleep>>;
 
 /// A time in which all steps wait, but the handler may be busy.
 struct Standstill {
     /// The number of changes of the steps at its beginning.
     changes: u64,
     began: Instant,
-    timer: Timer,
+    timer: WorkflowTimer,
     /// The slot, once it is lent. The awaited children may need it.
-    lent: Option<Option<Wait>>,
+    lent: Option<Option<SlotWait>>,
 }
 
 /// The work that a handler awaits beside its steps.
@@ -96,7 +96,7 @@ enum OtherWork {
     Certain,
 }
 
-impl<'a> Driver<'a> {
+impl<'a> WorkflowDriver<'a> {
     fn new(cx: &'a TaskCx, handler: BoxFuture<'a, Result<Bytes, TaskError>>) -> Self {
         let tick = Box::pin(sleep(TICK));
         Self { cx, handler, restless_polls: 0, tick, reading: None, catching_up: None, standstill: None }
@@ -115,7 +115,7 @@ impl<'a> Driver<'a> {
         while self.tick.as_mut().poll(context).is_ready() {
             self.tick.as_mut().reset(Instant::now() + TICK);
             self.cx.journal().open().call_roll();
-            if self.cx.journal().open().has(Phase::Parked) {
+            if self.cx.journal().open().has(StepPhase::Parked) {
                 self.begin_read(Duration::ZERO, |_| true);
             }
         }
@@ -125,7 +125,7 @@ impl<'a> Driver<'a> {
     }
 
     /// Reads the steps after a delay, if that is still needed and no read is in flight.
-    fn begin_read(&mut self, delay: Duration, is_needed: fn(Next) -> bool) {
+    fn begin_read(&mut self, delay: Duration, is_needed: fn(NextStepEvent) -> bool) {
         let cx = self.cx;
         let read = async move {
             sleep(delay).await;
@@ -138,7 +138,7 @@ impl<'a> Driver<'a> {
     }
 
     fn poll_handler(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, TaskError>> {
-        let probe = Arc::new(Probe { task: context.waker().clone(), is_woken: AtomicBool::new(false) });
+        let probe = Arc::new(PollWaker { task: context.waker().clone(), is_woken: AtomicBool::new(false) });
         let waker = Waker::from(Arc::clone(&probe));
         if let Poll::Ready(returned) = self.handler.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Poll::Ready(returned);
@@ -178,14 +178,14 @@ impl<'a> Driver<'a> {
         let journal = self.cx.journal();
         let next = journal.open().next();
         let order = match next {
-            Next::Nothing => return Poll::Ready(()),
-            Next::Return(_, order) => order,
-            Next::Begin => u32::MAX,
-            Next::Await(_) => 0,
-            Next::Read => {
+            NextStepEvent::Nothing => return Poll::Ready(()),
+            NextStepEvent::Return(_, order) => order,
+            NextStepEvent::Begin => u32::MAX,
+            NextStepEvent::Await(_) => 0,
+            NextStepEvent::Read => {
                 if self.reading.is_none() {
                     // The answer to another step's request may be about to tell.
-                    self.begin_read(ANSWER_DELAY, |next| next == Next::Read);
+                    self.begin_read(ANSWER_DELAY, |next| next == NextStepEvent::Read);
                     context.waker().wake_by_ref();
                 }
                 return Poll::Pending;
@@ -209,7 +209,7 @@ impl<'a> Driver<'a> {
     fn poll_suspension(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<TaskError> {
         let (awaited, changes, is_deferred) = {
             let open = self.cx.journal().open();
-            (if open.has_active() { Vec::new() } else { open.awaited() }, open.changes(), open.has(Phase::Deferred))
+            (if open.has_active() { Vec::new() } else { open.awaited() }, open.changes(), open.has(StepPhase::Deferred))
         };
         self.standstill.take_if(|standstill| awaited.is_empty() || standstill.changes != changes);
         let Some(first) = awaited.first() else { return Poll::Pending };
@@ -248,12 +248,12 @@ impl Standstill {
 }
 
 /// The waker of one poll.
-struct Probe {
+struct PollWaker {
     task: Waker,
     is_woken: AtomicBool,
 }
 
-impl Wake for Probe {
+impl Wake for PollWaker {
     fn wake(self: Arc<Self>) {
         self.is_woken.store(true, Ordering::SeqCst);
         self.task.wake_by_ref();

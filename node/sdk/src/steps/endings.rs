@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Query, StepPage, StepQuery, Suspension};
 use protocol::text::abridged;
 use protocol::wire::MAX_VALUE;
@@ -15,10 +15,10 @@ use super::blame::blame_for;
 use super::driver::drive;
 use crate::client::until_answered;
 use crate::compat;
-use crate::handler::journal::Journal;
+use crate::handler::journal::StepJournal;
 use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::{Fault, TaskError};
+use crate::handler::task_error::{ErrorCause, TaskError};
 
 /// Runs a handler, and returns what the worker shall report. `is_relayed` is true if another program does the work.
 pub async fn run_handler(
@@ -29,7 +29,7 @@ pub async fn run_handler(
 ) -> Result<Bytes, TaskError> {
     let error = match AssertUnwindSafe(drive(handler, cx, payload)).catch_unwind().await {
         Ok(Ok(output)) => match excess(output.len(), cx.effects().size()) {
-            Some(why) => TaskError::fatal(why).caused_by(Fault::Bug),
+            Some(why) => TaskError::fatal(why).caused_by(ErrorCause::Bug),
             None => return Ok(output),
         },
         Ok(Err(error)) => error,
@@ -48,10 +48,10 @@ pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
 /// minute.
 fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
     let journal = cx.begun_journal();
-    match (journal.and_then(Journal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {
-        (Some(halt), _) if halt.fault() == Fault::Outcome => halt.clone(),
-        (_, Some(step)) => panic.caused_by(Fault::Outcome).at(step),
-        _ => panic.caused_by(Fault::Bug),
+    match (journal.and_then(StepJournal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {
+        (Some(halt), _) if halt.fault() == ErrorCause::Outcome => halt.clone(),
+        (_, Some(step)) => panic.caused_by(ErrorCause::Outcome).at(step),
+        _ => panic.caused_by(ErrorCause::Bug),
     }
 }
 
@@ -81,8 +81,8 @@ async fn pauses(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool {
     match error.fault() {
         _ if !cx.may_repeat => false,
         _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
-        Fault::Work => false,
-        Fault::Rule | Fault::Outcome if is_in_workflow(cx) => true,
+        ErrorCause::Work => false,
+        ErrorCause::Rule | ErrorCause::Outcome if is_in_workflow(cx) => true,
         _ => has_known_steps(cx) || (is_relayed && finds_steps(cx).await),
     }
 }
@@ -90,7 +90,7 @@ async fn pauses(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool {
 fn pause_for(cx: &TaskCx, error: &TaskError) -> Suspension {
     let (task, step, why) = (cx.task(), error.step().unwrap_or_default(), abridged(error.message(), CAUSE_MAX));
     let resume = format!("{why}; correct that and use `tenure task resume {task}`");
-    if error.fault() == Fault::Outcome {
+    if error.fault() == ErrorCause::Outcome {
         Suspension::hold(step, &format!("{resume}, or `tenure task resume {task} --step NAME --value VALUE`"))
     } else {
         Suspension::pause(step, &format!("{resume}, or end the task with `tenure task resume {task} --result VALUE`"))
@@ -98,14 +98,14 @@ fn pause_for(cx: &TaskCx, error: &TaskError) -> Suspension {
 }
 
 fn has_known_steps(cx: &TaskCx) -> bool {
-    cx.has_steps() || cx.begun_journal().is_some_and(Journal::has_stored)
+    cx.has_steps() || cx.begun_journal().is_some_and(StepJournal::has_stored)
 }
 
 /// Returns true if the cluster has a step of the task. A program may have stored it through any node.
 async fn finds_steps(cx: &TaskCx) -> bool {
     let mut query = StepQuery::new(cx.task());
     query.with_values = false;
-    let answer = until_answered(cx.client(), Work::Read(Query::Steps(query), Consistency::Linearizable)).await;
+    let answer = until_answered(cx.client(), CallWork::Read(Query::Steps(query), Consistency::Linearizable)).await;
     let page = answer.ok().and_then(|answer| StepPage::try_from(answer).ok());
     page.is_some_and(|page| page.steps.iter().any(|step| step.began.is_some()))
 }

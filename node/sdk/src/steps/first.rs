@@ -9,8 +9,8 @@ use protocol::state::bounds::SIGNAL_TIMEOUT;
 use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 use serde::de::DeserializeOwned;
 
+use super::active_step::{ActiveStep, quoted};
 use super::started::Started;
-use super::turn::{Turn, quoted};
 use super::{hashed, order};
 use crate::handler::task::decode;
 use crate::handler::task_cx::TaskCx;
@@ -46,10 +46,10 @@ pub struct First<'a, E> {
 }
 
 /// Makes the event of a winner from the value of the wait.
-type Arm<'a, E> = Box<dyn FnOnce(&Turn<'_>, &[u8]) -> serde_json::Result<Event<'a, E>> + Send + 'a>;
+type Arm<'a, E> = Box<dyn FnOnce(&ActiveStep<'_>, &[u8]) -> serde_json::Result<RaceEvent<'a, E>> + Send + 'a>;
 
 /// An event whose value may have to be read from another step.
-type Event<'a, E> = BoxFuture<'a, Result<E, TaskError>>;
+type RaceEvent<'a, E> = BoxFuture<'a, Result<E, TaskError>>;
 
 impl TaskCx {
     /// Prepares a wait for the first of several events: signals, child tasks or timers. The wait is a
@@ -74,7 +74,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
         event: impl FnOnce(T) -> E + Send + 'a,
     ) -> Self {
         self.sources.push(name.into());
-        self.arms.push(Box::new(move |turn: &Turn<'_>, value: &[u8]| {
+        self.arms.push(Box::new(move |turn: &ActiveStep<'_>, value: &[u8]| {
             order::check(turn, || hashed::fills_hash_collection::<T>(value));
             decode::<T>(value).map(|value| ready(Ok::<E, TaskError>(event(value))).boxed())
         }));
@@ -84,9 +84,9 @@ impl<'a, E: Send + 'a> First<'a, E> {
     /// Adds a child task or a timer to the race. If it finishes first, the wait passes its [result](Started::result) to
     /// `event`, and returns the value of `event`.
     pub fn ended<T: Send + 'a>(mut self, started: &'a Started<'_, T>, event: impl FnOnce(T) -> E + Send + 'a) -> Self {
-        let event: Event<'a, E> = started.result().map(move |result| result.map(event)).boxed();
+        let event: RaceEvent<'a, E> = started.result().map(move |result| result.map(event)).boxed();
         self.sources.push(started.name().to_owned());
-        self.arms.push(Box::new(move |_: &Turn<'_>, _: &[u8]| Ok(event)));
+        self.arms.push(Box::new(move |_: &ActiveStep<'_>, _: &[u8]| Ok(event)));
         self
     }
 
@@ -101,12 +101,12 @@ impl<'a, E: Send + 'a> First<'a, E> {
     }
 
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
-        let turn = Turn::open(self.cx, self.name.clone(), StepKind::Signal)?;
+        let turn = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
         let Some(event) = turn.run(self.winner(&turn, until).boxed()).await else { return Ok(None) };
         event.await.map(Some)
     }
 
-    async fn winner(self, turn: &Turn<'_>, until: When) -> Option<Event<'a, E>> {
+    async fn winner(self, turn: &ActiveStep<'_>, until: When) -> Option<RaceEvent<'a, E>> {
         let Self { cx, name, sources, mut arms } = self;
         let action = if sources == [name.as_str()] {
             StepAction::AwaitSignal { fence: cx.fence(), until }

@@ -14,18 +14,18 @@ use crate::handler::task;
 /// Returns true if this JSON, read as a `T`, puts several items into a hash map or hash set.
 pub(super) fn fills_hash_collection<T: DeserializeOwned>(json: &[u8]) -> bool {
     let is_found = Cell::new(false);
-    let _ = task::decode(json).and_then(|value| T::deserialize(Probe { value, is_found: &is_found }));
+    let _ = task::decode(json).and_then(|value| T::deserialize(TypeProbe { value, is_found: &is_found }));
     is_found.get()
 }
 
 /// A decoder that looks at the type of each collection.
-struct Probe<'a> {
+struct TypeProbe<'a> {
     value: Value,
     is_found: &'a Cell<bool>,
 }
 
-fn entries(map: Map<String, Value>, is_found: &Cell<bool>) -> impl Iterator<Item = (Probe<'_>, Probe<'_>)> {
-    map.into_iter().map(move |(key, value)| (Probe { value: key.into(), is_found }, Probe { value, is_found }))
+fn entries(map: Map<String, Value>, is_found: &Cell<bool>) -> impl Iterator<Item = (TypeProbe<'_>, TypeProbe<'_>)> {
+    map.into_iter().map(move |(key, value)| (TypeProbe { value: key.into(), is_found }, TypeProbe { value, is_found }))
 }
 
 /// Defines the methods for the types that JSON quotes if they are keys.
@@ -40,7 +40,7 @@ macro_rules! keys {
     )*};
 }
 
-impl<'de> Deserializer<'de> for Probe<'_> {
+impl<'de> Deserializer<'de> for TypeProbe<'_> {
     type Error = Error;
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
@@ -85,7 +85,7 @@ impl<'de> Deserializer<'de> for Probe<'_> {
     }
 }
 
-impl IntoDeserializer<'_, Error> for Probe<'_> {
+impl IntoDeserializer<'_, Error> for TypeProbe<'_> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {

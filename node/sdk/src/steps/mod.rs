@@ -1,8 +1,8 @@
 //! Steps: the parts of a task that are stored once, so that a later attempt continues where the last one has stopped.
 //!
 //! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that
-//! submit tasks. `turn` has the rules that they share, and `requests` the calls of clients. `driver` polls a handler,
-//! and `endings` decides what its error means. `handler::journal` keeps the state of an attempt, and
+//! submit tasks. `active_step` has the rules that they share, and `requests` the calls of clients. `driver` polls a
+//! handler, and `endings` decides what its error means. `handler::journal` keeps the state of an attempt, and
 //! `withdrawals` frees the signals of the waits that it does not await.
 //!
 //! # Invariants
@@ -10,6 +10,7 @@
 //! * A step returns only what the cluster has stored. So its first run and all later ones return the same.
 //! * An attempt without steps makes no request for them.
 
+mod active_step;
 mod blame;
 mod children;
 mod code;
@@ -22,7 +23,6 @@ mod requests;
 mod restarts;
 mod started;
 mod tries;
-mod turn;
 mod undone;
 mod waits;
 mod withdrawals;

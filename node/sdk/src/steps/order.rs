@@ -5,10 +5,10 @@
 
 use serde::Serialize;
 
-use super::turn::{Turn, quoted};
+use super::active_step::{ActiveStep, quoted};
 
 /// Warns in the log of the task if the value has another order than its stored form, at most once per attempt.
-pub(super) fn check(turn: &Turn<'_>, is_reordered: impl FnOnce() -> bool) {
+pub(super) fn check(turn: &ActiveStep<'_>, is_reordered: impl FnOnce() -> bool) {
     let warning = &turn.cx.journal().order_warning;
     if warning.get().is_none() && is_reordered() && warning.set(()).is_ok() {
         turn.cx.log(format!(

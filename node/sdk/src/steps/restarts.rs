@@ -6,9 +6,9 @@ use futures_util::future::BoxFuture;
 use protocol::state::{Restart, StepKind, Suspension};
 use serde::Serialize;
 
-use super::turn::{Turn, quoted};
+use super::active_step::{ActiveStep, quoted};
 use crate::canonical::Sorted;
-use crate::handler::open_steps::Phase;
+use crate::handler::open_steps::StepPhase;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
@@ -55,16 +55,16 @@ impl TaskCx {
 }
 
 async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Result<T, TaskError> {
-    let turn = Turn::open(cx, "restart".into(), StepKind::Run)?;
+    let turn = ActiveStep::open(cx, "restart".into(), StepKind::Run)?;
     let work = async {
         // The later branches of a `join!` open their steps meanwhile.
-        turn.queue_in(Phase::Beginning).await;
+        turn.queue_in(StepPhase::Beginning).await;
         turn.halt::<Result<T, TaskError>>(ending(&turn, input)).await
     };
     turn.run(work.boxed()).await
 }
 
-fn ending(turn: &Turn<'_>, input: serde_json::Result<Bytes>) -> TaskError {
+fn ending(turn: &ActiveStep<'_>, input: serde_json::Result<Bytes>) -> TaskError {
     if let Some(open) = turn.sibling() {
         return TaskError::mistake(format!("the task restarts during the step {}; await that first", quoted(&open)));
     }

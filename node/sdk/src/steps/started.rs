@@ -2,11 +2,11 @@
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Query, StepPage, StepQuery, StepRecord};
 
-use super::children::Reader;
-use super::turn::{Turn, is_finished};
+use super::active_step::{ActiveStep, is_finished};
+use super::children::OutcomeReader;
 use crate::client::until_answered;
 use crate::error::Error;
 use crate::handler::task_cx::TaskCx;
@@ -27,23 +27,23 @@ pub struct Started<'a, T> {
     cx: &'a TaskCx,
     /// The step at the time when this attempt came to it.
     record: StepRecord,
-    source: Source<T>,
+    source: StartedSource<T>,
 }
 
-enum Source<T> {
+enum StartedSource<T> {
     Timer(fn() -> T),
-    Child(Reader<T>),
+    Child(OutcomeReader<T>),
 }
 
 impl<'a> Started<'a, ()> {
     pub(super) fn timer(cx: &'a TaskCx, record: StepRecord) -> Self {
-        Self { cx, record, source: Source::Timer(|| ()) }
+        Self { cx, record, source: StartedSource::Timer(|| ()) }
     }
 }
 
 impl<'a, T: Send> Started<'a, T> {
-    pub(super) fn child(cx: &'a TaskCx, record: StepRecord, reader: Reader<T>) -> Self {
-        Self { cx, record, source: Source::Child(reader) }
+    pub(super) fn child(cx: &'a TaskCx, record: StepRecord, reader: OutcomeReader<T>) -> Self {
+        Self { cx, record, source: StartedSource::Child(reader) }
     }
 
     /// Returns the name of the step that started the child or the timer.
@@ -60,16 +60,16 @@ impl<'a, T: Send> Started<'a, T> {
     /// A fatal error if the child finishes without a result. The handler may catch this error.
     pub fn result(&self) -> BoxFuture<'_, Result<T, TaskError>> {
         Box::pin(async move {
-            let turn = Turn::open(self.cx, self.record.name.clone(), self.record.kind)?;
+            let turn = ActiveStep::open(self.cx, self.record.name.clone(), self.record.kind)?;
             turn.run(self.outcome(&turn).boxed()).await
         })
     }
 
-    async fn outcome(&self, turn: &Turn<'_>) -> Result<T, TaskError> {
+    async fn outcome(&self, turn: &ActiveStep<'_>) -> Result<T, TaskError> {
         let record = turn.accept(self.newest_record().await).await;
         match &self.source {
-            Source::Child(reader) => reader.only(turn, record).await,
-            Source::Timer(value) => {
+            StartedSource::Child(reader) => reader.only(turn, record).await,
+            StartedSource::Timer(value) => {
                 turn.ended(record).await;
                 Ok(value())
             }
@@ -82,7 +82,7 @@ impl<'a, T: Send> Started<'a, T> {
         }
         let mut query = StepQuery::new(self.cx.task());
         query.only = Some(self.record.name.clone());
-        let read = Work::Read(Query::Steps(query), Consistency::Linearizable);
+        let read = CallWork::Read(Query::Steps(query), Consistency::Linearizable);
         let mut page: StepPage = until_answered(self.cx.client(), read).await?.try_into()?;
         page.steps.pop().ok_or(Error::NotFound)
     }

@@ -1,12 +1,12 @@
 //! The value of the step that an undo task undoes.
 
 use bytes::Bytes;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Query, StepOutcome, StepPage, StepQuery, StepRecord, UndoneStep};
 use serde::de::DeserializeOwned;
 
+use super::active_step::quoted;
 use super::children::only_output;
-use super::turn::quoted;
 use crate::client::until_answered;
 use crate::error::Error;
 use crate::handler::task::decode;
@@ -38,13 +38,13 @@ impl TaskCx {
         let UndoneStep { task, name, .. } = self.undone_step().ok_or_else(unknown)?;
         let mut query = StepQuery::new(*task);
         query.only = Some(name.clone());
-        let step = match until_answered(self.client(), Work::Read(Query::Steps(query), Consistency::Linearizable)).await
-        {
-            Err(Error::NotFound) => {
-                return Err(TaskError::fatal(format!("the step {} has expired with {task}", quoted(name))));
-            }
-            answer => StepPage::try_from(answer?).map_err(Error::from)?.steps.pop(),
-        };
+        let step =
+            match until_answered(self.client(), CallWork::Read(Query::Steps(query), Consistency::Linearizable)).await {
+                Err(Error::NotFound) => {
+                    return Err(TaskError::fatal(format!("the step {} has expired with {task}", quoted(name))));
+                }
+                answer => StepPage::try_from(answer?).map_err(Error::from)?.steps.pop(),
+            };
         let Some(value) = value_of(self, step).await? else { return Ok(None) };
         decode::<T>(&value).map(Some).map_err(|error| {
             TaskError::pause(format!("the value of the step {} of {task} cannot be read: {error}", quoted(name)))

@@ -9,9 +9,9 @@ use futures_util::future::BoxFuture;
 use protocol::state::{StepAction, StepKind, When};
 use serde::de::DeserializeOwned;
 
+use super::active_step::ActiveStep;
 use super::first::First;
 use super::started::Started;
-use super::turn::Turn;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::tasks::schedules::unix_time;
@@ -163,14 +163,14 @@ impl<'a, T: DeserializeOwned + Send + 'a> IntoFuture for Signal<'a, T> {
 }
 
 async fn sleep(cx: &TaskCx, name: String, until: When) -> Result<(), TaskError> {
-    let turn = Turn::open(cx, name, StepKind::Sleep)?;
+    let turn = ActiveStep::open(cx, name, StepKind::Sleep)?;
     let action = StepAction::Sleep { fence: cx.fence(), until };
     turn.run(async { turn.ended(turn.begin_wait(action).await).await }.boxed()).await;
     Ok(())
 }
 
 async fn timer(cx: &TaskCx, name: String, until: When) -> Result<Started<'_, ()>, TaskError> {
-    let turn = Turn::open_start(cx, name, StepKind::Sleep)?;
+    let turn = ActiveStep::open_start(cx, name, StepKind::Sleep)?;
     let record = turn.run(turn.begin_wait(StepAction::Sleep { fence: cx.fence(), until }).boxed()).await;
     Ok(Started::timer(cx, record))
 }

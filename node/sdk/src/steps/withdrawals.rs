@@ -10,7 +10,7 @@
 //! * No step takes its stored record while a batch is in flight.
 
 use futures_util::FutureExt as _;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction, StepRecord};
 
 use crate::client::until_answered;
@@ -47,7 +47,7 @@ fn send(cx: &TaskCx, waits: Vec<(String, bool)>) -> Withdrawals {
         }
         for (name, is_cancelled) in waits {
             let action = StepAction::Withdraw { fence, is_cancelled, requeued_as: None };
-            let answer = until_answered(&client, Work::Write(Operation::Step { task, name, action })).await;
+            let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await;
             // It is refused only if the wait never began, or if the attempt is revoked, which its next request shows.
             records.extend(answer.ok().and_then(|answer| StepRecord::try_from(answer).ok()));
         }

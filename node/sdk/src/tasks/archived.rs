@@ -14,7 +14,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// An archived task, and the tasks that go with it.
-pub struct Family {
+pub struct TaskFamily {
     /// The task.
     pub root: TaskId,
     /// Its children, and theirs.
@@ -31,12 +31,12 @@ pub async fn families(
     client: &Client,
     tasks: &[TaskId],
     is_meant: fn(&TaskDetails) -> bool,
-) -> Result<Vec<Family>, Error> {
+) -> Result<Vec<TaskFamily>, Error> {
     let mut families = Vec::new();
     for task in details::all(client, tasks, TaskPart::Row).await?.into_iter().flatten() {
         if task.is_archived && is_meant(&task) {
             let descendants = if task.has_children { descendants(client, task.task).await? } else { Vec::new() };
-            families.push(Family { root: task.task, descendants });
+            families.push(TaskFamily { root: task.task, descendants });
         }
     }
     Ok(families)
@@ -68,7 +68,7 @@ pub async fn remove(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
 /// Removes those of these tasks that are archived and are no children, with their descendants. Returns their number.
 pub(super) async fn remove_families(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
     let (mut count, mut single) = (0, Vec::new());
-    for Family { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {
+    for TaskFamily { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {
         if descendants.is_empty() {
             single.push(root);
         } else if remove(client, &[root]).await? > 0 {

@@ -42,35 +42,35 @@ pub fn prefix(session: &str) -> String {
 
 /// The state of a session, as the cluster reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Life {
+enum SessionLiveness {
     Unknown,
     Lives,
     Ended,
 }
 
 /// Watches sessions for the attempts of a node. See the module.
-pub struct Attachments {
-    sessions: Mutex<HashMap<SessionId, watch::Receiver<Life>>>,
-    orders: mpsc::UnboundedSender<Order>,
+pub struct SessionWatcher {
+    sessions: Mutex<HashMap<SessionId, watch::Receiver<SessionLiveness>>>,
+    orders: mpsc::UnboundedSender<SessionRequest>,
 }
 
 /// A request of an attempt to the cluster. An attempt sends at most two.
-enum Order {
-    Follow(SessionId, watch::Sender<Life>),
+enum SessionRequest {
+    Follow(SessionId, watch::Sender<SessionLiveness>),
     Cancel(TaskId),
     /// Cancels a task whose attempt has begun, and so may have detached it.
     CancelIfAttached(TaskId),
     Keep(TaskId, Fence, Bytes),
 }
 
-/// The receiving end of [`Attachments`]. It needs a client to serve the requests.
-pub struct Orders(mpsc::UnboundedReceiver<Order>);
+/// The receiving end of [`SessionWatcher`]. It needs a client to serve the requests.
+pub struct SessionRequests(mpsc::UnboundedReceiver<SessionRequest>);
 
-impl Attachments {
-    /// Creates an empty table, and the orders that [`Orders::serve`] executes for it.
-    pub fn new() -> (Self, Orders) {
+impl SessionWatcher {
+    /// Creates an empty table, and the orders that [`SessionRequests::serve`] executes for it.
+    pub fn new() -> (Self, SessionRequests) {
         let (orders, received) = mpsc::unbounded_channel();
-        (Self { sessions: Mutex::default(), orders }, Orders(received))
+        (Self { sessions: Mutex::default(), orders }, SessionRequests(received))
     }
 
     /// Runs the work of an attempt while the session is alive. If the session ends, this cancels the task, and thereby
@@ -87,10 +87,10 @@ impl Attachments {
             biased;
             () = &mut cancelled => return None,
             // If the cluster does not answer, the attempt begins, and is cancelled later if necessary.
-            _ = tokio::time::timeout(TIMEOUT, life.wait_for(|life| *life != Life::Unknown)) => {}
+            _ = tokio::time::timeout(TIMEOUT, life.wait_for(|life| *life != SessionLiveness::Unknown)) => {}
         }
-        if *life.borrow() == Life::Ended {
-            let _ = self.orders.send(Order::Cancel(task));
+        if *life.borrow() == SessionLiveness::Ended {
+            let _ = self.orders.send(SessionRequest::Cancel(task));
             cancelled.await;
             return None;
         }
@@ -101,8 +101,8 @@ impl Attachments {
     pub async fn resume<T>(&self, (session, task): (SessionId, TaskId), work: impl Future<Output = T>) -> T {
         let mut life = self.follow(session);
         let ended = async {
-            if life.wait_for(|life| *life == Life::Ended).await.is_ok() {
-                let _ = self.orders.send(Order::CancelIfAttached(task));
+            if life.wait_for(|life| *life == SessionLiveness::Ended).await.is_ok() {
+                let _ = self.orders.send(SessionRequest::CancelIfAttached(task));
             }
             std::future::pending::<()>().await;
         };
@@ -115,48 +115,48 @@ impl Attachments {
     /// Stores the output that a task had produced when it was cancelled.
     pub fn keep(&self, task: TaskId, fence: Fence, output: Bytes) {
         if !output.is_empty() {
-            let _ = self.orders.send(Order::Keep(task, fence, output));
+            let _ = self.orders.send(SessionRequest::Keep(task, fence, output));
         }
     }
 
-    fn follow(&self, session: SessionId) -> watch::Receiver<Life> {
+    fn follow(&self, session: SessionId) -> watch::Receiver<SessionLiveness> {
         let mut sessions = self.sessions.lock();
         // Remove the sessions that are no longer watched.
         sessions.retain(|_, life| life.has_changed().is_ok());
         let life = sessions.entry(session).or_insert_with(|| {
-            let (said, life) = watch::channel(Life::Unknown);
-            let _ = self.orders.send(Order::Follow(session, said));
+            let (said, life) = watch::channel(SessionLiveness::Unknown);
+            let _ = self.orders.send(SessionRequest::Follow(session, said));
             life
         });
         life.clone()
     }
 }
 
-impl Orders {
+impl SessionRequests {
     /// Executes the requests until the node has ended.
     pub async fn serve(mut self, client: Client) {
         while let Some(order) = self.0.recv().await {
             let client = client.clone();
             match order {
-                Order::Follow(session, said) => drop(tokio::spawn(follow(client, session, said))),
-                Order::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
-                Order::CancelIfAttached(task) => drop(tokio::spawn(cancel_if_attached(client, task))),
-                Order::Keep(task, fence, output) => drop(tokio::spawn(keep(client, task, fence, output))),
+                SessionRequest::Follow(session, said) => drop(tokio::spawn(follow(client, session, said))),
+                SessionRequest::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
+                SessionRequest::CancelIfAttached(task) => drop(tokio::spawn(cancel_if_attached(client, task))),
+                SessionRequest::Keep(task, fence, output) => drop(tokio::spawn(keep(client, task, fence, output))),
             }
         }
     }
 }
 
 /// Checks a session periodically while an attempt watches it, and for some time afterwards.
-async fn follow(client: Client, session: SessionId, said: watch::Sender<Life>) {
+async fn follow(client: Client, session: SessionId, said: watch::Sender<SessionLiveness>) {
     let before = SessionId(session.0.saturating_sub(1));
     let mut unused = 0;
     while unused < UNUSED_MAX {
-        if *said.borrow() != Life::Ended
+        if *said.borrow() != SessionLiveness::Ended
             && let Ok(found) = client.sessions(before, 1).await
         {
             let lives = found.first().is_some_and(|view| view.id == session);
-            said.send_replace(if lives { Life::Lives } else { Life::Ended });
+            said.send_replace(if lives { SessionLiveness::Lives } else { SessionLiveness::Ended });
         }
         // The table holds one receiver.
         unused = if said.receiver_count() > 1 { 0 } else { unused + 1 };
@@ -263,15 +263,15 @@ mod tests {
 
     #[tokio::test]
     async fn an_attempt_whose_right_ends_before_its_session_is_heard_of_never_begins() {
-        let (attachments, Orders(mut orders)) = Attachments::new();
+        let (attachments, SessionRequests(mut orders)) = SessionWatcher::new();
         let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
         let cancelled = async { drop(cancelled.await) };
         let work = async { unreachable!("another attempt may be at work") };
         let attempt = attachments.run::<()>((SessionId(1), TaskId(2)), cancelled, work);
         let end = async {
-            let Some(Order::Follow(_, said)) = orders.recv().await else { panic!("it asks first") };
+            let Some(SessionRequest::Follow(_, said)) = orders.recv().await else { panic!("it asks first") };
             cancel.send(()).expect("it waits");
-            said.send_replace(Life::Lives);
+            said.send_replace(SessionLiveness::Lives);
         };
         assert_eq!(tokio::join!(attempt, end).0, None);
     }

@@ -15,9 +15,9 @@ use protocol::state::{
 
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
-use crate::tasks::replays::{Wanted, describe_dead, older, replay, submitted};
+use crate::tasks::replays::{ReplaySettings, describe_dead, older, replay, submitted};
 use crate::tasks::search;
-use crate::tasks::search::Found;
+use crate::tasks::search::SearchResult;
 
 /// A filter for [`Client::dead_tasks`]. A task must meet all of the conditions. The default filter matches all failed
 /// tasks.
@@ -158,7 +158,7 @@ impl Client {
     ) -> Result<Vec<Submitted>, Error> {
         let dead = describe_dead(self, tasks).await?;
         let replays =
-            replay(self, dead, &Wanted { choice: ReplayChoice::Named, changes, from_step, kept_steps }).await?;
+            replay(self, dead, &ReplaySettings { choice: ReplayChoice::Named, changes, from_step, kept_steps }).await?;
         let left_out = |task: &TaskId| Error::Codec(format!("the cluster's response contains no replay of {task}"));
         tasks.iter().map(|task| submitted(replays[task]).ok_or_else(|| left_out(task))).collect()
     }
@@ -185,13 +185,13 @@ impl Client {
 }
 
 /// Returns the first dead tasks that meet the conditions, at most `limit`. Stops early when `timeout` has expired.
-pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Duration) -> Result<Found, Error> {
+pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Duration) -> Result<SearchResult, Error> {
     let begin = Instant::now();
     let stages = if wanted.lost { vec![TaskStage::Failed, TaskStage::Lost] } else { vec![TaskStage::Failed] };
     let since = search::begin_of(client, wanted.since).await?;
     let filter = TaskFilter { stages, kind: wanted.kind.clone(), since };
     let is_early = |task: TaskId| wanted.before.is_none_or(|before| task < before);
-    let mut found = Found { next: wanted.after, ..Found::default() };
+    let mut found = SearchResult { next: wanted.after, ..SearchResult::default() };
     loop {
         let range = TaskRange::After(found.next.unwrap_or_default());
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));

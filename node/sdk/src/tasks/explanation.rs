@@ -1,6 +1,6 @@
 //! Explanations of tasks: why a task waits, and why it ran more than once.
 //!
-//! [`Facts`] are read from the cluster. Everything else here follows from them without a cluster.
+//! [`ExplanationFacts`] are read from the cluster. Everything else here follows from them without a cluster.
 
 mod placement;
 mod steps;
@@ -34,7 +34,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such task; see [`Error`].
     pub async fn explain_task(&self, task: TaskId) -> Result<Explanation, Error> {
-        Ok(Facts::read(self, task).await?.explanation())
+        Ok(ExplanationFacts::read(self, task).await?.explanation())
     }
 
     /// Returns the exact reasons why a task is waiting, each with the number of workers that it applies to. Returns
@@ -44,13 +44,13 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such task; see [`Error`].
     pub async fn explain_placement(&self, task: TaskId) -> Result<Option<Placement>, Error> {
-        Ok(Facts::read(self, task).await?.placement())
+        Ok(ExplanationFacts::read(self, task).await?.placement())
     }
 }
 
 /// All that an explanation rests on.
 #[derive(Clone, Debug)]
-pub struct Facts {
+pub struct ExplanationFacts {
     pub(crate) task: TaskView,
     /// `None` while a node of an earlier release is in the cluster.
     pub(crate) details: Option<TaskDetails>,
@@ -71,7 +71,7 @@ pub struct Facts {
     pub unled: Option<String>,
 }
 
-impl Facts {
+impl ExplanationFacts {
     /// Reads the facts from the cluster, or from one node if there is no master.
     pub async fn read(client: &Client, task: TaskId) -> Result<Self, Error> {
         let client = client.clone().timeout(client.call_timeout().min(TIMEOUT));

@@ -11,7 +11,7 @@ use protocol::state::{
 
 use crate::client::{Client, ClientInternals as _, unexpected};
 use crate::error::Error;
-use crate::tasks::search::{Found, collect_pages};
+use crate::tasks::search::{SearchResult, collect_pages};
 
 /// # Held tasks
 impl Client {
@@ -84,7 +84,7 @@ pub async fn find(
     range: TaskRange,
     limit: u32,
     timeout: Duration,
-) -> Result<Found, Error> {
+) -> Result<SearchResult, Error> {
     let query = |range, limit| Query::Held(HeldQuery::Find { filter: filter.clone(), range, limit });
     collect_pages(client, query, range, limit, timeout).await
 }

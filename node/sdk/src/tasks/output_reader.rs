@@ -33,14 +33,14 @@ pub struct OutputReader {
     client: Client,
     task: TaskId,
     stream: Stream,
-    source: Source,
+    source: OutputSource,
     offset: u64,
     /// The hash of the bytes before `offset`. `None` if they were skipped.
     hash: Option<Sha256>,
 }
 
 #[derive(Debug)]
-enum Source {
+enum OutputSource {
     Inline(Bytes),
     File(OutputFile),
 }
@@ -87,16 +87,16 @@ pub async fn open(client: &Client, task: TaskId, stream: Stream) -> Result<Outpu
     let source = match (view.kind == exec::KIND, stream) {
         (is_command, Stream::Returned) => {
             let file = OutputFiles::parse(&result).returned_file.filter(|_| is_command);
-            file.map_or(Source::Inline(Bytes::from_static(EMPTY_ARCHIVE)), Source::File)
+            file.map_or(OutputSource::Inline(Bytes::from_static(EMPTY_ARCHIVE)), OutputSource::File)
         }
-        (true, _) => Source::of(&result, stream).map_err(|why| lost(task, stream, why))?,
-        (false, Stream::Stdout) => Source::Inline(result),
-        (false, Stream::Stderr) => Source::Inline(Bytes::new()),
+        (true, _) => OutputSource::of(&result, stream).map_err(|why| lost(task, stream, why))?,
+        (false, Stream::Stdout) => OutputSource::Inline(result),
+        (false, Stream::Stderr) => OutputSource::Inline(Bytes::new()),
     };
     Ok(OutputReader { client: client.clone(), task, stream, source, offset: 0, hash: Some(Sha256::new()) })
 }
 
-impl Source {
+impl OutputSource {
     /// Finds a whole stream in the result of a command, or returns the reason why there is none.
     fn of(result: &[u8], stream: Stream) -> Result<Self, &'static str> {
         if let Some(file) = OutputFiles::parse(result).of(stream) {
@@ -118,8 +118,8 @@ impl OutputReader {
     #[must_use]
     pub fn size(&self) -> u64 {
         match &self.source {
-            Source::Inline(bytes) => bytes.len() as u64,
-            Source::File(file) => file.bytes,
+            OutputSource::Inline(bytes) => bytes.len() as u64,
+            OutputSource::File(file) => file.bytes,
         }
     }
 
@@ -127,8 +127,8 @@ impl OutputReader {
     #[must_use]
     pub fn sha256(&self) -> String {
         match &self.source {
-            Source::Inline(bytes) => hex(&Sha256::digest(bytes)),
-            Source::File(file) => file.sha256.clone(),
+            OutputSource::Inline(bytes) => hex(&Sha256::digest(bytes)),
+            OutputSource::File(file) => file.sha256.clone(),
         }
     }
 
@@ -151,8 +151,8 @@ impl OutputReader {
             return Ok(None);
         }
         let part = match &self.source {
-            Source::Inline(bytes) => bytes.slice(self.offset as usize..),
-            Source::File(file) => {
+            OutputSource::Inline(bytes) => bytes.slice(self.offset as usize..),
+            OutputSource::File(file) => {
                 let part = self.fetch(file).await?;
                 let (end, hash) = (
                     self.offset.saturating_add(part.len() as u64),

@@ -17,7 +17,7 @@ use crate::handler::traces::SubmitSpan;
 
 /// The settings that all replays of one call share.
 #[derive(Clone, Debug)]
-pub struct Wanted {
+pub struct ReplaySettings {
     /// The way in which the dead tasks were chosen.
     pub choice: ReplayChoice,
     /// The new options.
@@ -37,7 +37,7 @@ pub async fn describe_dead(client: &Client, tasks: &[TaskId]) -> Result<Vec<Task
 pub async fn replay(
     client: &Client,
     mut known: Vec<TaskDetails>,
-    wanted: &Wanted,
+    wanted: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
     if wanted.kept_steps.is_empty() && !compat::replays::are_known(client).await? {
         return Box::pin(compat::replays::submit(client, &known, wanted)).await;
@@ -61,7 +61,7 @@ pub async fn replay(
 pub async fn repeated_steps(
     client: &Client,
     known: &[TaskDetails],
-    wanted: &Wanted,
+    wanted: &ReplaySettings,
 ) -> Result<BTreeMap<(String, bool), Vec<TaskId>>, Error> {
     let mut repeated = BTreeMap::<_, Vec<TaskId>>::new();
     for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
@@ -81,7 +81,7 @@ pub async fn repeated_steps(
     Ok(repeated)
 }
 
-fn request(client: &Client, tasks: &[TaskDetails], wanted: &Wanted, span: &SubmitSpan) -> Replay {
+fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span: &SubmitSpan) -> Replay {
     let (ids, kinds) = tasks.iter().map(|dead| (dead.task, dead.definition.spec.kind.clone())).unzip();
     let mut request = Replay::new(ids, kinds, wanted.choice);
     let hooks = tasks.iter().filter_map(|dead| dead.definition.options.on_failure.as_ref()?.unpack());

@@ -13,7 +13,7 @@ use crate::error::Error;
 
 /// The result of a search.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct SearchResult {
     /// The tasks, in the order of the search.
     pub tasks: Vec<TaskView>,
     /// The tenants of those that have one.
@@ -117,9 +117,9 @@ pub async fn find(
     range: TaskRange,
     limit: u32,
     timeout: Duration,
-) -> Result<Found, Error> {
+) -> Result<SearchResult, Error> {
     if has_impossible_kind(&filter) {
-        return Ok(Found::default());
+        return Ok(SearchResult::default());
     }
     let query = |range, limit| Query::FindTasks { filter: filter.clone(), range, limit };
     collect_pages(client, query, range, limit, timeout).await
@@ -132,9 +132,9 @@ pub async fn find_by_origin(
     range: TaskRange,
     limit: u32,
     timeout: Duration,
-) -> Result<Found, Error> {
+) -> Result<SearchResult, Error> {
     if has_impossible_kind(&search.filter) {
-        return Ok(Found::default());
+        return Ok(SearchResult::default());
     }
     let query = |range, limit| Query::SearchTasks { search: Box::new(search.clone()), range, limit };
     collect_pages(client, query, range, limit, timeout).await
@@ -146,9 +146,9 @@ fn has_impossible_kind(filter: &TaskFilter) -> bool {
 }
 
 /// Returns the task with this idempotency key, if its record exists.
-pub async fn find_by_key(client: &Client, key: &str) -> Result<Found, Error> {
+pub async fn find_by_key(client: &Client, key: &str) -> Result<SearchResult, Error> {
     match client.read(Query::TaskWithKey(key.to_owned())).await? {
-        Answer::Found { tasks, tenants, next } => Ok(Found { tasks, tenants, next }),
+        Answer::Found { tasks, tenants, next } => Ok(SearchResult { tasks, tenants, next }),
         other => Err(unexpected(&other)),
     }
 }
@@ -160,9 +160,9 @@ pub(super) async fn collect_pages(
     mut range: TaskRange,
     limit: u32,
     timeout: Duration,
-) -> Result<Found, Error> {
+) -> Result<SearchResult, Error> {
     let begin = Instant::now();
-    let mut found = Found::default();
+    let mut found = SearchResult::default();
     loop {
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
         let answer = client.read(query(range, left)).await?;

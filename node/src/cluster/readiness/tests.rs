@@ -5,8 +5,8 @@ use protocol::state::{PeerView, Roster};
 
 use super::*;
 
-fn own(is_ephemeral: bool) -> Identity {
-    Identity {
+fn own(is_ephemeral: bool) -> NodeIdentity {
+    NodeIdentity {
         node: NodeId(9),
         incarnation: Incarnation(1),
         cluster: "toy".into(),

@@ -14,7 +14,7 @@ mod slowness;
 use std::time::{Duration, Instant};
 
 use actors::store::StoreHandle;
-use actors::{Probe, Traces};
+use actors::{StatusReader, Traces};
 use membership::Membership;
 use protocol::Profile;
 use protocol::effects::Part;
@@ -32,7 +32,7 @@ use crate::cluster::symptoms::{SlowDisk, Symptoms};
 /// The parts of a node that the check reads and writes.
 pub(crate) struct SelfCheck {
     pub(crate) profile: Profile,
-    pub(crate) probe: Probe,
+    pub(crate) probe: StatusReader,
     pub(crate) traces: Traces,
     pub(crate) store: StoreHandle,
     /// Passes an input to the node's worker.

@@ -23,7 +23,7 @@ use crate::cluster::gossip;
 use crate::cluster::member_tags::{foreign_cluster, part};
 use crate::cluster::reach::WithoutGossip;
 use crate::cluster::symptoms::Symptoms;
-use crate::cluster::unheard_voters::Process;
+use crate::cluster::unheard_voters::VoterProcess;
 
 /// The input of one check.
 pub(super) struct Observation<'a> {
@@ -45,7 +45,7 @@ pub(super) struct NetworkCheck {
 
 /// For each process for which a condition holds, the number of checks in a row that have found it.
 struct Streaks {
-    counts: BTreeMap<Process, u32>,
+    counts: BTreeMap<VoterProcess, u32>,
     reported_from: u32,
 }
 
@@ -131,15 +131,15 @@ impl Observation<'_> {
 }
 
 /// Returns the process of a member, and true if gossip vouches for it. A suspected member may be dead.
-fn evidence(member: &Member) -> (Process, bool) {
+fn evidence(member: &Member) -> (VoterProcess, bool) {
     ((member.node, member.incarnation), member.state == MemberState::Alive)
 }
 
 impl Streaks {
     /// Notes the processes for which the condition holds, and returns the nodes for which it has held long enough. If the
     /// flag of a process is false, this check neither counts nor ends its streak.
-    fn update(&mut self, found: impl IntoIterator<Item = (Process, bool)>) -> Vec<NodeId> {
-        let count = |(process, counts): (Process, bool)| {
+    fn update(&mut self, found: impl IntoIterator<Item = (VoterProcess, bool)>) -> Vec<NodeId> {
+        let count = |(process, counts): (VoterProcess, bool)| {
             (process, self.counts.get(&process).copied().unwrap_or(0).saturating_add(counts.into()))
         };
         self.counts = found.into_iter().map(count).collect();
@@ -158,7 +158,7 @@ const UNLINKED_CHECKS: u32 = 10;
 mod tests {
     use std::sync::Arc;
 
-    use actors::links::{LinkFault, Role};
+    use actors::links::{LinkFault, LinkRole};
     use protocol::{Epoch, Incarnation, Nanos};
 
     use super::*;
@@ -194,7 +194,7 @@ mod tests {
             let peer = |number| Peer {
                 node: NodeId(number),
                 incarnation: Incarnation(1),
-                role: Role::Node,
+                role: LinkRole::Node,
                 generation: 1,
                 addr: address(number),
             };

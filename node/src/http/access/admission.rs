@@ -24,17 +24,17 @@ use sdk::error::Error;
 use security::audit;
 
 pub(crate) use super::holder::KnownTokens;
-use super::holder::{Holder, Purpose, unauthorized};
+use super::holder::{RequestPurpose, TokenHolder, unauthorized};
 use super::limited::{Limited, denied, no_token};
 use super::{newcomers, revocation};
 use crate::http::HttpState;
 use crate::http::monitoring::page;
-use crate::http::server::entrance::Next;
+use crate::http::server::entrance::NextLayer;
 use crate::http::server::stale;
 
 /// The clients that a server admits.
 #[derive(Clone)]
-pub(crate) enum Admission {
+pub(crate) enum ClientAdmission {
     /// Every client may do everything.
     Open,
     /// Each request needs a token, or a proof that the client has the secret. Endpoints that are declared as
@@ -52,22 +52,22 @@ enum Permission {
     /// The client may do everything.
     All,
     /// The client may do what its token allows.
-    Token(Arc<Holder>),
+    Token(Arc<TokenHolder>),
 }
 
 /// Passes a request on, or refuses it. The steps for tokens are boxed, so that requests without one stay small.
 pub(crate) async fn admit(
     state: &HttpState,
-    admission: &Admission,
+    admission: &ClientAdmission,
     request: Box<Request>,
-    next: impl Next,
+    next: impl NextLayer,
 ) -> Response {
     let permission = match admission {
-        Admission::Open => Permission::All,
-        Admission::Tokens(_) if is_public(&request) => {
+        ClientAdmission::Open => Permission::All,
+        ClientAdmission::Tokens(_) if is_public(&request) => {
             return newcomers::closing(next.run(request).await);
         }
-        Admission::Tokens(tokens) => {
+        ClientAdmission::Tokens(tokens) => {
             let purpose = purpose(&request);
             match Box::pin(permission(tokens, state, request.headers(), purpose)).await {
                 Ok(permission) => permission,
@@ -94,13 +94,13 @@ fn is_public(request: &Request) -> bool {
     api::routes::all().any(|route| route.admits(request.method(), request.uri().path(), is_browser))
 }
 
-fn purpose(request: &Request) -> Purpose {
+fn purpose(request: &Request) -> RequestPurpose {
     if !request.method().is_safe() {
-        Purpose::Change
+        RequestPurpose::Change
     } else if stale::is_requested_by(request.uri()) {
-        Purpose::StaleRead
+        RequestPurpose::StaleRead
     } else {
-        Purpose::Read
+        RequestPurpose::Read
     }
 }
 
@@ -109,7 +109,7 @@ async fn permission(
     tokens: &Arc<KnownTokens>,
     state: &HttpState,
     headers: &HeaderMap,
-    purpose: Purpose,
+    purpose: RequestPurpose,
 ) -> Result<Permission, Diagnostic> {
     let sent = bearer(headers).ok_or_else(|| unauthorized("the request has no token"))?;
     if tokens.is_proof_of_secret(sent) {
@@ -119,7 +119,7 @@ async fn permission(
         return Err(refusal);
     }
     let holder = state.answer(tokens.holder(sent, purpose)).await??;
-    access::judge(&holder.access, access::Request::Node(NodeRequest::Status)).map_err(denied)?;
+    access::judge(&holder.access, access::AccessRequest::Node(NodeRequest::Status)).map_err(denied)?;
     Ok(Permission::Token(holder))
 }
 
@@ -127,7 +127,7 @@ async fn permission(
 fn record(refusal: &Diagnostic) {
     if refusal.code == Code::Unauthorized {
         let address = newcomers::address().map_or_else(|| "unknown".to_owned(), |address| address.to_string());
-        audit::record(&audit::Event::ClientRefused { address, reason: refusal.message.clone() });
+        audit::record(&audit::AuditEvent::ClientRefused { address, reason: refusal.message.clone() });
     }
 }
 
@@ -143,7 +143,7 @@ pub(crate) fn limited(client: Client) -> Client {
 
 /// Returns an error if the current request may not do this at the node.
 pub(crate) fn allow(request: NodeRequest) -> Result<(), Error> {
-    judged(access::Request::Node(request))
+    judged(access::AccessRequest::Node(request))
 }
 
 /// Returns an error if the current request may not run tasks of this kind. A client may run the tasks that it may
@@ -154,7 +154,7 @@ pub(crate) fn allow_running(kind: &str) -> Result<(), Error> {
 
 /// Returns an error if the role of the current request, or a name in this operation, does not allow it.
 pub(crate) fn allow_write(operation: &Operation) -> Result<(), Error> {
-    judged(access::Request::Write(operation))
+    judged(access::AccessRequest::Write(operation))
 }
 
 /// Returns an error if the current request may not remove the waiting tasks of this kind, or of all its kinds.
@@ -180,7 +180,7 @@ pub(crate) async fn allow_session(client: Client, session: SessionId) -> Result<
     }
 }
 
-fn judged(request: access::Request<'_>) -> Result<(), Error> {
+fn judged(request: access::AccessRequest<'_>) -> Result<(), Error> {
     access::judge(&own()?, request).map(drop).map_err(denied)
 }
 
@@ -245,7 +245,7 @@ pub(crate) fn session_label(label: String) -> String {
     if label.starts_with(&prefix) { label } else { prefix + &label }
 }
 
-fn holder() -> Option<Arc<Holder>> {
+fn holder() -> Option<Arc<TokenHolder>> {
     match PERMISSION.try_with(Permission::clone) {
         Ok(Permission::Token(holder)) => Some(holder),
         Ok(Permission::All) | Err(_) => None,

@@ -20,10 +20,10 @@ use axum::http::{HeaderMap, HeaderName, Uri, Version, header};
 use axum::response::{IntoResponse, Response};
 
 use crate::http::server::auditing;
-use crate::http::server::entrance::Next;
+use crate::http::server::entrance::NextLayer;
 
 /// Passes a request on, or refuses it.
-pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl Next) -> Response {
+pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl NextLayer) -> Response {
     // RFC 9112, section 3.2.
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * A node with a quorum notices the end of a token that is in use within [`FRESH`], even if no client sends anything.
-//! * All requests with one token share a [`Holder`]. So its 10,000 streams cause no more look-ups than one.
+//! * All requests with one token share a [`TokenHolder`]. So its 10,000 streams cause no more look-ups than one.
 //! * A node without a quorum accepts the tokens that it has looked up within the last [`REMEMBERED`], so that requests
 //!   outlast an election.
 //! * It accepts any other token that is valid in its own data, but only for stale reads. The node may have missed the
@@ -29,7 +29,7 @@ use security::{Keyring, Token};
 use tokio_util::sync::CancellationToken;
 
 use super::newcomers;
-use super::refusals::{Known, Refusals};
+use super::refusals::{Refusals, TokenStatus};
 use crate::cluster::node_access::NodeAccess;
 
 /// The tokens, as this node knows them.
@@ -39,7 +39,7 @@ pub(crate) struct KnownTokens {
     /// The valid tokens that this node has looked up, each with the end of [`REMEMBERED`].
     found: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
     /// The holders of the tokens that are in use.
-    holders: Mutex<HashMap<(TokenHash, Source), Weak<Holder>>>,
+    holders: Mutex<HashMap<(TokenHash, TokenSource), Weak<TokenHolder>>>,
     refusals: Refusals,
 }
 
@@ -52,7 +52,7 @@ struct ValidToken {
 
 /// The purpose of a request. It decides whether the node's own data may vouch for the token.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Purpose {
+pub(crate) enum RequestPurpose {
     /// The request needs the cluster.
     Change,
     /// The request reads, and its route may be one that needs no quorum, such as `/metrics`.
@@ -63,7 +63,7 @@ pub(crate) enum Purpose {
 
 /// The source from which a node knows that a token is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum Source {
+enum TokenSource {
     /// A linearizable read, at most [`REMEMBERED`] ago.
     Cluster,
     /// A stale read.
@@ -71,9 +71,9 @@ enum Source {
 }
 
 /// The result of a look-up.
-enum Verdict {
+enum TokenVerdict {
     /// The token counts as valid up to the time `confirmed`.
-    Valid { token: ValidToken, source: Source, confirmed: Instant },
+    Valid { token: ValidToken, source: TokenSource, confirmed: Instant },
     /// The cluster says that the token is not valid.
     Invalid,
     /// The cluster has not answered, with this error, and the token is not valid in the node's own data.
@@ -81,12 +81,12 @@ enum Verdict {
 }
 
 /// A client with a token that was valid when its request began.
-pub(crate) struct Holder {
+pub(crate) struct TokenHolder {
     pub(crate) hash: TokenHash,
     /// The name of the token.
     pub(crate) name: String,
     pub(crate) access: Access,
-    source: Source,
+    source: TokenSource,
     tokens: Arc<KnownTokens>,
     /// The time up to which the token counts as valid without another look-up.
     confirmed: Mutex<Instant>,
@@ -121,35 +121,41 @@ impl KnownTokens {
     pub(crate) async fn holder(
         self: &Arc<Self>,
         sent: &str,
-        purpose: Purpose,
-    ) -> Result<Result<Arc<Holder>, Diagnostic>, Error> {
+        purpose: RequestPurpose,
+    ) -> Result<Result<Arc<TokenHolder>, Diagnostic>, Error> {
         let hash = TokenHash(Token::hash(sent));
         let from = newcomers::address().map(|address| newcomers::network(address.ip()));
         match self.refusals.look_up(&hash, from, Instant::now()) {
-            Known::Invalid => return Ok(Err(unauthorized(INVALID))),
+            TokenStatus::Invalid => return Ok(Err(unauthorized(INVALID))),
             // The limit does not concern clients that this node knows.
-            Known::TooMany if !self.found.lock().contains_key(&hash) => return Ok(Err(too_many())),
-            Known::TooMany | Known::Nothing => {}
+            TokenStatus::TooMany if !self.found.lock().contains_key(&hash) => return Ok(Err(too_many())),
+            TokenStatus::TooMany | TokenStatus::Nothing => {}
         }
         match self.look_up(hash, purpose).await? {
-            Verdict::Valid { token, source, confirmed } => Ok(Ok(self.share(hash, token, source, confirmed))),
-            Verdict::Invalid => {
+            TokenVerdict::Valid { token, source, confirmed } => Ok(Ok(self.share(hash, token, source, confirmed))),
+            TokenVerdict::Invalid => {
                 self.refusals.add(hash, from, Instant::now());
                 Ok(Err(unauthorized(INVALID)))
             }
-            Verdict::Absent(_) => Ok(Err(absent())),
+            TokenVerdict::Absent(_) => Ok(Err(absent())),
         }
     }
 
     /// Returns the holder that the other requests with this token and source have, or a new one.
-    fn share(self: &Arc<Self>, hash: TokenHash, token: ValidToken, source: Source, confirmed: Instant) -> Arc<Holder> {
+    fn share(
+        self: &Arc<Self>,
+        hash: TokenHash,
+        token: ValidToken,
+        source: TokenSource,
+        confirmed: Instant,
+    ) -> Arc<TokenHolder> {
         let mut holders = self.holders.lock();
         let shared = holders.get(&(hash, source)).and_then(Weak::upgrade);
         if let Some(holder) = shared.filter(|holder| holder.end().is_none()) {
             holder.note_confirmed(confirmed);
             return holder;
         }
-        let holder = Arc::new(Holder {
+        let holder = Arc::new(TokenHolder {
             hash,
             name: token.name,
             access: token.access,
@@ -167,9 +173,9 @@ impl KnownTokens {
     }
 
     /// Asks the cluster about the token with this hash, and the node's own data if the cluster does not answer.
-    async fn look_up(&self, hash: TokenHash, purpose: Purpose) -> Result<Verdict, Error> {
+    async fn look_up(&self, hash: TokenHash, purpose: RequestPurpose) -> Result<TokenVerdict, Error> {
         let begun = Instant::now();
-        let skips_cluster = purpose == Purpose::StaleRead && !self.has_master().await;
+        let skips_cluster = purpose == RequestPurpose::StaleRead && !self.has_master().await;
         let error = if skips_cluster {
             Error::NoQuorum { maybe_applied: false, waited: TIMEOUT, master: None }
         } else {
@@ -180,20 +186,20 @@ impl KnownTokens {
         };
         let begun = Instant::now();
         let local = match self.ask(self.node.client().stale(), hash).await {
-            Ok(Some((token, _))) => Some(Verdict::Valid { token, source: Source::OwnData, confirmed: begun }),
+            Ok(Some((token, _))) => Some(TokenVerdict::Valid { token, source: TokenSource::OwnData, confirmed: begun }),
             // The quorum has returned during this look-up, so the cluster can tell whether the token has ended.
             Ok(None) if skips_cluster && self.has_master().await => {
                 return Ok(self.remember(hash, self.ask(self.node.client(), hash).await?, begun));
             }
-            Ok(None) => return Ok(Verdict::Absent(error)),
+            Ok(None) => return Ok(TokenVerdict::Absent(error)),
             // A node without the log may reach no node that has it.
             Err(_) => None,
         };
         let remembered = self.remembered(hash);
         let verdict = match purpose {
-            Purpose::Change => remembered,
-            Purpose::Read => remembered.or(local),
-            Purpose::StaleRead => local.or(remembered),
+            RequestPurpose::Change => remembered,
+            RequestPurpose::Read => remembered.or(local),
+            RequestPurpose::StaleRead => local.or(remembered),
         };
         verdict.ok_or(error)
     }
@@ -203,25 +209,25 @@ impl KnownTokens {
     }
 
     /// Records the answer of the cluster to a question that was asked at the time `begun`.
-    fn remember(&self, hash: TokenHash, answer: Option<(ValidToken, Duration)>, begun: Instant) -> Verdict {
+    fn remember(&self, hash: TokenHash, answer: Option<(ValidToken, Duration)>, begun: Instant) -> TokenVerdict {
         let mut found = self.found.lock();
         let Some((token, left)) = answer else {
             found.remove(&hash);
-            return Verdict::Invalid;
+            return TokenVerdict::Invalid;
         };
         if found.len() >= MAX_TOKENS && !found.contains_key(&hash) {
             found.clear();
         }
         found.insert(hash, (token.clone(), begun + left.min(REMEMBERED)));
-        Verdict::Valid { token, source: Source::Cluster, confirmed: begun }
+        TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: begun }
     }
 
     /// Returns the last answer of the cluster, if that still counts.
-    fn remembered(&self, hash: TokenHash) -> Option<Verdict> {
+    fn remembered(&self, hash: TokenHash) -> Option<TokenVerdict> {
         let now = Instant::now();
         let (token, until) = self.found.lock().get(&hash).filter(|(_, until)| *until > now)?.clone();
         // Another look-up would probably fail, too, and delay each part of an answer by its time limit.
-        Some(Verdict::Valid { token, source: Source::Cluster, confirmed: (now + FRESH).min(until) })
+        Some(TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: (now + FRESH).min(until) })
     }
 
     /// Reads a valid token through this client. Also returns the time for which it is still valid.
@@ -239,7 +245,7 @@ impl KnownTokens {
     }
 }
 
-impl Holder {
+impl TokenHolder {
     /// Returns an error if the token has ended before this call.
     pub(crate) async fn confirm_now(&self) -> Result<(), Error> {
         self.confirm_within(Duration::ZERO).await
@@ -262,8 +268,8 @@ impl Holder {
     /// Returns an error if only the node's own data vouches for the token. Anything but a stale read needs more.
     pub(crate) async fn confirm_by_cluster(&self) -> Result<(), Error> {
         match self.source {
-            Source::Cluster => Ok(()),
-            Source::OwnData => Box::pin(self.valid_until(Purpose::Change)).await.map(drop),
+            TokenSource::Cluster => Ok(()),
+            TokenSource::OwnData => Box::pin(self.valid_until(RequestPurpose::Change)).await.map(drop),
         }
     }
 
@@ -280,8 +286,8 @@ impl Holder {
 
     async fn look_up(&self) {
         let purpose = match self.source {
-            Source::Cluster => Purpose::Change,
-            Source::OwnData => Purpose::StaleRead,
+            TokenSource::Cluster => RequestPurpose::Change,
+            TokenSource::OwnData => RequestPurpose::StaleRead,
         };
         match self.valid_until(purpose).await {
             Ok(confirmed) => self.note_confirmed(confirmed),
@@ -293,11 +299,11 @@ impl Holder {
     }
 
     /// Looks the token up, and returns the time up to which it counts as valid.
-    async fn valid_until(&self, purpose: Purpose) -> Result<Instant, Error> {
+    async fn valid_until(&self, purpose: RequestPurpose) -> Result<Instant, Error> {
         match self.tokens.look_up(self.hash, purpose).await? {
-            Verdict::Valid { confirmed, .. } => Ok(confirmed),
-            Verdict::Invalid => Err(Error::Denied(INVALID.to_owned())),
-            Verdict::Absent(error) => Err(error),
+            TokenVerdict::Valid { confirmed, .. } => Ok(confirmed),
+            TokenVerdict::Invalid => Err(Error::Denied(INVALID.to_owned())),
+            TokenVerdict::Absent(error) => Err(error),
         }
     }
 
@@ -308,7 +314,7 @@ impl Holder {
 }
 
 /// Confirms a token until it has ended or is no longer in use.
-async fn watch(holder: Weak<Holder>) {
+async fn watch(holder: Weak<TokenHolder>) {
     loop {
         tokio::time::sleep(FRESH / 2).await;
         let Some(holder) = holder.upgrade() else { return };

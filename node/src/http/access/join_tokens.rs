@@ -52,7 +52,7 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJ
     let wanted = NewJoinToken { hash, ttl };
     <()>::try_from(state.answer(client.write(Operation::CreateJoinToken(wanted))).await?).map_err(Error::from)?;
     let by = admission::client_name();
-    audit::record(&audit::Event::TokenCreated { role: role.clone(), valid_for_s: ttl_ms / 1000, by });
+    audit::record(&audit::AuditEvent::TokenCreated { role: role.clone(), valid_for_s: ttl_ms / 1000, by });
     let cluster = state.node.identity().cluster.clone();
     Ok(JoinToken { schema: Schema, token: token.to_text().to_string(), cluster, role, ttl_ms })
 }

@@ -8,9 +8,9 @@ use actors::KeptSession;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use protocol::access::{
-    Forbidden, Reading, Request, Unnamed, depends_on_job, judge, judge_job, judge_schedule, started_schedule,
+    AccessRequest, CheckedRead, Forbidden, Unnamed, depends_on_job, judge, judge_job, judge_schedule, started_schedule,
 };
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{
     Answer, JobAction, JobQuery, JobRef, JobView, OpenSession, Operation, Query, RightOperation, ScheduleDetails,
 };
@@ -21,18 +21,18 @@ use sdk::error::Error;
 use sdk::handler::outputs::{StoredAnswer, StoredQuestion};
 use sdk::tasks::{details, history};
 
-use super::holder::Holder;
+use super::holder::TokenHolder;
 
 /// A backend that passes only allowed requests to the cluster.
 pub(crate) struct Limited {
     /// The client without limits.
     client: Client,
     /// `None` if the request needed no token. It may then do nothing.
-    holder: Option<Arc<Holder>>,
+    holder: Option<Arc<TokenHolder>>,
 }
 
 impl Limited {
-    pub(crate) fn new(client: Client, holder: Option<Arc<Holder>>) -> Self {
+    pub(crate) fn new(client: Client, holder: Option<Arc<TokenHolder>>) -> Self {
         Self { client, holder }
     }
 
@@ -62,7 +62,7 @@ impl Limited {
         let awaits_grant = matches!(query, Query::AwaitClaim { .. });
         // The answer shows a missing task as such. If the task is recorded meanwhile, the answer is filtered.
         let may_be_missing = matches!(query, Query::Details(..) | Query::Describe { .. });
-        let (mut reading, unnamed) = Reading::begin(&holder.access, query).map_err(denied)?;
+        let (mut reading, unnamed) = CheckedRead::begin(&holder.access, query).map_err(denied)?;
         for object in unnamed {
             match self.check_with(object, consistency, timeout).await {
                 Err(Error::NotFound) if may_be_missing => {}
@@ -70,7 +70,7 @@ impl Limited {
             }
         }
         let answer = loop {
-            let work = Work::Read(reading.query().clone(), consistency);
+            let work = CallWork::Read(reading.query().clone(), consistency);
             let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
             if let Some(answer) = reading.take(answer) {
                 break answer;
@@ -84,13 +84,13 @@ impl Limited {
     }
 
     /// Executes any work but a read.
-    async fn change(&self, mut work: Work, timeout: Duration) -> Result<Answer, Error> {
+    async fn change(&self, mut work: CallWork, timeout: Duration) -> Result<Answer, Error> {
         // A request that ends with its token withdraws its waiting claim.
-        let is_release = matches!(work, Work::Write(Operation::Right(RightOperation::Release { .. })));
+        let is_release = matches!(work, CallWork::Write(Operation::Right(RightOperation::Release { .. })));
         let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
         holder.confirm_by_cluster().await?;
-        let mut unnamed = judge(&holder.access, Request::from(&work)).map_err(denied)?;
-        if let Work::Write(Operation::Erase(tasks)) = &mut work
+        let mut unnamed = judge(&holder.access, AccessRequest::from(&work)).map_err(denied)?;
+        if let CallWork::Write(Operation::Erase(tasks)) = &mut work
             && !unnamed.is_empty()
         {
             *tasks = Box::pin(self.erasable(tasks, timeout)).await?;
@@ -100,7 +100,7 @@ impl Limited {
             match (self.check(object, timeout).await, &mut work) {
                 (
                     Err(Error::NotFound),
-                    Work::Write(
+                    CallWork::Write(
                         Operation::ForgetTasks(tasks)
                         | Operation::Acknowledge(tasks)
                         | Operation::RemoveArchived(tasks),
@@ -111,18 +111,18 @@ impl Limited {
                 (checked, _) => checked?,
             }
         }
-        if let Work::Write(operation) = &work
+        if let CallWork::Write(operation) = &work
             && let Some(name) = started_schedule(operation).filter(|_| !holder.access.prefix.is_empty())
         {
             self.check_schedule(name, timeout).await?;
         }
-        if let Work::Write(Operation::Job(job, action)) = &mut work
+        if let CallWork::Write(Operation::Job(job, action)) = &mut work
             && depends_on_job(&holder.access, action)
         {
             // The id keeps the request from a later job with this name.
             job.id = Some(Box::pin(self.check_job(job.clone(), action, timeout)).await?);
         }
-        if let Work::Write(operation) = &mut work
+        if let CallWork::Write(operation) = &mut work
             && operation.needs_submitter()
             && Box::pin(crate::compat::has_submitters(&self.client.clone().timeout(timeout))).await?
         {
@@ -161,20 +161,20 @@ impl Limited {
         Ok(found.id)
     }
 
-    fn holder(&self) -> Result<&Holder, Error> {
+    fn holder(&self) -> Result<&TokenHolder, Error> {
         self.holder.as_deref().ok_or_else(no_token)
     }
 
-    fn valid_holder(&self) -> Result<&Holder, Error> {
+    fn valid_holder(&self) -> Result<&TokenHolder, Error> {
         let holder = self.holder()?;
         holder.end().map_or(Ok(holder), Err)
     }
 }
 
 impl Backend for Limited {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         match work {
-            Work::Read(query, consistency) => self.read(query, consistency, timeout).boxed(),
+            CallWork::Read(query, consistency) => self.read(query, consistency, timeout).boxed(),
             work => self.change(work, timeout).boxed(),
         }
     }
@@ -183,7 +183,7 @@ impl Backend for Limited {
         async move {
             let holder = self.valid_holder()?;
             holder.confirm_by_cluster().await?;
-            for object in judge(&holder.access, Request::Open(&opening)).map_err(denied)? {
+            for object in judge(&holder.access, AccessRequest::Open(&opening)).map_err(denied)? {
                 self.check(object, timeout).await?;
             }
             self.client.backend().keep(opening, timeout).await

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {
     /// The connection of the request that the current task answers.
-    static CURRENT: Arc<Connection>;
+    static CURRENT: Arc<ClientConnection>;
 }
 
 /// The number of newcomers from each network.
@@ -31,23 +31,23 @@ tokio::task_local! {
 pub(crate) struct Newcomers(Arc<Mutex<HashMap<IpAddr, usize>>>);
 
 /// A connection to a client. It begins as a newcomer.
-pub(crate) struct Connection {
+pub(crate) struct ClientConnection {
     from: SocketAddr,
     /// Cancelled when the head of the first request has arrived.
     has_asked: CancellationToken,
     /// The place among the newcomers, until the client shows a valid token.
-    place: Mutex<Option<Place>>,
+    place: Mutex<Option<NewcomerPermit>>,
 }
 
 /// The place of one newcomer. It becomes free when this is dropped.
-struct Place {
+struct NewcomerPermit {
     newcomers: Newcomers,
     network: IpAddr,
 }
 
 impl Newcomers {
     /// Adds a newcomer. Also returns the number of newcomers from its address, including this one.
-    pub(crate) fn add(&self, from: SocketAddr) -> (Connection, usize) {
+    pub(crate) fn add(&self, from: SocketAddr) -> (ClientConnection, usize) {
         let network = network(from.ip());
         let count = {
             let mut counts = self.0.lock();
@@ -55,12 +55,12 @@ impl Newcomers {
             *count += 1;
             *count
         };
-        let place = Mutex::new(Some(Place { newcomers: self.clone(), network }));
-        (Connection { from, has_asked: CancellationToken::new(), place }, count)
+        let place = Mutex::new(Some(NewcomerPermit { newcomers: self.clone(), network }));
+        (ClientConnection { from, has_asked: CancellationToken::new(), place }, count)
     }
 }
 
-impl Drop for Place {
+impl Drop for NewcomerPermit {
     fn drop(&mut self) {
         if let Entry::Occupied(mut count) = self.newcomers.0.lock().entry(self.network) {
             *count.get_mut() -= 1;
@@ -71,7 +71,7 @@ impl Drop for Place {
     }
 }
 
-impl Connection {
+impl ClientConnection {
     /// Runs the future that serves this connection. Drops it if the first request does not arrive within this time.
     pub(crate) async fn serve(self, first: Duration, serving: impl Future<Output = ()>) {
         let connection = Arc::new(self);

@@ -23,10 +23,15 @@ use protocol::sorting::OrderBy as _;
 use super::{guard, newcomers};
 use crate::cluster::node_access::{NodeAccess, Presence};
 use crate::http::HttpState;
-use crate::http::server::entrance::Next;
+use crate::http::server::entrance::NextLayer;
 
 /// Answers the question of a browser if a page may send a request, and marks answers for the pages of other nodes.
-pub(crate) async fn share(state: &HttpState, is_guarded: bool, request: Box<Request>, next: impl Next) -> Response {
+pub(crate) async fn share(
+    state: &HttpState,
+    is_guarded: bool,
+    request: Box<Request>,
+    next: impl NextLayer,
+) -> Response {
     let origin = request.headers().get(header::ORIGIN).cloned();
     let is_node = |origin: &HeaderValue| {
         let nodes: Vec<SocketAddr> = addresses(&*state.node, request.headers()).collect();

@@ -21,20 +21,20 @@ use api::{address, parse};
 use nix::ifaddrs::getifaddrs;
 use security::{HttpsServer, Keyring};
 
-use super::admission::{Admission, KnownTokens};
-use crate::cluster::node_access::{Identity, NodeAccess};
+use super::admission::{ClientAdmission, KnownTokens};
+use crate::cluster::node_access::{NodeAccess, NodeIdentity};
 use crate::http::HttpState;
 
 /// Settings of a node's HTTP server.
 #[derive(Debug)]
-pub(crate) struct Settings {
+pub(crate) struct HttpSettings {
     /// The bound listener.
     pub(crate) listener: TcpListener,
     /// The path of the Unix socket, if the operator has chosen one.
     pub(crate) socket: Option<PathBuf>,
     /// The path of the Unix socket that a protected node has otherwise: see [`default_socket`].
     pub(crate) default_socket: PathBuf,
-    pub(crate) hosts: Hosts,
+    pub(crate) hosts: HostNames,
     /// True if the server uses HTTPS on loopback, too.
     pub(crate) is_https: bool,
     /// True if clients need a token on loopback, too.
@@ -45,7 +45,7 @@ pub(crate) struct Settings {
 
 /// The hosts in the settings of a node. Its certificate is valid for them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Hosts {
+pub(crate) struct HostNames {
     /// Addresses with ports.
     pub(crate) addresses: Vec<String>,
     /// Names and IP addresses that are only for the certificate.
@@ -55,15 +55,15 @@ pub(crate) struct Hosts {
 /// The protection of a listener.
 pub(crate) struct Protection {
     pub(crate) https: Option<Arc<HttpsServer>>,
-    pub(crate) admission: Admission,
+    pub(crate) admission: ClientAdmission,
     /// True if only requests for a loopback host are answered.
     pub(crate) is_guarded: bool,
 }
 
-impl Settings {
+impl HttpSettings {
     /// Returns settings without additions.
     pub(crate) fn new(listener: TcpListener) -> Self {
-        let (socket, default_socket, hosts) = (None, default_socket(None), Hosts::default());
+        let (socket, default_socket, hosts) = (None, default_socket(None), HostNames::default());
         Self { listener, socket, default_socket, hosts, is_https: false, needs_token: false, is_insecure: false }
     }
 
@@ -109,9 +109,9 @@ impl Settings {
         };
         let needs_token = !is_open || self.needs_token;
         let admission = if needs_token {
-            Admission::Tokens(Arc::new(KnownTokens::new(node.clone(), keyring)))
+            ClientAdmission::Tokens(Arc::new(KnownTokens::new(node.clone(), keyring)))
         } else {
-            Admission::Open
+            ClientAdmission::Open
         };
         // A web page has no token, so its requests are refused in any case.
         Ok(Protection { https, admission, is_guarded: !needs_token && !self.is_insecure })
@@ -174,7 +174,11 @@ pub(crate) fn no_certificate() -> Diagnostic {
 }
 
 /// Returns the host names and IP addresses at which clients may reach the node.
-pub(crate) fn names(identity: &Identity, listen: IpAddr, Hosts { addresses, further }: &Hosts) -> Vec<String> {
+pub(crate) fn names(
+    identity: &NodeIdentity,
+    listen: IpAddr,
+    HostNames { addresses, further }: &HostNames,
+) -> Vec<String> {
     // The addresses include the join list, which contains the name of this node if it has one. The names of the other
     // nodes do no harm: each of them could issue this certificate, too.
     let mut names: BTreeSet<String> = addresses.iter().map(|address| address::host(address).to_owned()).collect();
@@ -226,7 +230,7 @@ mod tests {
 
     #[test]
     fn the_certificate_has_all_names_of_the_node() {
-        let identity = Identity {
+        let identity = NodeIdentity {
             node: protocol::NodeId(1),
             incarnation: protocol::Incarnation(1),
             cluster: "photos".into(),
@@ -239,7 +243,7 @@ mod tests {
             is_observer: false,
         };
         let addresses = ["n1.example:7400", "[2001:db8::7]:7400", "0.0.0.0:7480"].map(str::to_owned);
-        let hosts = Hosts { addresses: addresses.into(), further: vec!["tenure.prod.svc".into()] };
+        let hosts = HostNames { addresses: addresses.into(), further: vec!["tenure.prod.svc".into()] };
         let names = names(&identity, "0.0.0.0".parse().unwrap(), &hosts);
         for name in ["n1.example", "tenure.prod.svc", "2001:db8::7", "10.0.0.1", "192.0.2.1", "localhost", "127.0.0.1"]
         {
@@ -257,11 +261,11 @@ mod tests {
 
     #[test]
     fn commands_reach_a_protected_node_at_a_socket_and_an_open_one_at_its_port() {
-        let open = || Settings::new(TcpListener::bind("127.0.0.1:0").unwrap());
-        let has_socket = |settings: Settings| settings.reached_at().unwrap().to_str().unwrap().starts_with(UNIX);
+        let open = || HttpSettings::new(TcpListener::bind("127.0.0.1:0").unwrap());
+        let has_socket = |settings: HttpSettings| settings.reached_at().unwrap().to_str().unwrap().starts_with(UNIX);
         assert!(!has_socket(open()));
-        assert!(has_socket(Settings { is_https: true, ..open() }));
-        assert!(has_socket(Settings { needs_token: true, ..open() }));
+        assert!(has_socket(HttpSettings { is_https: true, ..open() }));
+        assert!(has_socket(HttpSettings { needs_token: true, ..open() }));
     }
 
     #[test]

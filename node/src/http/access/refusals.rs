@@ -17,10 +17,10 @@ use protocol::state::TokenHash;
 
 /// The tokens that a node has refused lately.
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<Recent>);
+pub(crate) struct Refusals(Mutex<RecentRefusals>);
 
 #[derive(Default)]
-struct Recent {
+struct RecentRefusals {
     /// The refused tokens, each with the end of [`REMEMBERED`].
     tokens: HashMap<TokenHash, Instant>,
     /// The beginning of the present second.
@@ -32,7 +32,7 @@ struct Recent {
 
 /// The answer to a token, as far as the node knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Known {
+pub(crate) enum TokenStatus {
     /// The cluster must be asked.
     Nothing,
     /// The token is not valid.
@@ -43,15 +43,15 @@ pub(crate) enum Known {
 
 impl Refusals {
     /// Returns the answer to a token that a client from this network sends.
-    pub(crate) fn look_up(&self, token: &TokenHash, from: Option<IpAddr>, now: Instant) -> Known {
+    pub(crate) fn look_up(&self, token: &TokenHash, from: Option<IpAddr>, now: Instant) -> TokenStatus {
         let mut recent = self.0.lock();
         if recent.tokens.get(token).is_some_and(|until| now < *until) {
-            return Known::Invalid;
+            return TokenStatus::Invalid;
         }
         recent.begin_second(now);
         let here = recent.counts.get(&from).copied().unwrap_or(0);
         let is_full = here >= REFUSALS_PER_NETWORK || recent.counts.values().sum::<usize>() >= REFUSALS_MAX;
-        if is_full { Known::TooMany } else { Known::Nothing }
+        if is_full { TokenStatus::TooMany } else { TokenStatus::Nothing }
     }
 
     /// Remembers that the cluster does not know a token.
@@ -69,7 +69,7 @@ impl Refusals {
     }
 }
 
-impl Recent {
+impl RecentRefusals {
     fn begin_second(&mut self, now: Instant) {
         if self.since.is_none_or(|since| now.saturating_duration_since(since) >= SECOND) {
             self.since = Some(now);
@@ -109,11 +109,11 @@ mod tests {
     #[test]
     fn a_refused_token_is_remembered_for_a_minute() {
         let (refusals, now) = (Refusals::default(), Instant::now());
-        assert_eq!(refusals.look_up(&token(1), None, now), Known::Nothing);
+        assert_eq!(refusals.look_up(&token(1), None, now), TokenStatus::Nothing);
         refusals.add(token(1), None, now);
-        assert_eq!(refusals.look_up(&token(1), network(1), now), Known::Invalid);
-        assert_eq!(refusals.look_up(&token(2), network(1), now), Known::Nothing);
-        assert_eq!(refusals.look_up(&token(1), network(1), now + REMEMBERED), Known::Nothing);
+        assert_eq!(refusals.look_up(&token(1), network(1), now), TokenStatus::Invalid);
+        assert_eq!(refusals.look_up(&token(2), network(1), now), TokenStatus::Nothing);
+        assert_eq!(refusals.look_up(&token(1), network(1), now + REMEMBERED), TokenStatus::Nothing);
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod tests {
         let refuse = |from: usize| {
             let allowed = (0_usize..).take_while(|number| {
                 let token = token(from * 1000 + number);
-                let is_allowed = refusals.look_up(&token, network(from), now) == Known::Nothing;
+                let is_allowed = refusals.look_up(&token, network(from), now) == TokenStatus::Nothing;
                 if is_allowed {
                     refusals.add(token, network(from), now);
                 }
@@ -132,8 +132,8 @@ mod tests {
         };
         assert_eq!(refuse(0), REFUSALS_PER_NETWORK);
         assert_eq!((1..50).map(refuse).sum::<usize>(), REFUSALS_MAX - REFUSALS_PER_NETWORK);
-        assert_eq!(refusals.look_up(&token(7_000_000), network(99), now), Known::TooMany);
-        assert_eq!(refusals.look_up(&token(7_000_000), network(0), now + SECOND), Known::Nothing);
+        assert_eq!(refusals.look_up(&token(7_000_000), network(99), now), TokenStatus::TooMany);
+        assert_eq!(refusals.look_up(&token(7_000_000), network(0), now + SECOND), TokenStatus::Nothing);
     }
 
     #[test]

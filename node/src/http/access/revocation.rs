@@ -19,11 +19,11 @@ use axum::response::{IntoResponse as _, Response};
 use futures_util::{StreamExt as _, stream};
 use sdk::error::Error;
 
-use super::holder::{Holder, unauthorized};
+use super::holder::{TokenHolder, unauthorized};
 
 /// Returns the answer of a handler, as far as the token is valid.
 pub(crate) async fn while_valid(
-    holder: Arc<Holder>,
+    holder: Arc<TokenHolder>,
     is_read: bool,
     handler: impl Future<Output = Response>,
 ) -> Response {
@@ -48,23 +48,23 @@ pub(crate) async fn while_valid(
 }
 
 /// Returns an answer whose stream ends with the token.
-fn ending_with(holder: Arc<Holder>, response: Response) -> Response {
+fn ending_with(holder: Arc<TokenHolder>, response: Response) -> Response {
     let has_events = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
     response.map(|body| {
-        let sending = Sending { holder, parts: body.into_data_stream(), has_events };
+        let sending = RevocableStream { holder, parts: body.into_data_stream(), has_events };
         Body::from_stream(stream::unfold(Some(sending), |sending| async move { sending?.step().await }))
     })
 }
 
 /// A stream that is being sent.
-struct Sending {
-    holder: Arc<Holder>,
+struct RevocableStream {
+    holder: Arc<TokenHolder>,
     parts: BodyDataStream,
     /// True if the parts are server-sent events.
     has_events: bool,
 }
 
-impl Sending {
+impl RevocableStream {
     /// Returns the next part, and the rest of the stream unless the token has ended.
     async fn step(mut self) -> Option<(Result<Bytes, axum::Error>, Option<Self>)> {
         let part = tokio::select! {

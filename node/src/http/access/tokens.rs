@@ -16,7 +16,7 @@ use super::admission;
 use crate::http::HttpState;
 use crate::http::server::body;
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(tokens::LIST, list);
@@ -25,7 +25,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(tokens::OWN_ACCESS, own);
 }
 
-async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<NewToken>) -> Answer<Reply<CreatedToken>> {
+async fn create(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<NewToken>,
+) -> Answer<CustomResponse<CreatedToken>> {
     let NewToken { name, role, prefix, ttl_ms } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid token: {error}"))
             .hint(r#"send {"name": "grafana", "role": "observer"}"#)
@@ -36,7 +41,7 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<NewToke
     let creating = client.create_token_by(admission::client_name(), name.clone(), Access { role, prefix }, ttl);
     let token = state.answer(creating).await?;
     let created = CreatedToken { schema: Schema, name, token: token.as_str().to_owned() };
-    Ok(Reply::new(created).status(StatusCode::CREATED))
+    Ok(CustomResponse::new(created).status(StatusCode::CREATED))
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Tokens> {

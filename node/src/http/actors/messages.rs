@@ -25,7 +25,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::idempotency_key;
 use crate::http::server::input::parsed;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(messages::CALL, call);
@@ -49,9 +49,9 @@ async fn send(
     headers: HeaderMap,
     path: (Name, Name),
     body: Body<NewMessage>,
-) -> Answer<Reply<SentMessage>> {
+) -> Answer<CustomResponse<SentMessage>> {
     let id = state.answer(prepare(&state, &headers, path, body, ActorKind::send).await?).await?;
-    Ok(Reply::new(SentMessage { schema: Schema, id: id.to_string() }).status(StatusCode::ACCEPTED))
+    Ok(CustomResponse::new(SentMessage { schema: Schema, id: id.to_string() }).status(StatusCode::ACCEPTED))
 }
 
 /// Checks a request, and returns its message with the rest of its time.

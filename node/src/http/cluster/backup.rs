@@ -32,7 +32,7 @@ use super::status::not_running;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::routes::{Answer, Routes};
-use crate::http::server::streams::Place;
+use crate::http::server::streams::StreamPermit;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::BACKUP, save);
@@ -52,12 +52,13 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         meta,
         contents,
     };
-    audit::record(&audit::Event::BackupStarted { by: admission::client_name() });
+    audit::record(&audit::AuditEvent::BackupStarted { by: admission::client_name() });
     let (encoder, first) = Encoder::begin(version, description);
     let stopping = state.stopping.clone();
     let (next_chunk, files, pause, last_sent) = (Some(0), BackupCursor::new(bundles), Duration::ZERO, Instant::now());
-    let sending = Sending { client, stopping, of: id, next_chunk, files, pause, last_sent, encoder, _place: place };
-    let rest = stream::try_unfold(Some(sending), |sending: Option<Sending>| async move {
+    let sending =
+        BackupStream { client, stopping, of: id, next_chunk, files, pause, last_sent, encoder, _place: place };
+    let rest = stream::try_unfold(Some(sending), |sending: Option<BackupStream>| async move {
         match sending {
             Some(sending) => sending.step().await,
             None => Ok(None),
@@ -78,7 +79,7 @@ async fn count_bundles(client: &Client) -> Result<u64, Error> {
 }
 
 /// A backup that is being sent.
-struct Sending {
+struct BackupStream {
     client: Client,
     /// Cancelled when this node stops.
     stopping: CancellationToken,
@@ -92,10 +93,10 @@ struct Sending {
     last_sent: Instant,
     encoder: Encoder,
     /// The permit for a long answer.
-    _place: Place,
+    _place: StreamPermit,
 }
 
-impl Sending {
+impl BackupStream {
     /// Returns the next part of the file, and the rest of the backup unless this was the last part.
     async fn step(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
         let (stopping, was_left_waiting) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);

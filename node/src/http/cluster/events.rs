@@ -24,7 +24,7 @@ use sdk::tasks::schedules::unix_time;
 use crate::cluster::node_access::{Member, name_of};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 use crate::http::server::streams::named;
 use crate::http::tasks::task::WAIT_MAX;
 
@@ -32,7 +32,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(LIST, list);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: EventsQuery) -> Answer<Reply<ClusterEvents>> {
+async fn list(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    query: EventsQuery,
+) -> Answer<CustomResponse<ClusterEvents>> {
     let after = begin(&query, &headers)?;
     let prefix = query.prefix.unwrap_or_else(admission::name_prefix);
     let client = state.client(&headers);
@@ -43,13 +48,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: EventsQuery) 
             page = state.answer(client.events_of(&prefix, after, wait)) => page?,
             () = state.stopping.cancelled() => EventPage { next: after, ..EventPage::default() },
         };
-        return Ok(Reply::new(document(&page, &state.node.members())));
+        return Ok(CustomResponse::new(document(&page, &state.node.members())));
     }
     let place = state.streams.take()?;
     // A request that is not allowed gets an error instead of a stream.
     let first = state.answer(client.events_of(&prefix, after, Duration::ZERO)).await?;
-    let teller = Teller { state, client, prefix, after, gap: None, first: Some(first), has_failed: false };
-    Ok(Reply::other(place.respond(stream::unfold(teller, Teller::next).flat_map(stream::iter))))
+    let teller = ClusterEventStream { state, client, prefix, after, gap: None, first: Some(first), has_failed: false };
+    Ok(CustomResponse::other(place.respond(stream::unfold(teller, ClusterEventStream::next).flat_map(stream::iter))))
 }
 
 /// Returns the event after which to begin. A browser that reconnects sends it in a header, together with its first
@@ -62,7 +67,7 @@ fn begin(query: &EventsQuery, headers: &HeaderMap) -> Result<EventId, Diagnostic
 }
 
 /// A stream of events.
-struct Teller {
+struct ClusterEventStream {
     state: HttpState,
     client: Client,
     prefix: String,
@@ -74,7 +79,7 @@ struct Teller {
     has_failed: bool,
 }
 
-impl Teller {
+impl ClusterEventStream {
     /// Returns the next events for the client. The stream ends after an error that a retry cannot solve.
     async fn next(mut self) -> Option<(Vec<Event>, Self)> {
         if self.has_failed {

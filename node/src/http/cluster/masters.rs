@@ -23,14 +23,14 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 /// The newest masters, oldest first.
-pub(crate) struct Record {
+pub(crate) struct MasterHistory {
     begin: Instant,
-    terms: Mutex<VecDeque<Term>>,
+    terms: Mutex<VecDeque<MasterTerm>>,
 }
 
 /// The time during which one master worked without an interruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Term {
+struct MasterTerm {
     master: NodeId,
     epoch: Epoch,
     begin: Instant,
@@ -43,7 +43,7 @@ async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Masters>
     admission::allow(NodeRequest::Status)?;
     let (now, members) = (Instant::now(), state.node.members());
     let ago = |at: Instant| millis(now.saturating_duration_since(at));
-    let past = |term: &Term| PastMaster {
+    let past = |term: &MasterTerm| PastMaster {
         master: term.master.to_string(),
         master_label: name_of(&members, term.master),
         epoch: term.epoch.0,
@@ -71,13 +71,13 @@ pub(crate) async fn watch(state: HttpState) {
     }
 }
 
-impl Default for Record {
+impl Default for MasterHistory {
     fn default() -> Self {
         Self { begin: Instant::now(), terms: Mutex::default() }
     }
 }
 
-impl Record {
+impl MasterHistory {
     /// Returns the time for which this node has seen the present master at work. Zero if it knows none.
     pub(crate) fn steady_for(&self) -> Duration {
         self.terms.lock().back().filter(|last| !last.has_ended).map_or(Duration::ZERO, |last| last.begin.elapsed())
@@ -104,7 +104,7 @@ impl Record {
             if terms.len() >= TERMS_MAX {
                 terms.pop_front();
             }
-            terms.push_back(Term { master, epoch, begin: now, seen: now, has_ended: false });
+            terms.push_back(MasterTerm { master, epoch, begin: now, seen: now, has_ended: false });
         }
     }
 }
@@ -121,13 +121,13 @@ mod tests {
 
     #[test]
     fn a_gap_begins_when_the_master_was_last_seen() {
-        let record = Record::default();
+        let record = MasterHistory::default();
         let at = |seconds| record.begin + Duration::from_secs(seconds);
         let (first, second) = ((NodeId(1), Epoch(1)), (NodeId(2), Epoch(2)));
         for (seconds, master) in [(0, Some(first)), (5, Some(first)), (6, None), (7, None), (8, Some(second))] {
             record.note(at(seconds), master);
         }
-        let times = |term: &Term| (term.begin, term.seen, term.has_ended);
+        let times = |term: &MasterTerm| (term.begin, term.seen, term.has_ended);
         let terms: Vec<_> = record.terms.lock().iter().map(times).collect();
         assert_eq!(terms, [(at(0), at(5), true), (at(8), at(8), false)]);
 
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn old_terms_are_forgotten() {
-        let record = Record::default();
+        let record = MasterHistory::default();
         for epoch in 0..=TERMS_MAX as u64 {
             record.note(record.begin, Some((NodeId(1), Epoch(epoch))));
         }

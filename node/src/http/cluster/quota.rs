@@ -35,7 +35,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Qu
 async fn set(state: HttpState, headers: HeaderMap, (): (), body: Body<NewQuota>) -> Answer<Quota> {
     let bytes = size_in(body)?;
     state.answer(state.client(&headers).set_quota(bytes)).await?;
-    audit::record(&audit::Event::QuotaSet { prefix: None, bytes: Some(bytes), by: admission::client_name() });
+    audit::record(&audit::AuditEvent::QuotaSet { prefix: None, bytes: Some(bytes), by: admission::client_name() });
     show(state, headers, (), ()).await.map_err(|why| why.maybe_applied(true))
 }
 
@@ -49,7 +49,7 @@ async fn clear_prefix(state: HttpState, headers: HeaderMap, prefix: Name, (): ()
 
 async fn change_prefix(state: HttpState, headers: HeaderMap, prefix: Name, bytes: Option<u64>) -> Answer<Quota> {
     state.answer(state.client(&headers).set_prefix_quota(prefix.clone(), bytes)).await?;
-    audit::record(&audit::Event::QuotaSet { prefix: Some(prefix), bytes, by: admission::client_name() });
+    audit::record(&audit::AuditEvent::QuotaSet { prefix: Some(prefix), bytes, by: admission::client_name() });
     show(state, headers, (), ()).await.map_err(|why| why.maybe_applied(true))
 }
 

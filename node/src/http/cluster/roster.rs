@@ -13,7 +13,7 @@ use api::endpoint::{Body, Name};
 use api::types::{Founded, RemoveNodeQuery, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
 use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
-use protocol::founding::Wait;
+use protocol::founding::BootstrapWait;
 use protocol::state::{
     Answer as StateAnswer, JoinedWorker, MAX_VOTERS, Operation, Query, Roster, RosterChange, RosterView, WorkerView,
 };
@@ -75,7 +75,7 @@ async fn remove(state: HttpState, headers: HeaderMap, node: Name, query: RemoveN
 async fn record(
     state: HttpState,
     headers: HeaderMap,
-    Found { node, note }: Found,
+    SelectedNode { node, note }: SelectedNode,
     verb: &str,
     change: fn(NodeId) -> RosterChange,
 ) -> Answer<RosterStatus> {
@@ -84,7 +84,7 @@ async fn record(
     <()>::try_from(state.answer(state.client(&headers).write(Operation::Roster(change))).await?)
         .map_err(Error::from)?;
     let by = admission::client_name();
-    audit::record(&audit::Event::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
+    audit::record(&audit::AuditEvent::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
     // The answer still names a removed node. Gossip is told before the queries, which may fail.
     let members = state.node.members();
     if matches!(change, RosterChange::Remove(_)) {
@@ -130,7 +130,7 @@ async fn found(state: HttpState, _: HeaderMap, (): (), body: Body<Without>) -> A
     admission::allow(NodeRequest::Found)?;
     let Without { without } = task::parsed(body::counted(body, &shapes::FOUNDING)?)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
-    if let Some(wait @ (Wait::Master | Wait::Majority { .. })) = &status.waits_for {
+    if let Some(wait @ (BootstrapWait::Master | BootstrapWait::Majority { .. })) = &status.waits_for {
         let why = waiting::in_words(wait);
         let message = format!("this node cannot create a cluster: {}", why.message);
         return Err(Diagnostic { code: Code::Conflict, message, ..why });
@@ -183,7 +183,7 @@ impl HttpState {
 
     /// Finds the node with this name or id. Gossip, sessions and the roster are searched, because a dead node has a
     /// name, too.
-    pub(crate) async fn find(&self, text: &str, aim: Aim, headers: &HeaderMap) -> Result<Found, Diagnostic> {
+    pub(crate) async fn find(&self, text: &str, aim: Aim, headers: &HeaderMap) -> Result<SelectedNode, Diagnostic> {
         let (members, foreigners) = (self.node.members(), self.node.foreigners());
         let (foreign, mut known): (Vec<_>, Vec<_>) = members
             .iter()
@@ -233,10 +233,10 @@ impl HttpState {
         let namesakes: Vec<Namesake> = found.into_iter().map(|node| Namesake::new(node, &view, &members)).collect();
         let lines = || namesakes.iter().map(ToString::to_string);
         match chosen(&namesakes, aim) {
-            Some(node) if namesakes.len() == 1 => Ok(Found { node, note: None }),
+            Some(node) if namesakes.len() == 1 => Ok(SelectedNode { node, note: None }),
             Some(node) => {
                 let note = format!("`{text}` names {}; using {node}", lines().collect::<Vec<_>>().join(" and "));
-                Ok(Found { node, note: Some(note) })
+                Ok(SelectedNode { node, note: Some(note) })
             }
             None => {
                 let diagnostic =
@@ -259,7 +259,7 @@ pub(crate) enum Aim {
 }
 
 /// The node that an operator has selected.
-pub(crate) struct Found {
+pub(crate) struct SelectedNode {
     pub(crate) node: NodeId,
     /// An explanation if several nodes have that name.
     pub(crate) note: Option<String>,

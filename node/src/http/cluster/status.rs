@@ -20,10 +20,10 @@ use sdk::cluster::nodes::NodeEvent;
 use crate::cluster::alarms::Alarms;
 use crate::cluster::node_access::{Member, Presence, name_of};
 use crate::cluster::readiness;
-use crate::cluster::readiness::Check;
+use crate::cluster::readiness::ReadinessCheck;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 use crate::http::server::streams::named;
 use crate::tasks::used_resources::UsedResources;
 
@@ -135,7 +135,7 @@ async fn version(state: &HttpState, status: &replica::Status) -> Option<u16> {
 }
 
 /// Returns a readiness condition that does not hold.
-fn unready(check: Check) -> Option<Unready> {
+fn unready(check: ReadinessCheck) -> Option<Unready> {
     let Diagnostic { message, causes, hint, .. } = check.failure?;
     Some(Unready { check: check.name.to_owned(), why: message, causes, hint })
 }
@@ -194,9 +194,9 @@ fn counts(summary: &Summary, cancelled: u64) -> Counts {
     }
 }
 
-async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQuery) -> Answer<Reply<Members>> {
+async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQuery) -> Answer<CustomResponse<Members>> {
     if query.watch {
-        return watch_members(&state, state.client(&headers)).map(Reply::other);
+        return watch_members(&state, state.client(&headers)).map(CustomResponse::other);
     }
     let status = state.node.status().await.ok_or_else(not_running)?;
     // The sessions are optional here. Without a quorum they are missing, but the members from gossip are still
@@ -246,7 +246,7 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
         }
     }
     list.order_by_key(|member| (member.label.clone(), member.node.clone()));
-    Ok(Reply::new(Members { schema: Schema, epoch: Some(status.epoch.0), members: list }))
+    Ok(CustomResponse::new(Members { schema: Schema, epoch: Some(status.epoch.0), members: list }))
 }
 
 /// Sends changes of the nodes' sessions as events.

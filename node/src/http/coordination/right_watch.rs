@@ -45,10 +45,10 @@ use crate::http::server::streams::{KEEP_ALIVE, UNBUFFERED, until_outage};
 
 /// Sends the state of the right now and after each change, as events whose ids are revisions. The stream ends after a
 /// problem.
-pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: Form) -> Answer {
+pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: EventFormat) -> Answer {
     let place = state.streams.take()?;
     let events = state.right_readers.follow(state.client(headers), right, stale::is_asked(headers), form);
-    let events = until_outage(events, state.outage(headers), |why| Shown::problem(why).whole);
+    let events = until_outage(events, state.outage(headers), |why| LatestEvents::problem(why).whole);
     let events = events.map(move |event| {
         let _held = &place;
         Ok::<_, Infallible>(event)
@@ -61,14 +61,14 @@ pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, fo
 
 /// The form of the events after the first one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Form {
+pub(crate) enum EventFormat {
     /// The whole right: `?watch`.
     Whole,
     /// The differences from the last event: `?watch=changes`.
     Changes,
 }
 
-impl Form {
+impl EventFormat {
     /// Returns the form that a request asks for, or `None` if the request is no watch.
     pub(crate) fn asked(query: &RightQuery) -> Result<Option<Self>, Diagnostic> {
         match query.watched() {
@@ -83,11 +83,11 @@ impl Form {
 
 /// The readers of a node. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct Readers(Arc<Mutex<HashMap<Watched, WeakUnboundedSender<NewStream>>>>);
+pub(crate) struct Readers(Arc<Mutex<HashMap<WatchedPrimitive, WeakUnboundedSender<NewStream>>>>);
 
 /// A watched right, with the settings of its queries. Only streams with equal settings share a reader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Watched {
+struct WatchedPrimitive {
     right: RightId,
     /// The token of the clients. The queries have its permissions.
     token: Option<TokenHash>,
@@ -96,7 +96,7 @@ struct Watched {
 }
 
 /// A stream that waits for its first state.
-type NewStream = oneshot::Sender<watch::Receiver<Shown>>;
+type NewStream = oneshot::Sender<watch::Receiver<LatestEvents>>;
 
 impl Readers {
     /// Returns the events of a new stream. `is_stale` tells if the client reads without a quorum.
@@ -105,14 +105,16 @@ impl Readers {
         client: Client,
         right: RightId,
         is_stale: bool,
-        form: Form,
+        form: EventFormat,
     ) -> impl Stream<Item = Bytes> + Send + use<> {
-        let reader =
-            self.reader(Watched { right, token: admission::token(), is_stale, timeout: client.call_timeout() }, client);
+        let reader = self.reader(
+            WatchedPrimitive { right, token: admission::token(), is_stale, timeout: client.call_timeout() },
+            client,
+        );
         let (new, first) = oneshot::channel();
         // The reader runs as long as this sender exists.
         let _ = reader.send(new);
-        let follower = Follower { form, first, shown: None, sent: None, _reader: reader };
+        let follower = PrimitiveStream { form, first, shown: None, sent: None, _reader: reader };
         stream::unfold(follower, |mut follower| async move {
             let event = match tokio::time::timeout(KEEP_ALIVE, follower.next()).await {
                 Ok(event) => event?,
@@ -123,7 +125,7 @@ impl Readers {
     }
 
     /// Returns the reader of a right. Starts it if there is none.
-    fn reader(&self, watched: Watched, client: Client) -> UnboundedSender<NewStream> {
+    fn reader(&self, watched: WatchedPrimitive, client: Client) -> UnboundedSender<NewStream> {
         let mut readers = self.0.lock();
         if let Some(reader) = readers.get(&watched).and_then(WeakUnboundedSender::upgrade) {
             return reader;
@@ -131,25 +133,25 @@ impl Readers {
         readers.retain(|_, reader| reader.strong_count() > 0);
         // Each stream sends one message, and the number of streams is limited.
         let (reader, new_streams) = unbounded_channel();
-        tokio::spawn(Reader::new(client, watched.right.clone()).run(new_streams));
+        tokio::spawn(PrimitiveReader::new(client, watched.right.clone()).run(new_streams));
         readers.insert(watched, reader.downgrade());
         reader
     }
 }
 
 /// One stream of a right.
-struct Follower {
-    form: Form,
-    first: oneshot::Receiver<watch::Receiver<Shown>>,
+struct PrimitiveStream {
+    form: EventFormat,
+    first: oneshot::Receiver<watch::Receiver<LatestEvents>>,
     /// The states of the right. `None` until the reader has answered.
-    shown: Option<watch::Receiver<Shown>>,
+    shown: Option<watch::Receiver<LatestEvents>>,
     /// The revision of the last event.
     sent: Option<u64>,
     /// The reader ends when the last stream drops its sender.
     _reader: UnboundedSender<NewStream>,
 }
 
-impl Follower {
+impl PrimitiveStream {
     /// Returns the next event, or `None` after a problem. Cancellation safe.
     async fn next(&mut self) -> Option<Bytes> {
         if let Some(shown) = &mut self.shown {
@@ -160,7 +162,7 @@ impl Follower {
         let shown = self.shown.as_mut()?.borrow_and_update();
         let sent = self.sent.replace(shown.revision);
         let event = match &shown.changes {
-            Some((since, changes)) if self.form == Form::Changes && sent == Some(*since) => changes,
+            Some((since, changes)) if self.form == EventFormat::Changes && sent == Some(*since) => changes,
             _ => &shown.whole,
         };
         Some(event.clone())
@@ -169,7 +171,7 @@ impl Follower {
 
 /// The newest state of a right, as events.
 #[derive(Debug, Default)]
-struct Shown {
+struct LatestEvents {
     revision: u64,
     /// The whole right, or the problem that ends the streams.
     whole: Bytes,
@@ -177,17 +179,17 @@ struct Shown {
     changes: Option<(u64, Bytes)>,
 }
 
-impl Shown {
+impl LatestEvents {
     fn problem(why: &Diagnostic) -> Self {
         Self { whole: event("problem", None, &why.to_problem()), ..Self::default() }
     }
 }
 
 /// Reads a right for all of its streams.
-struct Reader {
+struct PrimitiveReader {
     client: Client,
     right: RightId,
-    shown: watch::Sender<Shown>,
+    shown: watch::Sender<LatestEvents>,
     /// The right as it was shown last. `None` until it is read.
     known: Option<Right>,
     /// The query for the next change.
@@ -196,9 +198,9 @@ struct Reader {
     load: usize,
 }
 
-impl Reader {
+impl PrimitiveReader {
     fn new(client: Client, right: RightId) -> Self {
-        let shown = watch::Sender::new(Shown::default());
+        let shown = watch::Sender::new(LatestEvents::default());
         Self { client, right, shown, known: None, change: future::pending().boxed(), load: 0 }
     }
 
@@ -223,7 +225,7 @@ impl Reader {
                             // for twice their time limit.
                             waiting.extend(iter::from_fn(|| new_streams.try_recv().ok()));
                             // The sender is dropped, so the streams end after this problem.
-                            watch::channel(Shown::problem(&why)).1
+                            watch::channel(LatestEvents::problem(&why)).1
                         }
                     };
                     for new in waiting.drain(..) {
@@ -236,7 +238,7 @@ impl Reader {
     }
 
     /// Returns the states for new streams, beginning with `view`, which was read for them.
-    fn confirm(&mut self, view: RightView) -> watch::Receiver<Shown> {
+    fn confirm(&mut self, view: RightView) -> watch::Receiver<LatestEvents> {
         // If the right has not changed, the pending query goes on. Its answer has a greater revision, so it is newer
         // than `view`. Revision zero is an exception, because a right has it whenever it is not in use. The pending
         // answer could then be older than `view`, so a new query replaces the pending one.
@@ -258,7 +260,7 @@ impl Reader {
         let since = |known: &Right| (known.revision, event("changed", id, &changes(known, &right)));
         let changes = self.known.as_ref().map(since);
         self.load = whole.len() * self.shown.receiver_count();
-        self.shown.send_replace(Shown { revision: right.revision, whole, changes });
+        self.shown.send_replace(LatestEvents { revision: right.revision, whole, changes });
         self.known = Some(right);
     }
 
@@ -269,7 +271,7 @@ impl Reader {
 
     /// Ends all streams with a problem. The next stream begins with a new query.
     fn end_streams(&mut self, why: &Diagnostic) {
-        self.shown.send_replace(Shown::problem(why));
+        self.shown.send_replace(LatestEvents::problem(why));
         *self = Self::new(self.client.clone(), self.right.clone());
     }
 

@@ -33,12 +33,12 @@ use sdk::coordination::watch::{changed_page, page};
 use sdk::error::Error;
 
 use super::refusals::explained;
-use super::right_watch::{self, Form};
+use super::right_watch::{self, EventFormat};
 use crate::http::HttpState;
 use crate::http::keys::idempotency::{self, IdempotencyKey};
 use crate::http::server::body;
 use crate::http::server::input::{number, parsed, session};
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(rights::GET, show);
@@ -57,7 +57,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(rights::REMOVE_COUNTER, remove_counter);
 }
 
-async fn claim(state: HttpState, headers: HeaderMap, right: RightId, body: Body<NewClaim>) -> Answer<Reply<Claim>> {
+async fn claim(
+    state: HttpState,
+    headers: HeaderMap,
+    right: RightId,
+    body: Body<NewClaim>,
+) -> Answer<CustomResponse<Claim>> {
     let new: NewClaim = parsed(body, r#"{"session": "s42", "wait_ms": 5000}"#)?;
     let session = session(&new.session)?;
     let mode = mode(right.kind, &new)?;
@@ -84,7 +89,7 @@ async fn claim(state: HttpState, headers: HeaderMap, right: RightId, body: Body<
     };
     let answer = Claim { session: Some(session.to_string()), ..claim_answer(&right, claim, claim_state) };
     let status = if new.stay { StatusCode::ACCEPTED } else { StatusCode::CREATED };
-    Ok(Reply::new(answer).status(status))
+    Ok(CustomResponse::new(answer).status(status))
 }
 
 /// Makes a claim with an idempotency key. Another node may have reported the same claim as granted, so this node never
@@ -157,9 +162,14 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) 
     Ok(Rights { schema: Schema, rights })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: RightQuery) -> Answer<Reply<Right>> {
-    if let Some(form) = Form::asked(&query)? {
-        return right_watch::respond(&state, right, &headers, form).map(Reply::other);
+async fn show(
+    state: HttpState,
+    headers: HeaderMap,
+    right: RightId,
+    query: RightQuery,
+) -> Answer<CustomResponse<Right>> {
+    if let Some(form) = EventFormat::asked(&query)? {
+        return right_watch::respond(&state, right, &headers, form).map(CustomResponse::other);
     }
     let client = state.client(&headers);
     let RightQuery { after, after_fence, .. } = query;
@@ -184,7 +194,7 @@ async fn show(state: HttpState, headers: HeaderMap, right: RightId, query: Right
     if query.waiters && answer.waiting > 0 {
         answer.waiters = waiters(&state, &client, right.clone()).await?;
     }
-    Ok(Reply::new(answer))
+    Ok(CustomResponse::new(answer))
 }
 
 /// Returns the first claims that wait for a right.
@@ -266,11 +276,16 @@ async fn forget(state: HttpState, headers: HeaderMap, right: RightId, (): ()) ->
     Ok(changed_at(Some(&right), revision))
 }
 
-async fn push(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewItem>) -> Answer<Reply<Changed>> {
+async fn push(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: Body<NewItem>,
+) -> Answer<CustomResponse<Changed>> {
     let NewItem { value, value_encoding, priority } = parsed(body, r#"{"value": "img-42", "priority": 0}"#)?;
     let value = bytes(value, value_encoding.as_ref())?;
     let pushed = change(&state, &headers, RightOperation::Push { queue: name.into(), value, priority }).await?;
-    Ok(Reply::new(pushed).status(StatusCode::CREATED))
+    Ok(CustomResponse::new(pushed).status(StatusCode::CREATED))
 }
 
 async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Counter> {

@@ -23,7 +23,7 @@ use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(sessions::LIST, list);
@@ -33,7 +33,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(sessions::END, end);
 }
 
-async fn open(state: HttpState, headers: HeaderMap, (): (), body: Body<NewSession>) -> Answer<Reply<OpenedSession>> {
+async fn open(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: Body<NewSession>,
+) -> Answer<CustomResponse<OpenedSession>> {
     let new: NewSession = body::parsed(body, |error| {
         Diagnostic::new(Code::Usage, format!("invalid session: {error}"))
             .hint(r#"send {"ttl_ms": 6000, "label": "indexer"}"#)
@@ -52,7 +57,9 @@ async fn open(state: HttpState, headers: HeaderMap, (): (), body: Body<NewSessio
         node: state.node.identity().node.to_string(),
     };
     let cluster = state.cluster_id().await.map(|cluster| [(CLUSTER_ID, cluster)]);
-    Ok(Reply::new(opened).status(StatusCode::CREATED).headers(([("location", sessions::GET.path(&id))], cluster)))
+    Ok(CustomResponse::new(opened)
+        .status(StatusCode::CREATED)
+        .headers(([("location", sessions::GET.path(&id))], cluster)))
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery) -> Answer<Sessions> {

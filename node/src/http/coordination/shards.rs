@@ -51,7 +51,7 @@ async fn follow(
     path: (Name, Name),
     query: ShardsQuery,
 ) -> Answer<ShardMembership> {
-    let member = Member::new(state.client(&headers), path)?;
+    let member = AddressedMember::new(state.client(&headers), path)?;
     poll(&state, &headers, query, |known| member.read(known)).await
 }
 
@@ -82,7 +82,7 @@ async fn change(
     path: (Name, Name),
     action: ShardAction,
 ) -> Answer<ShardMembership> {
-    let member = Member::new(state.client(&headers), path)?;
+    let member = AddressedMember::new(state.client(&headers), path)?;
     state.answer(member.write(action)).await?;
     state.answer(member.read(None)).await.map_err(|error| error.maybe_applied(true))
 }
@@ -105,13 +105,13 @@ async fn poll<T, F: Future<Output = Result<T, Error>>>(
 }
 
 /// The member that a request is about.
-struct Member {
+struct AddressedMember {
     client: Client,
     set: SetId,
     session: SessionId,
 }
 
-impl Member {
+impl AddressedMember {
     fn new(client: Client, (name, id): (Name, Name)) -> Answer<Self> {
         Ok(Self { client, set: SetId::new(SetPurpose::Application, name), session: session(&id)? })
     }

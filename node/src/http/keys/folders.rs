@@ -25,11 +25,11 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: FoldersQuery)
     let client = state.client(&headers);
     // The answer must be there before the client gives up.
     let timeout = client.call_timeout() / 2;
-    state.answer(Walk::from(query).run(client, timeout)).await
+    state.answer(KeyWalk::from(query).run(client, timeout)).await
 }
 
 /// A walk through the keys of a level and of its folders.
-struct Walk {
+struct KeyWalk {
     prefix: String,
     /// The last entry of the previous page.
     after: String,
@@ -38,7 +38,7 @@ struct Walk {
     entries: Vec<LevelEntry>,
 }
 
-impl From<FoldersQuery> for Walk {
+impl From<FoldersQuery> for KeyWalk {
     fn from(FoldersQuery { prefix, after, limit, folders_only }: FoldersQuery) -> Self {
         let limit = limit.unwrap_or(PAGE).clamp(1, PAGE) as usize;
         Self {
@@ -51,7 +51,7 @@ impl From<FoldersQuery> for Walk {
     }
 }
 
-impl Walk {
+impl KeyWalk {
     async fn run(mut self, mut client: Client, timeout: Duration) -> Result<Level, Error> {
         let (begin, mut position) = (Instant::now(), self.first_position());
         loop {

@@ -2,18 +2,18 @@
 
 use protocol::state::{ActorKindView, SetLine, StateStats};
 
-use super::exposition::Page;
+use super::exposition::MetricsPage;
 
 /// The name of a gauge, and its value for one `T`.
-type Gauge<T> = (&'static str, fn(&T) -> u64);
+type ActorGauge<T> = (&'static str, fn(&T) -> u64);
 
-pub(super) fn add(page: &mut Page, stats: &StateStats) {
+pub(super) fn add(page: &mut MetricsPage, stats: &StateStats) {
     add_each(page, &ACTORS, &stats.actors, |kind| ("kind", &kind.name));
     add_each(page, &SINGLETONS, &stats.singletons, |singleton| ("singleton", &singleton.name));
     add_each(page, &SHARDS, &stats.shards, |set| ("set", &set.name));
 }
 
-fn add_each<T>(page: &mut Page, gauges: &[Gauge<T>], rows: &[T], label: fn(&T) -> (&str, &str)) {
+fn add_each<T>(page: &mut MetricsPage, gauges: &[ActorGauge<T>], rows: &[T], label: fn(&T) -> (&str, &str)) {
     for (name, value) in gauges {
         if page.begin(name) {
             rows.iter().for_each(|row| page.sample(name, &[label(row)], value(row)));
@@ -21,7 +21,7 @@ fn add_each<T>(page: &mut Page, gauges: &[Gauge<T>], rows: &[T], label: fn(&T) -
     }
 }
 
-const ACTORS: [Gauge<ActorKindView>; 5] = [
+const ACTORS: [ActorGauge<ActorKindView>; 5] = [
     ("tenure_actors", |kind| kind.counts.actors),
     ("tenure_actor_hosts", |kind| kind.hosts.into()),
     ("tenure_actor_waiting_messages", |kind| kind.counts.waiting),
@@ -29,12 +29,12 @@ const ACTORS: [Gauge<ActorKindView>; 5] = [
     ("tenure_actor_dead_letters", |kind| kind.counts.dead),
 ];
 
-const SINGLETONS: [Gauge<ActorKindView>; 2] = [
+const SINGLETONS: [ActorGauge<ActorKindView>; 2] = [
     ("tenure_singleton_hosts", |one| one.hosts.into()),
     ("tenure_singleton_waiting_messages", |one| one.counts.waiting),
 ];
 
-const SHARDS: [Gauge<SetLine>; 4] = [
+const SHARDS: [ActorGauge<SetLine>; 4] = [
     ("tenure_shards", |set| set.count.into()),
     ("tenure_shard_members", |set| set.members.into()),
     ("tenure_shards_held", |set| set.held.into()),

@@ -12,13 +12,13 @@ use protocol::replica::Durations;
 use super::catalog::Metric;
 
 /// A page that grows metric by metric.
-pub(crate) struct Page {
+pub(crate) struct MetricsPage {
     text: String,
     /// The metrics of other crates, already as text.
     recorded: String,
 }
 
-impl Page {
+impl MetricsPage {
     /// Creates a page that ends with these recorded metrics.
     pub(crate) fn new(recorded: String) -> Self {
         Self { text: String::new(), recorded }
@@ -96,7 +96,7 @@ mod tests {
 
     #[test]
     fn labels_are_escaped() {
-        let mut page = Page::new(String::new());
+        let mut page = MetricsPage::new(String::new());
         page.sample("a", &[("kind", "x\"} 1\n\\"), ("state", "done")], 7);
         page.sample("b", &[], 0.5);
         assert_eq!(page.finish(), "a{kind=\"x\\\"} 1\\n\\\\\",state=\"done\"} 7\nb 0.5\n");
@@ -105,7 +105,7 @@ mod tests {
     #[test]
     fn a_recorded_metric_comes_once() {
         let recorded = "# TYPE tenure_epoch gauge\ntenure_epoch 1\n";
-        let mut page = Page::new(recorded.into());
+        let mut page = MetricsPage::new(recorded.into());
         page.gauge("tenure_epoch", 2);
         page.gauge("tenure_voters", 3);
         let own = "# HELP tenure_voters Number of voters.\n# TYPE tenure_voters gauge\ntenure_voters 3\n";
@@ -116,7 +116,7 @@ mod tests {
     fn the_buckets_of_a_histogram_add_up() {
         let mut durations = Durations { count: 4, sum_ms: 90_000_500, ..Durations::default() };
         (durations.counts[0], durations.counts[2]) = (1, 2);
-        let mut page = Page::new(String::new());
+        let mut page = MetricsPage::new(String::new());
         page.histogram("tenure_task_run_seconds", &durations);
         let text = page.finish();
         for line in [

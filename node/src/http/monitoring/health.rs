@@ -10,7 +10,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 
 use crate::cluster::readiness;
-use crate::cluster::readiness::Check;
+use crate::cluster::readiness::ReadinessCheck;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::compat;
 use crate::http::HttpState;
@@ -24,7 +24,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
     let answers = state.node.status().await.is_some();
     let silent = || Diagnostic::new(Code::NoQuorum, "the control plane does not answer");
-    Ok(render(&[Check::new("control", (!answers).then(silent))], query.verbose))
+    Ok(render(&[ReadinessCheck::new("control", (!answers).then(silent))], query.verbose))
 }
 
 async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
@@ -35,7 +35,7 @@ async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> A
     Ok(render(&checks, query.verbose))
 }
 
-fn render(checks: &[Check], is_verbose: bool) -> Response {
+fn render(checks: &[ReadinessCheck], is_verbose: bool) -> Response {
     let is_good = checks.iter().all(|check| check.failure.is_none());
     let status = if is_good { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let mut text = String::new();

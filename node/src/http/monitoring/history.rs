@@ -26,11 +26,11 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 /// The readings of the last hour, oldest first.
 #[derive(Default)]
-pub(crate) struct History(Mutex<VecDeque<Reading>>);
+pub(crate) struct MetricsHistory(Mutex<VecDeque<MetricsSample>>);
 
 /// The totals of the cluster at one moment.
 #[derive(Clone)]
-struct Reading {
+struct MetricsSample {
     at: Instant,
     /// Its `attempts` leave out the suspended ones, which have not failed.
     totals: Summary,
@@ -55,13 +55,13 @@ pub(crate) async fn record(state: HttpState) {
             None => (totals(&state).await, REMOTE_INTERVAL),
         };
         if let Some(totals) = totals {
-            state.history.note(Reading { at: Instant::now(), totals });
+            state.history.note(MetricsSample { at: Instant::now(), totals });
         }
         tokio::time::sleep(interval).await;
     }
 }
 
-/// Returns the totals for a [`Reading`]. Like the status, they need no quorum.
+/// Returns the totals for a [`MetricsSample`]. Like the status, they need no quorum.
 async fn totals(state: &HttpState) -> Option<Summary> {
     match state.node.client().timeout(TIMEOUT).read_stale(Query::Totals).await {
         Ok(state::Answer::Totals { summary, suspensions }) => Some(without(summary, suspensions)),
@@ -80,8 +80,8 @@ fn is_worker(status: &protocol::replica::Status) -> bool {
     status.part == Part::Outside && status.master_fresh
 }
 
-impl History {
-    fn note(&self, reading: Reading) {
+impl MetricsHistory {
+    fn note(&self, reading: MetricsSample) {
         let mut readings = self.0.lock();
         readings.retain(|old| reading.at.duration_since(old.at) <= KEPT);
         // A node that gets the log has older totals than the voters that it has asked before.
@@ -91,13 +91,13 @@ impl History {
     }
 
     fn samples(&self, now: Instant, present: Option<Summary>) -> Vec<ActivitySample> {
-        let present = present.map(|totals| Reading { at: now, totals });
-        let readings: Vec<Reading> = self.0.lock().iter().cloned().chain(present).collect();
+        let present = present.map(|totals| MetricsSample { at: now, totals });
+        let readings: Vec<MetricsSample> = self.0.lock().iter().cloned().chain(present).collect();
         readings.windows(2).map(|pair| pair[1].since(&pair[0], now)).filter(|sample| sample.length_ms > 0).collect()
     }
 }
 
-impl Reading {
+impl MetricsSample {
     fn since(&self, earlier: &Self, now: Instant) -> ActivitySample {
         let growth = |total: fn(&Summary) -> u64| total(&self.totals).saturating_sub(total(&earlier.totals));
         ActivitySample {
@@ -130,16 +130,16 @@ mod tests {
 
     #[test]
     fn the_last_hour_is_kept_with_the_growth_of_each_interval() {
-        let (history, begin) = (History::default(), Instant::now());
+        let (history, begin) = (MetricsHistory::default(), Instant::now());
         let totals = |step: u64| {
             let (revision, attempts, results_recorded) = (Revision(10 * step), 6 * step, 3 * step);
             Summary { revision, attempts, results_recorded, assigned: step, pending: 7, ..Summary::default() }
         };
         for step in 0..1_000 {
-            history.note(Reading { at: begin + INTERVAL * step, totals: totals(step.into()) });
+            history.note(MetricsSample { at: begin + INTERVAL * step, totals: totals(step.into()) });
         }
         let now = begin + INTERVAL * 1_000;
-        history.note(Reading { at: now, totals: totals(5) });
+        history.note(MetricsSample { at: now, totals: totals(5) });
 
         let samples = history.samples(now, Some(totals(1_000)));
         assert_eq!(samples[0].ago_ms + samples[0].length_ms, 3_600_000);

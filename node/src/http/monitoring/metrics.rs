@@ -23,10 +23,10 @@ use sdk::error::Error;
 use sdk::tasks::schedules;
 
 use super::catalog::Metric;
-use super::exposition::Page;
-use super::recorder::Recorder;
+use super::exposition::MetricsPage;
+use super::recorder::MetricsRecorder;
 use super::resource_metrics::ResourceMetrics;
-use super::workers::Workers;
+use super::workers::CachedWorkers;
 use super::{actor_metrics, problems, schedule_metrics};
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
@@ -46,7 +46,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
-    let mut page = Page::new(RECORDER.render());
+    let mut page = MetricsPage::new(RECORDER.render());
     let (status, stats) = tokio::join!(state.node.status(), state.node.stats());
     let has_master = status.as_ref().is_some_and(|status| status.master_fresh);
     if let Some(status) = &status {
@@ -69,7 +69,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
         let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
-        let workers = Workers::default();
+        let workers = CachedWorkers::default();
         let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
         let prefixes = tokio::time::timeout(TIMEOUT, client.prefix_quotas());
         let found = problems::for_metrics(&state, &status, state.client(&headers), &workers);
@@ -118,7 +118,7 @@ async fn own_rows<T>(all: &[T], own: impl Future<Output = Result<Vec<T>, Error>>
     if all.is_empty() { Vec::new() } else { own.await.unwrap_or_default() }
 }
 
-fn add_status(page: &mut Page, status: &Status) {
+fn add_status(page: &mut MetricsPage, status: &Status) {
     let is_master = status.role == protocol::effects::Role::Leader && status.master_fresh;
     page.gauge("tenure_epoch", status.epoch.0);
     page.gauge("tenure_is_master", u64::from(is_master));
@@ -131,7 +131,7 @@ fn add_status(page: &mut Page, status: &Status) {
     page.gauge("tenure_voters", status.voters.len() as u64);
 }
 
-fn add_problems(page: &mut Page, (counts, unchecked): (problems::Counts, usize)) {
+fn add_problems(page: &mut MetricsPage, (counts, unchecked): (problems::ProblemCounts, usize)) {
     if page.begin("tenure_problems") {
         for ((severity, code), count) in counts {
             page.sample("tenure_problems", &[("code", code.as_str()), ("severity", severity.as_str())], count);
@@ -140,7 +140,7 @@ fn add_problems(page: &mut Page, (counts, unchecked): (problems::Counts, usize))
     page.gauge("tenure_unchecked", unchecked as u64);
 }
 
-fn add_members(page: &mut Page, members: &[Member]) {
+fn add_members(page: &mut MetricsPage, members: &[Member]) {
     if page.begin("tenure_members") {
         for presence in [Presence::Alive, Presence::Suspect, Presence::Unreachable, Presence::Left] {
             let count = members.iter().filter(|member| member.presence == presence).count();
@@ -160,7 +160,7 @@ fn add_members(page: &mut Page, members: &[Member]) {
     }
 }
 
-fn add_tasks(page: &mut Page, stats: &StateStats) {
+fn add_tasks(page: &mut MetricsPage, stats: &StateStats) {
     let StateStats { summary, cancelled, kinds, .. } = stats;
     if page.begin("tenure_tasks") {
         let mut add = |kind: &str, pending: u64, assigned: u64| {
@@ -186,7 +186,7 @@ fn add_tasks(page: &mut Page, stats: &StateStats) {
     }
 }
 
-fn add_times(page: &mut Page, times: &TaskTimes) {
+fn add_times(page: &mut MetricsPage, times: &TaskTimes) {
     page.histogram("tenure_task_wait_seconds", &times.waits);
     page.histogram("tenure_task_run_seconds", &times.runs);
     let name = "tenure_task_retries_total";
@@ -202,14 +202,14 @@ fn add_times(page: &mut Page, times: &TaskTimes) {
     }
 }
 
-fn add_room(page: &mut Page, room: &Room) {
+fn add_room(page: &mut MetricsPage, room: &Room) {
     page.gauge("tenure_backlog_bytes", room.backlog);
     page.gauge("tenure_backlog_limit_bytes", room.backlog_limit);
     page.gauge("tenure_data_bytes", room.taken);
     page.gauge("tenure_quota_bytes", room.quota.0);
 }
 
-fn add_prefixes(page: &mut Page, prefixes: &[PrefixQuota]) {
+fn add_prefixes(page: &mut MetricsPage, prefixes: &[PrefixQuota]) {
     let mut add = |name: &str, bytes: fn(&PrefixQuota) -> u64| {
         if page.begin(name) {
             prefixes.iter().for_each(|one| page.sample(name, &[("prefix", &one.prefix)], bytes(one)));
@@ -219,7 +219,7 @@ fn add_prefixes(page: &mut Page, prefixes: &[PrefixQuota]) {
     add("tenure_prefix_quota_bytes", |one| one.quota);
 }
 
-fn add_archive(page: &mut Page, archive: &ArchiveStats, now: ClusterTime) {
+fn add_archive(page: &mut MetricsPage, archive: &ArchiveStats, now: ClusterTime) {
     let reach = archive.trimmed_until.map_or(archive.retention, |end| now.since(end));
     page.gauge("tenure_dead_task_bytes", archive.dead_task_bytes);
     page.gauge("tenure_archive_tasks", archive.tasks);
@@ -232,7 +232,7 @@ fn add_archive(page: &mut Page, archive: &ArchiveStats, now: ClusterTime) {
     page.gauge("tenure_archive_stalled_seconds", archive.stalled_for.unwrap_or_default().as_secs());
 }
 
-fn add_limits(page: &mut Page, limits: &[LimitView]) {
+fn add_limits(page: &mut MetricsPage, limits: &[LimitView]) {
     if page.begin("tenure_limit_permits") {
         limits.iter().for_each(|limit| page.sample("tenure_limit_permits", &[("limit", &limit.name)], limit.taken));
     }
@@ -271,4 +271,4 @@ const PEERS_MAX: usize = 32;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// It stays empty unless it is installed.
-static RECORDER: LazyLock<Recorder> = LazyLock::new(Recorder::default);
+static RECORDER: LazyLock<MetricsRecorder> = LazyLock::new(MetricsRecorder::default);

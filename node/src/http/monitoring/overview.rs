@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse as _, Redirect};
 
 use super::page;
-use crate::cluster::node_access::Identity;
+use crate::cluster::node_access::NodeIdentity;
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
 
@@ -21,7 +21,7 @@ async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         // The address is relative, because a proxy may serve this node under a prefix.
         return Ok((vary, Redirect::temporary(monitoring::PAGE.route.path.trim_start_matches('/'))).into_response());
     }
-    let Identity { cluster, name, .. } = state.node.identity();
+    let NodeIdentity { cluster, name, .. } = state.node.identity();
     let host = headers.get("host").and_then(|host| host.to_str().ok()).unwrap_or("HOST:PORT");
     let text = format!(
         "This is Tenure: node {name} of the cluster {cluster}.\n\n\

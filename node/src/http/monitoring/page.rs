@@ -27,7 +27,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 /// A file of the page: its name, its content type and its content.
-type File = (&'static str, &'static str, &'static str);
+type StaticFile = (&'static str, &'static str, &'static str);
 
 /// Returns the page. Its policy names the nodes to which it may move when this one has died.
 async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
@@ -50,7 +50,7 @@ pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).is_some_and(|types| types.contains("text/html"))
 }
 
-fn respond((_, kind, content): File, policy: &str, headers: &HeaderMap) -> Response {
+fn respond((_, kind, content): StaticFile, policy: &str, headers: &HeaderMap) -> Response {
     let mut hasher = DefaultHasher::new();
     (policy, content).hash(&mut hasher);
     let tag = format!("\"{:016x}\"", hasher.finish());
@@ -79,10 +79,10 @@ const NODES_MAX: usize = 64;
 
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-const INDEX: File = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
+const INDEX: StaticFile = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
 /// The names have no folders, so a script imports each other one as `./NAME`.
-const FILES: [File; 39] = [
+const FILES: [StaticFile; 39] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("logs.css", "text/css; charset=utf-8", include_str!("page/assets/logs.css")),
     ("icon.svg", "image/svg+xml", include_str!("page/assets/icon.svg")),

@@ -10,28 +10,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, SharedString, Unit};
 use parking_lot::Mutex;
 
-use super::exposition::Page;
+use super::exposition::MetricsPage;
 
 /// All metrics of a process.
 #[derive(Default)]
-pub(super) struct Recorder {
+pub(super) struct MetricsRecorder {
     helps: Mutex<BTreeMap<KeyName, SharedString>>,
-    counters: Family<AtomicU64>,
+    counters: MetricFamily<AtomicU64>,
     /// Each has the bits of an `f64`.
-    gauges: Family<AtomicU64>,
-    histograms: Family<Observations>,
+    gauges: MetricFamily<AtomicU64>,
+    histograms: MetricFamily<Observations>,
 }
 
 /// The metrics of one type.
 #[derive(Default)]
-struct Family<T>(Mutex<HashMap<Key, Arc<T>>>);
+struct MetricFamily<T>(Mutex<HashMap<Key, Arc<T>>>);
 
 /// The values that a histogram has got.
 #[derive(Default)]
-struct Observations(Mutex<Tally>);
+struct Observations(Mutex<MetricTally>);
 
 #[derive(Clone, Default)]
-struct Tally {
+struct MetricTally {
     /// The numbers of values up to each of [`SECONDS`].
     buckets: [u64; SECONDS.len()],
     /// The last [`RECENT_MAX`] values.
@@ -40,10 +40,10 @@ struct Tally {
     count: u64,
 }
 
-impl Recorder {
+impl MetricsRecorder {
     /// Returns all metrics in the text format of Prometheus.
     pub(super) fn render(&self) -> String {
-        let mut page = Page::new(String::new());
+        let mut page = MetricsPage::new(String::new());
         self.add(
             &mut page,
             &self.counters,
@@ -71,10 +71,10 @@ impl Recorder {
     /// Describes each name of a family once, and lets `samples` add each of its metrics.
     fn add<T>(
         &self,
-        page: &mut Page,
-        family: &Family<T>,
+        page: &mut MetricsPage,
+        family: &MetricFamily<T>,
         kind: fn(&str) -> &'static str,
-        samples: fn(&mut Page, &str, &[(&str, &str)], &T),
+        samples: fn(&mut MetricsPage, &str, &[(&str, &str)], &T),
     ) {
         // A copy, so that no actor waits for the page.
         let (metrics, helps) = (family.0.lock().clone(), self.helps.lock());
@@ -95,7 +95,7 @@ impl Recorder {
     }
 }
 
-impl metrics::Recorder for Recorder {
+impl metrics::Recorder for MetricsRecorder {
     fn describe_counter(&self, name: KeyName, _: Option<Unit>, help: SharedString) {
         self.describe(name, help);
     }
@@ -121,7 +121,7 @@ impl metrics::Recorder for Recorder {
     }
 }
 
-impl<T: Default> Family<T> {
+impl<T: Default> MetricFamily<T> {
     fn find_or_add(&self, key: &Key) -> Arc<T> {
         let mut metrics = self.0.lock();
         metrics.get(key).cloned().unwrap_or_else(|| metrics.entry(key.clone()).or_default().clone())
@@ -141,8 +141,8 @@ impl HistogramFn for Observations {
     }
 }
 
-impl Tally {
-    fn add_to(mut self, page: &mut Page, name: &str, labels: &[(&str, &str)]) {
+impl MetricTally {
+    fn add_to(mut self, page: &mut MetricsPage, name: &str, labels: &[(&str, &str)]) {
         if has_buckets(name) {
             let ends = SECONDS.iter().map(f64::to_string).zip(self.buckets).chain([("+Inf".into(), self.count)]);
             for (end, count) in ends {
@@ -197,7 +197,7 @@ mod tests {
     fn the_page_has_the_lines_of_the_usual_exporter() {
         let lines = |page: String| page.lines().filter(|line| !line.is_empty()).map(str::to_owned).collect::<Vec<_>>();
         let usual = PrometheusBuilder::new().set_buckets_for_metric(Matcher::Suffix("_seconds".into()), &SECONDS);
-        let (ours, usual) = (Recorder::default(), usual.unwrap().build_recorder());
+        let (ours, usual) = (MetricsRecorder::default(), usual.unwrap().build_recorder());
         metrics::with_local_recorder(&ours, record);
         metrics::with_local_recorder(&usual, record);
         let (mut ours, mut usual) = (lines(ours.render()), lines(usual.handle().render()));
@@ -208,7 +208,7 @@ mod tests {
 
     #[test]
     fn quantiles_are_those_of_the_recent_values() {
-        let recorder = Recorder::default();
+        let recorder = MetricsRecorder::default();
         let batches = metrics::with_local_recorder(&recorder, || metrics::histogram!("batches"));
         batches.record(99.0);
         (0..RECENT_MAX).for_each(|number| batches.record(if number % 5 == 0 { 3.0 } else { 1.0 }));

@@ -4,15 +4,15 @@ use protocol::state::Resources;
 use sdk::client::Client;
 use sdk::error::Error;
 
-use super::exposition::Page;
-use super::workers::Workers;
+use super::exposition::MetricsPage;
+use super::workers::CachedWorkers;
 use crate::tasks::used_resources::UsedResources;
 
 /// The nodes and outside workers that offer resources.
-pub(super) struct ResourceMetrics(Vec<Worker>);
+pub(super) struct ResourceMetrics(Vec<WorkerResources>);
 
 #[derive(Clone, Default)]
-struct Worker {
+struct WorkerResources {
     id: String,
     name: String,
     offered: Resources,
@@ -20,10 +20,10 @@ struct Worker {
 }
 
 impl ResourceMetrics {
-    pub(super) async fn read(client: &Client, workers: &Workers) -> Result<Self, Error> {
+    pub(super) async fn read(client: &Client, workers: &CachedWorkers) -> Result<Self, Error> {
         let workers = workers.all(client).await?;
         let used = UsedResources::read(client).await?;
-        let workers = workers.iter().filter(|view| !view.offer.resources.is_empty()).map(|view| Worker {
+        let workers = workers.iter().filter(|view| !view.offer.resources.is_empty()).map(|view| WorkerResources {
             id: view.node.to_string(),
             used: used.at(view),
             name: view.offer.label.clone(),
@@ -32,13 +32,19 @@ impl ResourceMetrics {
         Ok(Self(workers.collect()))
     }
 
-    pub(super) fn add_to(&self, page: &mut Page) {
+    pub(super) fn add_to(&self, page: &mut MetricsPage) {
         self.add(page, "tenure_resources_offered", "tenure_worker_resources_offered", |worker| &worker.offered);
         self.add(page, "tenure_resources_used", "tenure_worker_resources_used", |worker| &worker.used);
     }
 
     /// Adds one kind of amount. Each offered resource has a series, also if that amount is zero.
-    fn add(&self, page: &mut Page, of_all: &'static str, of_each: &'static str, amounts: fn(&Worker) -> &Resources) {
+    fn add(
+        &self,
+        page: &mut MetricsPage,
+        of_all: &'static str,
+        of_each: &'static str,
+        amounts: fn(&WorkerResources) -> &Resources,
+    ) {
         let offered: Resources = self.0.iter().map(|worker| &worker.offered).sum();
         let sum: Resources = self.0.iter().map(amounts).sum();
         if page.begin(of_all) {
@@ -71,8 +77,8 @@ mod tests {
     fn an_idle_resource_has_all_series_and_their_number_is_bounded() {
         let mut offered: Resources = (0..100).map(|number| (format!("disk{number}"), 1)).collect();
         offered.gpus = 2;
-        let mut page = Page::new(String::new());
-        ResourceMetrics(vec![Worker { offered, ..Worker::default() }; 20]).add_to(&mut page);
+        let mut page = MetricsPage::new(String::new());
+        ResourceMetrics(vec![WorkerResources { offered, ..WorkerResources::default() }; 20]).add_to(&mut page);
         let text = page.finish();
         assert!(text.contains(r#"tenure_resources_offered{resource="gpus"} 40"#), "{text}");
         assert!(text.contains(r#"tenure_worker_resources_used{worker="",worker_name="",resource="gpus"} 0"#), "{text}");

@@ -2,12 +2,12 @@
 
 use protocol::state::ScheduleRuns;
 
-use super::exposition::Page;
+use super::exposition::MetricsPage;
 
 /// The name of a gauge, and its value for a schedule that has one.
-type Gauge = (&'static str, fn(&ScheduleRuns) -> Option<u64>);
+type ScheduleGauge = (&'static str, fn(&ScheduleRuns) -> Option<u64>);
 
-pub(super) fn add(page: &mut Page, schedules: &[ScheduleRuns]) {
+pub(super) fn add(page: &mut MetricsPage, schedules: &[ScheduleRuns]) {
     for (name, value_of) in GAUGES {
         if page.begin(name) {
             for (schedule, value) in schedules.iter().filter_map(|it| Some((it.name.as_str(), value_of(it)?))) {
@@ -18,7 +18,7 @@ pub(super) fn add(page: &mut Page, schedules: &[ScheduleRuns]) {
 }
 
 /// A paused schedule has only the first one, so it raises no alert.
-const GAUGES: [Gauge; 3] = [
+const GAUGES: [ScheduleGauge; 3] = [
     ("tenure_schedule_last_success_seconds", |it| it.runs.last_success.map(|date| date.0 / 1000)),
     ("tenure_schedule_last_due_seconds", |it| it.last_tick.filter(|_| !it.is_paused).map(|date| date.0 / 1000)),
     ("tenure_schedule_failures", |it| (!it.is_paused).then_some(it.runs.failures_in_a_row)),

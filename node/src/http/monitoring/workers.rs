@@ -8,9 +8,9 @@ use tokio::sync::OnceCell;
 
 /// The workers, which the first caller reads. If that read fails or exceeds its time limit, the next caller reads them.
 #[derive(Default)]
-pub(super) struct Workers(OnceCell<(Vec<WorkerView>, PauseView)>);
+pub(super) struct CachedWorkers(OnceCell<(Vec<WorkerView>, PauseView)>);
 
-impl Workers {
+impl CachedWorkers {
     /// Returns the nodes and then the outside workers.
     pub(super) async fn all(&self, client: &Client) -> Result<&[WorkerView], Error> {
         let (workers, _) = self.with_pauses(client).await?;

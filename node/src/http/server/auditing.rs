@@ -11,24 +11,24 @@ use api::diagnostic::{Code, Diagnostic};
 use axum::http::{Method, Uri};
 use protocol::TaskId;
 use protocol::access::runs_commands;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Answer, JobAction, Operation, PauseOperation, ScheduleOperation};
 use protocol::text::abridged;
 use sdk::client::OnResult;
 use sdk::error::Error;
-use security::audit::{self, Event};
+use security::audit::{self, AuditEvent};
 
 use crate::http::access::{admission, newcomers};
 
 /// The events of a call whose result is still unknown. Dropping it records them as unconfirmed.
-struct PendingEvents(Vec<Event>);
+struct PendingEvents(Vec<AuditEvent>);
 
 /// Returns the function that records a call, if the call belongs into the audit log.
-pub(crate) fn witness(work: &Work) -> Option<OnResult> {
-    let events: Vec<Event> = match work {
-        Work::Write(operation) => order(operation).into_iter().chain(command(operation)).collect(),
-        Work::HandOver { to, .. } => {
-            vec![Event::TransferRequested { to: to.map(|node| node.to_string()), by: admission::client_name() }]
+pub(crate) fn witness(work: &CallWork) -> Option<OnResult> {
+    let events: Vec<AuditEvent> = match work {
+        CallWork::Write(operation) => order(operation).into_iter().chain(command(operation)).collect(),
+        CallWork::HandOver { to, .. } => {
+            vec![AuditEvent::TransferRequested { to: to.map(|node| node.to_string()), by: admission::client_name() }]
         }
         _ => return None,
     };
@@ -44,12 +44,12 @@ pub(crate) fn record_refusal(method: &Method, uri: &Uri, error: &Diagnostic) {
     let address = || newcomers::address().map_or_else(|| "unknown".to_owned(), |address| address.to_string());
     let reason = || abridged(&error.message, TEXT_MAX).into_owned();
     match error.code {
-        Code::Foreign => audit::record(&Event::ClientRefused { address: address(), reason: reason() }),
+        Code::Foreign => audit::record(&AuditEvent::ClientRefused { address: address(), reason: reason() }),
         Code::Forbidden => {
             // A path may contain a token by mistake, which `new` removes.
             let request = Diagnostic::new(error.code, format!("{method} {}", uri.path())).message;
             let (request, by) = (abridged(&request, TEXT_MAX).into_owned(), admission::client_name());
-            audit::record(&Event::RequestForbidden { address: address(), request, reason: reason(), by });
+            audit::record(&AuditEvent::RequestForbidden { address: address(), request, reason: reason(), by });
         }
         _ => {}
     }
@@ -62,7 +62,8 @@ impl PendingEvents {
             Err(_) => self.0.clear(),
             Ok(answer) => {
                 for mut event in self.0.drain(..) {
-                    if let (Event::CommandSubmitted { tasks, .. }, Answer::Submitted(submitted)) = (&mut event, answer)
+                    if let (AuditEvent::CommandSubmitted { tasks, .. }, Answer::Submitted(submitted)) =
+                        (&mut event, answer)
                     {
                         tasks.extend(submitted.iter().map(|one| one.task.to_string()));
                     }
@@ -80,18 +81,18 @@ impl Drop for PendingEvents {
 }
 
 /// Returns the event for an operation that stops or starts work.
-fn order(operation: &Operation) -> Option<Event> {
+fn order(operation: &Operation) -> Option<AuditEvent> {
     let by = admission::client_name;
-    let of_kind = |kind: &str, action| Event::KindChanged { kind: kind.to_owned(), action, by: by() };
+    let of_kind = |kind: &str, action| AuditEvent::KindChanged { kind: kind.to_owned(), action, by: by() };
     Some(match operation {
-        Operation::Cancel { task, .. } => Event::TaskCancelled { task: task.to_string(), by: by() },
-        Operation::Job(job, JobAction::Cancel) => Event::JobCancelled { name: job.name.clone(), by: by() },
+        Operation::Cancel { task, .. } => AuditEvent::TaskCancelled { task: task.to_string(), by: by() },
+        Operation::Job(job, JobAction::Cancel) => AuditEvent::JobCancelled { name: job.name.clone(), by: by() },
         Operation::Pause(order) => match order {
             PauseOperation::PauseKind(kind) => of_kind(kind, "pause"),
             PauseOperation::DrainKind(kind) => of_kind(kind, "drain"),
             PauseOperation::ResumeKind(kind) => of_kind(kind, "resume"),
-            PauseOperation::DrainWorker(node) => Event::NodeDrained { node: node.to_string(), by: by() },
-            PauseOperation::ResumeWorker(node) => Event::NodeUndrained { node: node.to_string(), by: by() },
+            PauseOperation::DrainWorker(node) => AuditEvent::NodeDrained { node: node.to_string(), by: by() },
+            PauseOperation::ResumeWorker(node) => AuditEvent::NodeUndrained { node: node.to_string(), by: by() },
         },
         Operation::Schedule(change) => {
             let action = match change {
@@ -103,14 +104,14 @@ fn order(operation: &Operation) -> Option<Event> {
                 ScheduleOperation::Resume { .. } => "resume",
                 ScheduleOperation::Run(_) | ScheduleOperation::Tick { .. } => "run",
             };
-            Event::ScheduleChanged { name: change.name().to_owned(), action, by: by() }
+            AuditEvent::ScheduleChanged { name: change.name().to_owned(), action, by: by() }
         }
         _ => return None,
     })
 }
 
 /// Returns the event for an operation that lets a command run.
-fn command(operation: &Operation) -> Option<Event> {
+fn command(operation: &Operation) -> Option<AuditEvent> {
     if !runs_commands(operation) {
         return None;
     }
@@ -127,7 +128,7 @@ fn command(operation: &Operation) -> Option<Event> {
         _ => ("other", None, Vec::new()),
     };
     let tasks = tasks.iter().map(TaskId::to_string).collect();
-    Some(Event::CommandSubmitted { action, name, tasks, by: admission::client_name() })
+    Some(AuditEvent::CommandSubmitted { action, name, tasks, by: admission::client_name() })
 }
 
 /// The greatest length of the request and of the reason in the line of a refusal, in bytes.

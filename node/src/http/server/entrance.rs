@@ -11,17 +11,17 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 
-use super::router::Router;
+use super::router::HttpRouter;
 use super::{panics, stale, streams, time_limit};
 use crate::http::HttpState;
-use crate::http::access::admission::{self, Admission};
+use crate::http::access::admission::{self, ClientAdmission};
 use crate::http::access::{guard, origins};
 
 /// The settings of the steps for one listener.
 pub(crate) struct Entrance {
-    pub(crate) router: Router,
+    pub(crate) router: HttpRouter,
     pub(crate) state: HttpState,
-    pub(crate) admission: Admission,
+    pub(crate) admission: ClientAdmission,
     /// True if only requests for a loopback host are answered.
     pub(crate) is_guarded: bool,
 }
@@ -44,19 +44,19 @@ impl Entrance {
 }
 
 /// The steps that follow one step, and the handler.
-pub(crate) trait Next: Send {
+pub(crate) trait NextLayer: Send {
     /// Passes the request on, and returns the answer.
     fn run(self, request: Box<Request>) -> impl Future<Output = Response> + Send;
 }
 
-impl<F: Future<Output = Response> + Send, N: FnOnce(Box<Request>) -> F + Send> Next for N {
+impl<F: Future<Output = Response> + Send, N: FnOnce(Box<Request>) -> F + Send> NextLayer for N {
     fn run(self, request: Box<Request>) -> impl Future<Output = Response> + Send {
         self(request)
     }
 }
 
 /// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
-async fn readable(request: Box<Request>, next: impl Next) -> Response {
+async fn readable(request: Box<Request>, next: impl NextLayer) -> Response {
     let uri = request.uri();
     let what = match (is_text(uri.path()), uri.query().is_none_or(is_text)) {
         (true, true) => return next.run(request).await,
@@ -69,7 +69,7 @@ async fn readable(request: Box<Request>, next: impl Next) -> Response {
 }
 
 /// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
-async fn fresh(request: Box<Request>, next: impl Next) -> Response {
+async fn fresh(request: Box<Request>, next: impl NextLayer) -> Response {
     let mut response = next.run(request).await;
     response.headers_mut().entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
     response

@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Notify;
 
 /// The handshakes of a listener.
-pub(crate) struct Handshakes {
+pub(crate) struct TlsHandshakes {
     https: Arc<HttpsServer>,
     /// Maximum number of handshakes at once.
     max: usize,
@@ -29,7 +29,7 @@ pub(crate) struct Handshakes {
     pending: Mutex<VecDeque<Weak<Notify>>>,
 }
 
-impl Handshakes {
+impl TlsHandshakes {
     /// Allows a quarter of the connections to be in a handshake.
     pub(crate) fn new(https: Arc<HttpsServer>, connections: usize) -> Self {
         Self { https, max: (connections / 4).clamp(1, PENDING_MAX), pending: Mutex::default() }
@@ -100,12 +100,12 @@ mod tests {
     use crate::fixtures::keyring;
 
     /// Returns a listener with room for one handshake, and a client that trusts it.
-    async fn listener() -> (tokio::net::TcpListener, Handshakes, HttpsClient) {
+    async fn listener() -> (tokio::net::TcpListener, TlsHandshakes, HttpsClient) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let keyring = keyring("photos");
         let client = HttpsClient::new(&keyring.authorities()).unwrap();
         let https = HttpsServer::new(keyring, vec!["127.0.0.1".into()]);
-        (listener, Handshakes::new(Arc::new(https), 1), client)
+        (listener, TlsHandshakes::new(Arc::new(https), 1), client)
     }
 
     #[tokio::test]

@@ -7,13 +7,13 @@
 //!
 //! # Invariants
 //!
-//! * At most [`Bounds::connections`] and [`Bounds::reserve`] connections are open. A further one gets an error and is
-//!   closed at once.
+//! * At most [`ConnectionLimits::connections`] and [`ConnectionLimits::reserve`] connections are open. A further one
+//!   gets an error and is closed at once.
 //! * Connections take only a part of the node's files ([`open_files::for_http`]). The others are for links, disk and
 //!   commands.
 //! * At least a quarter of the connections is not used by streams.
-//! * A new or idle connection is closed if the complete head of a request does not arrive within [`Bounds::head`].
-//!   Answers have no such limit. Each route limits its streams and long waits.
+//! * A new or idle connection is closed if the complete head of a request does not arrive within
+//!   [`ConnectionLimits::head`]. Answers have no such limit. Each route limits its streams and long waits.
 //! * Clients without a valid token get fewer HTTPS connections, for a shorter time: see `newcomers`.
 //! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
 //! * Open connections do not keep the node alive. When it stops, running answers have [`GOODBYE`] to finish.
@@ -47,14 +47,14 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
-use super::handshakes::Handshakes;
+use super::handshakes::TlsHandshakes;
 use super::streams::{STREAMS_MAX, reconnecting};
 use crate::http::access::newcomers;
-use crate::http::access::newcomers::{Connection, FIRST_MAX, Newcomers};
+use crate::http::access::newcomers::{ClientConnection, FIRST_MAX, Newcomers};
 
 /// Limits for the connections of a node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Bounds {
+pub(crate) struct ConnectionLimits {
     /// Number of connections without restrictions.
     pub(crate) connections: usize,
     /// Number of additional connections when these are in use. Each serves one short request.
@@ -65,7 +65,7 @@ pub(crate) struct Bounds {
     pub(crate) head: Duration,
 }
 
-impl Bounds {
+impl ConnectionLimits {
     /// Uses the files that this process has for HTTP.
     pub(crate) fn of_this_process() -> Self {
         Self::of(usize::try_from(open_files::for_http()).unwrap_or(usize::MAX))
@@ -95,7 +95,7 @@ pub(crate) async fn serve(
     listener: std::net::TcpListener,
     https: Option<Arc<HttpsServer>>,
     app: App,
-    bounds: Bounds,
+    bounds: ConnectionLimits,
     stop: CancellationToken,
 ) {
     let listener = match TcpListener::from_std(listener) {
@@ -107,8 +107,8 @@ pub(crate) async fn serve(
     // Without encryption, all clients are on this machine, or the operator trusts the network.
     let most_newcomers = if https.is_some() { (bounds.connections / 4).max(1) } else { usize::MAX };
     let newcomers = Newcomers::default();
-    let mut warnings = Warnings::default();
-    let handshakes = https.map(|https| Arc::new(Handshakes::new(https, bounds.connections)));
+    let mut warnings = ThrottledWarning::default();
+    let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, bounds.connections)));
     let mut served = Served { connections: JoinSet::new(), handshakes, stop: stop.clone() };
     loop {
         tokio::select! {
@@ -120,14 +120,14 @@ pub(crate) async fn serve(
                     if count > most_newcomers {
                         warnings.say(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
                     } else if let Ok(place) = places.clone().try_acquire_owned() {
-                        let kept = Kept { _place: place, head: bounds.head, is_short: false };
+                        let kept = ConnectionPermit { _place: place, head: bounds.head, is_short: false };
                         served.add(stream, connection, &app, kept);
                         continue;
                     } else {
                         warnings.say(&format!("{}; {}", bounds.in_words(), bounds.cause()));
                     }
                     if let Ok(place) = reserve.clone().try_acquire_owned() {
-                        let kept = Kept { _place: place, head: bounds.head.min(SHORT_MAX), is_short: true };
+                        let kept = ConnectionPermit { _place: place, head: bounds.head.min(SHORT_MAX), is_short: true };
                         served.add(stream, connection, &short, kept);
                     } else if served.handshakes.is_none() {
                         // The request itself is not read. Most clients still read this answer.
@@ -152,7 +152,7 @@ pub(crate) async fn serve(
         while let Ok((stream, from)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
             let (Ok(stream), Ok(place)) = (stream, places.clone().try_acquire_owned()) else { break };
-            let kept = Kept { _place: place, head: bounds.head, is_short: false };
+            let kept = ConnectionPermit { _place: place, head: bounds.head, is_short: false };
             served.add(stream, newcomers.add(from).0, &app, kept);
         }
     }
@@ -162,12 +162,12 @@ pub(crate) async fn serve(
 /// The open connections of a listener. If this is dropped, they are closed.
 struct Served {
     connections: JoinSet<()>,
-    handshakes: Option<Arc<Handshakes>>,
+    handshakes: Option<Arc<TlsHandshakes>>,
     stop: CancellationToken,
 }
 
 impl Served {
-    fn add(&mut self, stream: TcpStream, connection: Connection, app: &App, kept: Kept) {
+    fn add(&mut self, stream: TcpStream, connection: ClientConnection, app: &App, kept: ConnectionPermit) {
         let (app, stop, head) = (app.clone(), self.stop.clone(), kept.head);
         match &self.handshakes {
             None => self.connections.spawn(connection.serve(head, attend(stream, app, kept, stop))),
@@ -190,7 +190,7 @@ pub(crate) async fn finish(mut connections: JoinSet<()>) {
 }
 
 /// The permit and the settings of one connection.
-pub(crate) struct Kept {
+pub(crate) struct ConnectionPermit {
     _place: OwnedSemaphorePermit,
     /// Time limit for the head of a request.
     head: Duration,
@@ -198,7 +198,7 @@ pub(crate) struct Kept {
     is_short: bool,
 }
 
-impl Kept {
+impl ConnectionPermit {
     /// Returns the settings of a connection without restrictions.
     pub(crate) fn new(place: OwnedSemaphorePermit) -> Self {
         Self { _place: place, head: HEAD_MAX, is_short: false }
@@ -206,7 +206,7 @@ impl Kept {
 }
 
 /// Serves one connection until it is closed.
-pub(crate) async fn attend<S>(stream: S, app: App, kept: Kept, stop: CancellationToken)
+pub(crate) async fn attend<S>(stream: S, app: App, kept: ConnectionPermit, stop: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -257,7 +257,7 @@ fn parting(mut response: Response, stop: &CancellationToken) -> Response {
 }
 
 /// Returns the answers for reserved connections.
-fn only_short(app: App, bounds: Bounds) -> App {
+fn only_short(app: App, bounds: ConnectionLimits) -> App {
     App::new(move |request| {
         let app = app.clone();
         reconnecting(Box::new(request), move |request: Box<Request>| short(bounds, *request, app))
@@ -265,7 +265,7 @@ fn only_short(app: App, bounds: Bounds) -> App {
 }
 
 /// Answers a request on a reserved connection. Refuses it if it would wait.
-async fn short(bounds: Bounds, request: Request, app: App) -> Response {
+async fn short(bounds: ConnectionLimits, request: Request, app: App) -> Response {
     let is_read = request.method().is_safe();
     let parts = request.uri().query().unwrap_or_default().split('&');
     let mut names = parts.map(|part| part.split_once('=').map_or(part, |(name, _)| name));
@@ -278,18 +278,18 @@ async fn short(bounds: Bounds, request: Request, app: App) -> Response {
     }
 }
 
-fn busy(bounds: &Bounds) -> Diagnostic {
+fn busy(bounds: &ConnectionLimits) -> Diagnostic {
     Diagnostic::new(Code::Busy, format!("{}: no more requests can wait at this node", bounds.in_words()))
         .hint(format!("use another node, or try again later; {}", bounds.cause()))
 }
 
 /// Logs a warning at most once per [`QUIET`].
 #[derive(Default)]
-struct Warnings {
+struct ThrottledWarning {
     last: Option<Instant>,
 }
 
-impl Warnings {
+impl ThrottledWarning {
     fn say(&mut self, what: &str) {
         if self.last.is_none_or(|last| last.elapsed() >= QUIET) {
             self.last = Some(Instant::now());
@@ -333,23 +333,23 @@ mod tests {
 
     use super::*;
 
-    fn bounds(connections: usize, head: Duration) -> Bounds {
-        Bounds { connections, reserve: 2, streams: 1, head }
+    fn bounds(connections: usize, head: Duration) -> ConnectionLimits {
+        ConnectionLimits { connections, reserve: 2, streams: 1, head }
     }
 
     #[test]
     fn streams_leave_connections_for_other_requests() {
         for files in [16, 128, 640, 15_000, usize::MAX] {
-            let Bounds { connections, reserve, streams, .. } = Bounds::of(files);
+            let ConnectionLimits { connections, reserve, streams, .. } = ConnectionLimits::of(files);
             assert!(reserve > 0 && connections <= files - reserve, "{files} files");
             assert!(streams > 0 && streams <= connections - connections / 4, "{files} files");
         }
-        assert_eq!(Bounds::of(usize::MAX).streams, STREAMS_MAX);
+        assert_eq!(ConnectionLimits::of(usize::MAX).streams, STREAMS_MAX);
     }
 
     /// Starts a server that runs until the guard is dropped. It has a fast route, and a slow one that answers in two
     /// parts.
-    async fn serving(bounds: Bounds) -> (std::net::SocketAddr, tokio_util::sync::DropGuard) {
+    async fn serving(bounds: ConnectionLimits) -> (std::net::SocketAddr, tokio_util::sync::DropGuard) {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         let (address, stop) = (listener.local_addr().unwrap(), CancellationToken::new());

@@ -10,10 +10,10 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use futures_util::FutureExt as _;
 
-use super::entrance::Next;
+use super::entrance::NextLayer;
 
 /// Passes a request on. If that panics, logs the request and answers with an internal error.
-pub(crate) async fn answer(request: Box<Request>, next: impl Next) -> Response {
+pub(crate) async fn answer(request: Box<Request>, next: impl NextLayer) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {
         tracing::error!(%method, path = uri.path(), "the handler of a request has panicked");

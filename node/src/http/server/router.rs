@@ -22,10 +22,10 @@ use super::{auditing, body};
 use crate::http::HttpState;
 
 /// The targets of each path.
-pub(crate) struct Router(matchit::Router<Vec<Target>>);
+pub(crate) struct HttpRouter(matchit::Router<Vec<RouteTarget>>);
 
 /// One method of one path, with its handler.
-pub(super) struct Target {
+pub(super) struct RouteTarget {
     pub(super) method: &'static Method,
     /// The kind of right, if the route has a path for each kind.
     pub(super) kind: Option<RightKind>,
@@ -34,13 +34,13 @@ pub(super) struct Target {
 }
 
 /// A handler without its types.
-pub(super) type Handler = Arc<dyn Fn(Call<'_>) -> Started + Send + Sync>;
+pub(super) type Handler = Arc<dyn Fn(RoutedRequest<'_>) -> HandlerFuture + Send + Sync>;
 
 /// The future of a handler, or the error for invalid parameters.
-pub(super) type Started = Result<BoxFuture<'static, Result<Response, Diagnostic>>, Diagnostic>;
+pub(super) type HandlerFuture = Result<BoxFuture<'static, Result<Response, Diagnostic>>, Diagnostic>;
 
 /// A request whose parameters are not parsed yet.
-pub(super) struct Call<'a> {
+pub(super) struct RoutedRequest<'a> {
     pub(super) state: HttpState,
     pub(super) headers: HeaderMap,
     pub(super) kind: Option<RightKind>,
@@ -50,8 +50,8 @@ pub(super) struct Call<'a> {
     pub(super) body: Result<Bytes, Diagnostic>,
 }
 
-impl Router {
-    pub(super) fn new(paths: Vec<(String, Vec<Target>)>) -> Self {
+impl HttpRouter {
+    pub(super) fn new(paths: Vec<(String, Vec<RouteTarget>)>) -> Self {
         let mut matcher = matchit::Router::new();
         for (path, targets) in paths {
             matcher.insert(path, targets).expect("the declared paths are valid and do not conflict");
@@ -80,7 +80,8 @@ impl Router {
         }
         let body = if target.has_body { body::whole(path, body).await } else { Ok(Bytes::new()) };
         let names = found.params.iter().map(|(_, name)| unescaped_text(name)).collect();
-        let answer = (target.handler)(Call { state: state.clone(), headers, kind: target.kind, names, query, body })?;
+        let answer =
+            (target.handler)(RoutedRequest { state: state.clone(), headers, kind: target.kind, names, query, body })?;
         let mut response = answer.await?;
         // A watch may begin at the revision of a list.
         if method.is_safe()
@@ -94,7 +95,7 @@ impl Router {
     }
 }
 
-impl Target {
+impl RouteTarget {
     fn serves(&self, method: &Method) -> bool {
         self.method == method || (self.method == Method::GET && method == Method::HEAD)
     }
@@ -105,8 +106,8 @@ impl Target {
     }
 }
 
-fn not_allowed(method: &Method, path: &str, targets: &[Target]) -> Response {
-    let allowed: Vec<_> = targets.iter().map(Target::allowed).collect();
+fn not_allowed(method: &Method, path: &str, targets: &[RouteTarget]) -> Response {
+    let allowed: Vec<_> = targets.iter().map(RouteTarget::allowed).collect();
     let problem = Diagnostic::new(Code::MethodNotAllowed, format!("{path} does not support {method}"));
     ([(header::ALLOW, allowed.join(","))], problem).into_response()
 }

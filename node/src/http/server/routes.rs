@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use api::client::Raw;
+use api::client::RawResponse;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::{Endpoint, Input, PathParameters, Route};
 use axum::body::{Body, Bytes};
@@ -21,19 +21,19 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use protocol::sorting::CollectTree as _;
 use serde::Serialize;
 
-use super::router::{Call, Handler, Router, Started, Target};
+use super::router::{Handler, HandlerFuture, HttpRouter, RouteTarget, RoutedRequest};
 use crate::http::HttpState;
 
 /// The routes that have a handler so far.
 #[derive(Default)]
 pub(crate) struct Routes {
-    paths: Vec<(String, Vec<Target>)>,
+    paths: Vec<(String, Vec<RouteTarget>)>,
     served: Vec<Route>,
 }
 
 impl Routes {
     /// Adds the handler of an endpoint. The header `Allow` lists the methods of a path in the order of these calls.
-    pub(crate) fn add<P: PathParameters + 'static, I: Input + 'static, A: 'static, R: Answers<A> + 'static, F>(
+    pub(crate) fn add<P: PathParameters + 'static, I: Input + 'static, A: 'static, R: RespondsWith<A> + 'static, F>(
         &mut self,
         endpoint: Endpoint<P, I, A>,
         handler: impl Fn(HttpState, HeaderMap, P, I) -> F + Send + Sync + 'static,
@@ -41,20 +41,21 @@ impl Routes {
         F: Future<Output = Answer<R>> + Send + 'static,
     {
         // Only this closure is compiled for each endpoint.
-        let handler = move |Call { state, headers, kind, names, query, body }: Call<'_>| -> Started {
-            let path = P::read(kind, &mut names.iter().map(|name| &**name));
-            let path = path.expect("a path has the parameters of its declaration");
-            let answer = handler(state, headers, path, I::read(query, body)?);
-            Ok(answer.map_ok(R::into_http).boxed())
-        };
+        let handler =
+            move |RoutedRequest { state, headers, kind, names, query, body }: RoutedRequest<'_>| -> HandlerFuture {
+                let path = P::read(kind, &mut names.iter().map(|name| &**name));
+                let path = path.expect("a path has the parameters of its declaration");
+                let answer = handler(state, headers, path, I::read(query, body)?);
+                Ok(answer.map_ok(R::into_http).boxed())
+            };
         self.insert(endpoint.route, I::HAS_BODY, Arc::new(handler));
     }
 
     /// Adds the error for a path that has a name and then an unknown verb.
     pub(crate) fn refuse_verbs(&mut self, path: &str, error: fn(name: &str, verb: &str) -> Diagnostic) {
         let handler: Handler =
-            Arc::new(move |call: Call<'_>| -> Started { Err(error(&call.names[0], &call.names[1])) });
-        self.add_target(path, Target { method: const { &Method::POST }, kind: None, has_body: false, handler });
+            Arc::new(move |call: RoutedRequest<'_>| -> HandlerFuture { Err(error(&call.names[0], &call.names[1])) });
+        self.add_target(path, RouteTarget { method: const { &Method::POST }, kind: None, has_body: false, handler });
     }
 
     /// Returns the router.
@@ -62,23 +63,23 @@ impl Routes {
     /// # Panics
     ///
     /// If an endpoint has no handler, or is missing in [`api::routes::all`].
-    pub(crate) fn finish(self) -> Router {
+    pub(crate) fn finish(self) -> HttpRouter {
         let name = |route: &Route| format!("{} {}", route.method, route.path);
         let declared: BTreeSet<_> = api::routes::all().map(name).collect_tree();
         let served: BTreeSet<_> = self.served.iter().map(name).collect_tree();
         let unmatched: Vec<_> = declared.symmetric_difference(&served).collect();
         assert!(unmatched.is_empty(), "these endpoints lack a handler, or their line in `api::routes`: {unmatched:?}");
-        Router::new(self.paths)
+        HttpRouter::new(self.paths)
     }
 
     fn insert(&mut self, route: Route, has_body: bool, handler: Handler) {
         for (path, kind) in route.paths() {
-            self.add_target(&path, Target { method: route.method, kind, has_body, handler: handler.clone() });
+            self.add_target(&path, RouteTarget { method: route.method, kind, has_body, handler: handler.clone() });
         }
         self.served.push(route);
     }
 
-    fn add_target(&mut self, path: &str, target: Target) {
+    fn add_target(&mut self, path: &str, target: RouteTarget) {
         let Some((_, targets)) = self.paths.iter_mut().find(|(known, _)| known.as_str() == path) else {
             return self.paths.push((path.to_owned(), vec![target]));
         };
@@ -92,35 +93,35 @@ impl Routes {
 pub(crate) type Answer<T = Response> = Result<T, Diagnostic>;
 
 /// A value with which a handler may answer an endpoint whose declared answer is `A`.
-pub(crate) trait Answers<A> {
+pub(crate) trait RespondsWith<A> {
     fn into_http(self) -> Response;
 }
 
-impl<A: Serialize> Answers<A> for A {
+impl<A: Serialize> RespondsWith<A> for A {
     fn into_http(self) -> Response {
         json(&self)
     }
 }
 
-impl<A> Answers<A> for Reply<A> {
+impl<A> RespondsWith<A> for CustomResponse<A> {
     fn into_http(self) -> Response {
         self.response
     }
 }
 
-impl Answers<Raw> for Response {
+impl RespondsWith<RawResponse> for Response {
     fn into_http(self) -> Response {
         self
     }
 }
 
 /// An answer `A` that needs more than the status 200: another status, headers, or another form.
-pub(crate) struct Reply<A> {
+pub(crate) struct CustomResponse<A> {
     response: Response,
     answer: PhantomData<fn() -> A>,
 }
 
-impl<A: Serialize> Reply<A> {
+impl<A: Serialize> CustomResponse<A> {
     pub(crate) fn new(answer: A) -> Self {
         Self::other(json(&answer))
     }

@@ -24,8 +24,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
-use super::listening::{Kept, attend, finish};
-use crate::http::access::protection::Settings;
+use super::listening::{ConnectionPermit, attend, finish};
+use crate::http::access::protection::HttpSettings;
 
 /// A bound socket.
 pub(crate) struct Socket {
@@ -40,7 +40,7 @@ struct SocketFile(PathBuf);
 impl Socket {
     /// Creates the socket of a node with these settings, if it has one. Only a socket that the operator has asked for
     /// must succeed.
-    pub(crate) fn of(settings: &Settings) -> Result<Option<Self>, Diagnostic> {
+    pub(crate) fn of(settings: &HttpSettings) -> Result<Option<Self>, Diagnostic> {
         let Some(path) = settings.socket_path() else { return Ok(None) };
         let mut socket = match Self::bind(path) {
             Ok(socket) => socket,
@@ -84,7 +84,7 @@ impl Drop for SocketFile {
     }
 }
 
-fn signpost_to(socket: &Path, settings: &Settings) -> io::Result<Signpost> {
+fn signpost_to(socket: &Path, settings: &HttpSettings) -> io::Result<Signpost> {
     let (listen, socket) = (settings.listener.local_addr()?, std::path::absolute(socket)?);
     Signpost::bind(&Directions { listen, socket, is_https: settings.is_encrypted(), needs_token: settings.needs_token })
 }
@@ -119,7 +119,7 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
             Some(_) = connections.join_next() => {}
             accepted = accept(&listener, &places) => match accepted {
                 Ok((stream, place)) if is_trusted(&stream) => {
-                    connections.spawn(attend(stream, app.clone(), Kept::new(place), stop.clone()));
+                    connections.spawn(attend(stream, app.clone(), ConnectionPermit::new(place), stop.clone()));
                 }
                 Ok(_) => tracing::debug!("a process of another user was refused at the Unix socket"),
                 Err(error) => {

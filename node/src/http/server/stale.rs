@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse as _, Response};
 use serde_json::value::RawValue;
 
-use super::entrance::Next;
+use super::entrance::NextLayer;
 
 /// Returns true if the node may answer from its own state.
 pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
@@ -31,7 +31,7 @@ pub(crate) fn is_requested_by(uri: &Uri) -> bool {
 
 /// Removes `stale` from the query of a read request, and marks the answer. At a node that `is_read_only`, every read is
 /// treated like this, and every write is refused.
-pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: impl Next) -> Response {
+pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: impl NextLayer) -> Response {
     request.headers_mut().remove(STALE);
     let is_read = request.method().is_safe();
     if is_read_only && !is_read {

@@ -16,7 +16,7 @@ use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 
-use super::entrance::Next;
+use super::entrance::NextLayer;
 
 /// The limit for the streams of a node. Cheap to clone.
 #[derive(Clone)]
@@ -27,7 +27,7 @@ pub(crate) struct Streams {
 }
 
 /// The permit for one stream. It is returned when the stream has ended or the client has disconnected.
-pub(crate) struct Place {
+pub(crate) struct StreamPermit {
     place: OwnedSemaphorePermit,
     stopping: CancellationToken,
 }
@@ -39,9 +39,9 @@ impl Streams {
     }
 
     /// Returns a permit for one more stream.
-    pub(crate) fn take(&self) -> Result<Place, Diagnostic> {
+    pub(crate) fn take(&self) -> Result<StreamPermit, Diagnostic> {
         match self.places.clone().try_acquire_owned() {
-            Ok(place) => Ok(Place { place, stopping: self.stopping.clone() }),
+            Ok(place) => Ok(StreamPermit { place, stopping: self.stopping.clone() }),
             Err(_) => Err(self.refusal()),
         }
     }
@@ -53,7 +53,7 @@ impl Streams {
     }
 }
 
-impl Place {
+impl StreamPermit {
     /// Returns an answer that sends these events.
     pub(crate) fn respond(self, events: impl Stream<Item = Event> + Send + 'static) -> Response {
         let Self { place, stopping } = self;
@@ -68,7 +68,7 @@ impl Place {
 
 /// Lets a browser retry later. An `EventSource` gives up for good if the status is not 200. So a node that cannot serve
 /// a stream at the moment sends a stream with one event, which contains the problem.
-pub(crate) async fn reconnecting(request: Box<Request>, next: impl Next) -> Response {
+pub(crate) async fn reconnecting(request: Box<Request>, next: impl NextLayer) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_event_source = accept.is_some_and(|accept| accept.contains("text/event-stream"));
     let response = next.run(request).await;

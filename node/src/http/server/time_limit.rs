@@ -16,10 +16,10 @@ use axum::extract::Request;
 use axum::response::{IntoResponse as _, Response};
 use futures_util::TryStreamExt as _;
 
-use super::entrance::Next;
+use super::entrance::NextLayer;
 
 /// Returns an error if the body of a request stalls for `limit`, or if its answer takes that long.
-pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: impl Next) -> Response {
+pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: impl NextLayer) -> Response {
     let (begin, is_read) = (Instant::now(), request.method().is_safe());
     let is_large = request.body().size_hint().upper().is_none_or(|size| size > RATE_MIN);
     let gained_ms = is_large.then(|| measure(request.body_mut(), begin));

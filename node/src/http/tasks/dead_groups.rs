@@ -29,7 +29,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQue
     let (client, begin) = (state.client(&headers), Instant::now());
     let after = query.after.as_deref().filter(|after| !after.is_empty()).map(task_id).transpose()?;
     let mut wanted = DeadTasks { kind: query.kind, since: query.since, after, before: None, lost: true };
-    let mut groups = Groups::default();
+    let mut groups = DeadTaskGroups::default();
     for _ in 0..PAGES_MAX {
         // Without time, the search reads one page. More would not fit into memory if the tasks have large outputs.
         let page = state.answer(find(&client, &wanted, PAGE, Duration::ZERO)).await?;
@@ -45,9 +45,9 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQue
 
 /// Groups by their kind, state and pattern, each with its newest task if that has had no attempt.
 #[derive(Default)]
-struct Groups(BTreeMap<(String, types::TaskState, String), (DeadGroup, Option<TaskId>)>);
+struct DeadTaskGroups(BTreeMap<(String, types::TaskState, String), (DeadGroup, Option<TaskId>)>);
 
-impl Groups {
+impl DeadTaskGroups {
     fn add(&mut self, task: TaskView) {
         let (error, ended) = match &task.state {
             TaskState::Failed { message, at, .. } => (message.as_str(), at),

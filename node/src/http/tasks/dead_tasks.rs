@@ -11,7 +11,7 @@ use protocol::TaskId;
 use protocol::state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefinition, TaskSpec};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::tasks::dead_tasks::{DeadTasks, find};
-use sdk::tasks::replays::{self, Wanted};
+use sdk::tasks::replays::{self, ReplaySettings};
 use security::audit;
 
 use super::task::{parsed, task_id};
@@ -30,7 +30,7 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
     let changes = wanted.changes.clone().unwrap_or_default().with_resources(wanted.resources.clone())?;
-    let Chosen { tasks, next, before, choice } = chosen(&state, &client, &wanted).await?;
+    let SelectedTasks { tasks, next, before, choice } = chosen(&state, &client, &wanted).await?;
     let dead = if choice == ReplayChoice::Found {
         let found = state.answer(client.describe(&tasks)).await?;
         found.into_iter().flatten().filter(|found| !has_foreign_part(&found.definition)).collect()
@@ -38,7 +38,7 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
         state.answer(replays::describe_dead(&client, &tasks)).await?
     };
     let is_preview = wanted.preview;
-    let wanted = Wanted { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
+    let wanted = ReplaySettings { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
     if is_preview {
         let repeated = state.answer(replays::repeated_steps(&client, &dead, &wanted)).await?;
         let repeated_steps = repeated.into_iter().map(|((name, is_in_child), tasks)| {
@@ -101,11 +101,11 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
     if let Some((field, _)) = fields.into_iter().find(|(_, is_given)| *is_given) {
         return Err(Diagnostic::new(Code::Usage, format!("`{field}` is only for a replay; it does not choose tasks")));
     }
-    let Chosen { tasks, next, .. } = chosen(&state, &client, &wanted).await?;
+    let SelectedTasks { tasks, next, .. } = chosen(&state, &client, &wanted).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
     if dropped > 0 {
         let named = tasks.iter().map(TaskId::to_string).collect();
-        audit::record(&audit::Event::TasksDropped { named, count: dropped, by: admission::client_name() });
+        audit::record(&audit::AuditEvent::TasksDropped { named, count: dropped, by: admission::client_name() });
     }
     let left = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
     let in_jobs = left.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
@@ -115,7 +115,7 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
 }
 
 /// The tasks that one request is about.
-struct Chosen {
+struct SelectedTasks {
     tasks: Vec<TaskId>,
     /// The value of `after` for the next request, if there may be more.
     next: Option<String>,
@@ -130,7 +130,7 @@ fn wanted_tasks(body: Body<WantedDeadTasks>) -> Result<WantedDeadTasks, Diagnost
 }
 
 /// Returns the tasks that the request names, or the first ones that meet its conditions.
-async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) -> Result<Chosen, Diagnostic> {
+async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) -> Result<SelectedTasks, Diagnostic> {
     let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all, .. } = wanted;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
     let before = before.as_deref().map(task_id).transpose()?;
@@ -141,7 +141,7 @@ async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) ->
         }
         let choice = if tasks.len() > 1 { ReplayChoice::Listed } else { ReplayChoice::Named };
         let tasks = tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?;
-        return Ok(Chosen { tasks, next: None, before: None, choice });
+        return Ok(SelectedTasks { tasks, next: None, before: None, choice });
     }
     if !has_conditions && !*all {
         return Err(Diagnostic::new(Code::Usage, "there is no condition, so the request would affect all dead tasks")
@@ -153,7 +153,7 @@ async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) ->
     let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
     let found = state.answer(find(client, &wanted, FOUND_MAX, timeout)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
-    Ok(Chosen { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
+    Ok(SelectedTasks { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
 }
 
 /// Returns true if the client may submit the kind of a task, but may not use its limits, its hook, or the schedule or the

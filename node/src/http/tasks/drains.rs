@@ -18,7 +18,7 @@ use super::task::WAIT_MAX;
 use crate::cluster::node_access::{Presence, name_of};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::cluster::roster::{Aim, Found};
+use crate::http::cluster::roster::{Aim, SelectedNode};
 use crate::http::server::routes::{Answer, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -57,7 +57,7 @@ async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> An
 
 impl HttpState {
     /// Finds the node with this name or id, or else the outside worker. Returns its name, too.
-    async fn find_worker(&self, text: &str, headers: &HeaderMap) -> Result<(Found, String), Diagnostic> {
+    async fn find_worker(&self, text: &str, headers: &HeaderMap) -> Result<(SelectedNode, String), Diagnostic> {
         let no_node = match self.find(text, Aim::Living, headers).await {
             Ok(found) => {
                 let label = name_of(&self.node.members(), found.node);
@@ -77,7 +77,7 @@ impl HttpState {
             );
         match (workers.next(), workers.next()) {
             (None, _) => Err(no_node),
-            (Some(worker), None) => Ok((Found { node: worker.node, note: None }, worker.offer.label)),
+            (Some(worker), None) => Ok((SelectedNode { node: worker.node, note: None }, worker.offer.label)),
             _ => Err(Diagnostic::new(Code::Usage, format!("several workers have the name `{}`", text.escape_debug()))
                 .hint("use the id instead: `tenure worker ls` shows the ids")),
         }
@@ -110,7 +110,7 @@ impl HttpState {
     }
 }
 
-fn answer(Found { node, note }: Found, label: String, is_drained: bool, running: u32) -> DrainedNode {
+fn answer(SelectedNode { node, note }: SelectedNode, label: String, is_drained: bool, running: u32) -> DrainedNode {
     DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, stored_outputs: None, note }
 }
 

@@ -33,7 +33,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
     let look = |id| client.wait(id, timeout).map(move |task| (id, task));
     let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| look(id)).collect();
-    let mut found = Found::default();
+    let mut found = EndedAndMissing::default();
     if wait.is_zero() {
         while !found.is_full()
             && let Some((id, task)) = tasks.next().await
@@ -72,14 +72,14 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
 
 /// The tasks that have ended, and those that do not exist.
 #[derive(Default)]
-struct Found {
+struct EndedAndMissing {
     ended: Vec<TaskView>,
     missing: Vec<String>,
     /// Total size of the outputs, in bytes.
     size: usize,
 }
 
-impl Found {
+impl EndedAndMissing {
     fn add(&mut self, id: TaskId, task: Result<TaskView, Error>) -> Result<(), Diagnostic> {
         match task.map_err(Diagnostic::from) {
             Ok(task) if task.state.is_final() => {

@@ -55,7 +55,7 @@ async fn decide(
     answer.count = state.answer(held_tasks::decide(&client, verdict, &tasks)).await?;
     if verdict == HeldVerdict::Drop && answer.count > 0 {
         let named = tasks.iter().map(TaskId::to_string).collect();
-        audit::record(&audit::Event::TasksDropped { named, count: answer.count, by: admission::client_name() });
+        audit::record(&audit::AuditEvent::TasksDropped { named, count: answer.count, by: admission::client_name() });
     }
     Ok(answer)
 }

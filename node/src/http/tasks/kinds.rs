@@ -22,9 +22,9 @@ use crate::http::access::admission;
 
 /// The known kinds.
 #[derive(Default)]
-pub(crate) struct Known(Mutex<BTreeSet<String>>);
+pub(crate) struct KnownKinds(Mutex<BTreeSet<String>>);
 
-impl Known {
+impl KnownKinds {
     /// Returns an error if no worker runs this kind.
     pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
         // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.

@@ -12,9 +12,9 @@ use protocol::state::Submitted;
 
 /// The hash of the payload of each task.
 #[derive(Default)]
-pub(crate) struct Payloads(Mutex<BTreeMap<TaskId, u64>>);
+pub(crate) struct PayloadHashes(Mutex<BTreeMap<TaskId, u64>>);
 
-impl Payloads {
+impl PayloadHashes {
     /// Returns true if the task was submitted before with another payload.
     pub(crate) fn differ(&self, submitted: Submitted, payload: &[u8]) -> bool {
         let mut hasher = DefaultHasher::new();

@@ -27,7 +27,7 @@ use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(schedules::LIST, list);
@@ -149,10 +149,10 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Ans
     Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..answer(&schedule, 0) })
 }
 
-async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Reply<StartedTask>> {
+async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<CustomResponse<StartedTask>> {
     let task =
         state.answer(state.client(&headers).run_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    Ok(Reply::new(StartedTask { schema: Schema, id: task.to_string() }).status(StatusCode::CREATED))
+    Ok(CustomResponse::new(StartedTask { schema: Schema, id: task.to_string() }).status(StatusCode::CREATED))
 }
 
 async fn pause(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {

@@ -21,7 +21,7 @@ use protocol::state::{Operation, Submitted, TaskDefinition, TaskPart, TaskView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
-use sdk::tasks::explanation::Facts;
+use sdk::tasks::explanation::ExplanationFacts;
 use sdk::tasks::once_keys::{KeyUse, note_if_unsuccessful};
 use sdk::tasks::search::{Purge, Purged, Removed};
 use sdk::tasks::{attached, details, explanation, search};
@@ -34,7 +34,7 @@ use super::task_details::{add_dates_and_remarks, add_details};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, Reply, Routes};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
 use crate::http::server::{body, stale};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -47,7 +47,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(task::PURGE, purge);
 }
 
-async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask>) -> Answer<Reply<Recorded>> {
+async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask>) -> Answer<CustomResponse<Recorded>> {
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
@@ -65,7 +65,7 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
         format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")
     });
     let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note: note.or(ignored) };
-    Ok(Reply::new(recorded).status(status).headers(location))
+    Ok(CustomResponse::new(recorded).status(status).headers(location))
 }
 
 async fn submit_batch(
@@ -73,12 +73,12 @@ async fn submit_batch(
     headers: HeaderMap,
     (): (),
     body: Body<NewTasks>,
-) -> Answer<Reply<RecordedTasks>> {
+) -> Answer<CustomResponse<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     let definitions = state.definitions(tasks, |place| format!("task {place} of the batch")).await?;
     let (_, tasks) = state.submit(&headers, definitions).await?;
     let status = if tasks.iter().any(|one| one.fresh) { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(Reply::new(RecordedTasks { schema: Schema, tasks }).status(status))
+    Ok(CustomResponse::new(RecordedTasks { schema: Schema, tasks }).status(status))
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) -> Answer<Task> {
@@ -137,7 +137,7 @@ async fn show_details(
 async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<ExplainedTask> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
-    let mut facts = state.answer(Facts::read(&client, id)).await.map_err(|error| about(id, error))?;
+    let mut facts = state.answer(ExplanationFacts::read(&client, id)).await.map_err(|error| about(id, error))?;
     let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
     facts.names.extend(members.map(|member| (member.node, member.name)));
     if let Some(why) = &mut facts.unled {
@@ -207,7 +207,12 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
     let stage = if ended { Removed::Ended } else { Removed::Waiting };
     let Purged { count, next } = state.answer(search::purge(&client, &wanted, stage, timeout)).await?;
     if count > 0 {
-        audit::record(&audit::Event::TasksPurged { kind: wanted.kind, ended, count, by: admission::client_name() });
+        audit::record(&audit::AuditEvent::TasksPurged {
+            kind: wanted.kind,
+            ended,
+            count,
+            by: admission::client_name(),
+        });
     }
     Ok(PurgedTasks { schema: Schema, purged: count, next: next.map(|last| last.to_string()) })
 }

@@ -43,7 +43,7 @@ use super::task::{WAIT_MAX, task_id};
 use crate::cluster::node_access::{Presence, name_of};
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
-use crate::http::server::streams::{Place, UNBUFFERED};
+use crate::http::server::streams::{StreamPermit, UNBUFFERED};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(task::LOGS, show);
@@ -54,7 +54,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
     let (offset, wait) = (query.offset.unwrap_or_default(), query.wait);
     let view = LogView::new(query.stream.as_deref().map(stream_named).transpose()?, query.tail_bytes);
     let client = state.client(&headers);
-    let source = Source::find(state, client, id, query.attempt).await?;
+    let source = AttemptOutput::find(state, client, id, query.attempt).await?;
     let attempt = source.attempt;
     if let Some(wait) = wait {
         let part = source.part(view, offset, wait.min(WAIT_MAX)).await?;
@@ -68,8 +68,8 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
     let place = source.state.streams.take()?;
     let first = source.part(view, offset, Duration::ZERO).await?;
     let (head, removal) = (about_output(attempt, first.offset), removal(&first, view, offset));
-    let sending = Sending { source, stream: view.stream, part: first, is_followed: query.follow, _place: place };
-    Ok((head, removal, UNBUFFERED, Body::from_stream(stream::try_unfold(sending, Sending::step))).into_response())
+    let sending = LogStream { source, stream: view.stream, part: first, is_followed: query.follow, _place: place };
+    Ok((head, removal, UNBUFFERED, Body::from_stream(stream::try_unfold(sending, LogStream::step))).into_response())
 }
 
 fn stream_named(name: &str) -> Result<Stream, Diagnostic> {
@@ -131,7 +131,7 @@ fn is_removed(part: &Part, view: LogView, asked: u64) -> bool {
 }
 
 /// The output of one attempt.
-struct Source {
+struct AttemptOutput {
     state: HttpState,
     client: Client,
     attempt: Attempt,
@@ -142,7 +142,7 @@ struct Source {
     has_result: bool,
 }
 
-impl Source {
+impl AttemptOutput {
     /// Finds the attempt with this number, or the last one. The reads also check that the client may see the task.
     async fn find(state: HttpState, client: Client, id: TaskId, number: Option<u32>) -> Result<Self, Diagnostic> {
         let record = state.answer(client.wait(id, Duration::ZERO)).await;
@@ -305,17 +305,17 @@ impl Source {
 }
 
 /// Output that is being sent.
-struct Sending {
-    source: Source,
+struct LogStream {
+    source: AttemptOutput,
     stream: Option<Stream>,
     /// The part to send next.
     part: Part,
     is_followed: bool,
     /// The permit for a long answer.
-    _place: Place,
+    _place: StreamPermit,
 }
 
-impl Sending {
+impl LogStream {
     /// Returns the next output, and the rest of the answer. `None` at the end.
     async fn step(mut self) -> io::Result<Option<(Bytes, Self)>> {
         loop {

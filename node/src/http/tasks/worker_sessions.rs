@@ -33,8 +33,8 @@ use crate::compat;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::{Answer, Reply, Routes};
-use crate::tasks::http_workers::{Move, Registration, worker_id};
+use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::tasks::http_workers::{Move, RegistrationRequest, worker_id};
 use crate::tasks::used_resources::UsedResources;
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -63,7 +63,7 @@ async fn register(
     headers: HeaderMap,
     (): (),
     body: Body<NewWorker>,
-) -> Answer<Reply<RegisteredWorker>> {
+) -> Answer<CustomResponse<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
     let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, resources, gpu_ids, defaults, can_move, resume } =
         read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;
@@ -101,7 +101,7 @@ async fn register(
         Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis), can_move };
     let (is_move, ttl) = (moved.is_some(), program.ttl);
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
-    let new = Registration { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
+    let new = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
     // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.
     let (worker, ttl) = tokio::select! {
         biased;
@@ -122,7 +122,7 @@ async fn register(
         node,
         knows_retries: true,
     };
-    Ok(Reply::new(answer).status(StatusCode::CREATED))
+    Ok(CustomResponse::new(answer).status(StatusCode::CREATED))
 }
 
 /// Returns the defaults of a worker with these kinds, as the cluster records them.

@@ -44,7 +44,7 @@ use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::{Completion, shapes};
 use crate::http::server::routes::{Answer, Routes};
-use crate::tasks::http_workers::{Outside, Poll};
+use crate::tasks::http_workers::{Poll, RelayedAttempt};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::POLL, poll);
@@ -310,7 +310,7 @@ impl HttpState {
     }
 
     /// Stores the warning about a result before the result, so that no reader misses it.
-    async fn warn(&self, headers: &HeaderMap, held: &Outside, warning: &str) -> Result<(), Diagnostic> {
+    async fn warn(&self, headers: &HeaderMap, held: &RelayedAttempt, warning: &str) -> Result<(), Diagnostic> {
         match self.answer(store_detail(&self.client(headers), &held.cx, AttemptReport::warning(warning))).await {
             // An older cluster takes the result alone. For a late result, the judgement gives the better reason.
             Err(why) if matches!(why.code, Code::Invalid | Code::Fenced) => Ok(()),
@@ -319,14 +319,14 @@ impl HttpState {
     }
 
     /// Returns an attempt if the worker has it and the request may speak for the worker.
-    fn held(&self, id: &str, attempt: Attempt, fence: Fence) -> Option<Outside> {
+    fn held(&self, id: &str, attempt: Attempt, fence: Fence) -> Option<RelayedAttempt> {
         let workers = self.node.http_workers();
         workers.touch(id, admission::token()).ok()?;
         workers.held(id, fence).filter(|held| held.cx.attempt() == attempt)
     }
 
     /// Returns an attempt if the worker has it and may continue with it. `what` is for the error.
-    fn live(&self, id: &str, fence: Fence, what: &str) -> Result<Outside, Diagnostic> {
+    fn live(&self, id: &str, fence: Fence, what: &str) -> Result<RelayedAttempt, Diagnostic> {
         let held = self.node.http_workers().held(id, fence).filter(|held| !held.cx.is_cancelled());
         held.ok_or_else(|| not_held(what, fence.0))
     }
@@ -396,8 +396,8 @@ fn has_failed(view: &TaskView, attempt: Attempt) -> bool {
 }
 
 /// Returns the answer for an attempt, with the end of the previous one and the last checkpoint.
-fn polled(attempt: Outside) -> PolledTask {
-    let Outside { cx, kind, payload, delivery, timeout, previous, was_paused, checkpoint, .. } = attempt;
+fn polled(attempt: RelayedAttempt) -> PolledTask {
+    let RelayedAttempt { cx, kind, payload, delivery, timeout, previous, was_paused, checkpoint, .. } = attempt;
     let (payload, payload_encoding) = encoded(&payload);
     let (checkpoint, checkpoint_encoding) = checkpoint.as_deref().map(encoded).unwrap_or_default();
     PolledTask {
@@ -433,7 +433,7 @@ fn polled(attempt: Outside) -> PolledTask {
 }
 
 /// Adds the effects of a worker to its attempt, if its token allows all of them.
-fn add_effects(held: &Outside, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
+fn add_effects(held: &RelayedAttempt, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
     let asked = Effects::default();
     gather(effects, &asked)?;
     // Writes of one key count once, so a list that was cut while it was read can come this far.

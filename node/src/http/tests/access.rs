@@ -114,7 +114,7 @@ async fn a_server_that_others_reach_without_encryption_creates_no_token() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    let (app, bounds) = (router(state, Admission::Open, false), listening::Bounds::of_this_process());
+    let (app, bounds) = (router(state, ClientAdmission::Open, false), listening::ConnectionLimits::of_this_process());
     tokio::spawn(listening::serve(listener, None, app, bounds, stopping));
     let cluster = Cluster::new([address.clone()]);
     let worker = json!({ "role": "worker", "ttl_ms": 600_000 });

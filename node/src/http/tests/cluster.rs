@@ -194,7 +194,7 @@ async fn metrics_show_tasks_by_kind_and_limits_by_name() {
     let numbered = (0..protocol::state::StateStats::KINDS_MAX).map(|number| format!("k{number:03}"));
     let kinds = numbered.chain(["a\"b".to_owned(), "other".to_owned()]);
     let tasks = kinds.map(|kind| protocol::state::TaskSpec::new(kind, "")).collect();
-    fixture.toy.call(Work::Write(Operation::Submit(tasks)), Duration::from_secs(1)).await.unwrap();
+    fixture.toy.call(CallWork::Write(Operation::Submit(tasks)), Duration::from_secs(1)).await.unwrap();
     let text = fixture.metrics().await;
     for line in [
         r#"tenure_tasks{kind="a\"b",state="pending"} 1"#,

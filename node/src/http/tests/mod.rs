@@ -40,7 +40,7 @@ use api::{client, types};
 use axum::http::Method;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::durable::{ConfState, GENESIS, SnapMeta};
 use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
@@ -63,7 +63,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::cluster::node_access::{Identity, Member, Presence};
+use crate::cluster::node_access::{Member, NodeIdentity, Presence};
 use crate::cluster::readiness_state::Readiness;
 use crate::tasks::http_workers::HttpWorkers;
 
@@ -226,24 +226,24 @@ impl Toy {
 }
 
 impl Backend for Toy {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
-            let needs_quorum = !matches!(work, Work::Read(_, Consistency::Stale));
+            let needs_quorum = !matches!(work, CallWork::Read(_, Consistency::Stale));
             if needs_quorum && !self.has_quorum.load(Ordering::SeqCst) {
-                let maybe_applied = matches!(work, Work::Write(Operation::Delete(_)));
+                let maybe_applied = matches!(work, CallWork::Write(Operation::Delete(_)));
                 return Err(Error::NoQuorum { maybe_applied, waited: timeout, master: None });
             }
             if !needs_quorum && self.recovers_during_read.swap(false, Ordering::SeqCst) {
                 self.has_quorum.store(true, Ordering::SeqCst);
             }
-            if matches!(work, Work::Read(..)) && self.is_slow.load(Ordering::SeqCst) {
+            if matches!(work, CallWork::Read(..)) && self.is_slow.load(Ordering::SeqCst) {
                 tokio::time::sleep(Duration::from_millis(500)).await;
             }
-            if matches!(work, Work::Read(Query::Tasks { .. } | Query::NewestTasks { .. } | Query::Jobs(_), _)) {
+            if matches!(work, CallWork::Read(Query::Tasks { .. } | Query::NewestTasks { .. } | Query::Jobs(_), _)) {
                 self.pages.fetch_add(1, Ordering::SeqCst);
             }
             match work {
-                Work::Write(operation) => {
+                CallWork::Write(operation) => {
                     if self.fails_after_write.load(Ordering::SeqCst) {
                         self.has_quorum.store(false, Ordering::SeqCst);
                     }
@@ -254,7 +254,7 @@ impl Backend for Toy {
                     };
                     Ok(self.apply(&Command::Client { session, seq, first_incomplete: seq, operation }))
                 }
-                Work::Read(Query::Await(task), _) => {
+                CallWork::Read(Query::Await(task), _) => {
                     let end = async {
                         loop {
                             let answer = self.state.lock().0.query(&Query::Task(task));
@@ -268,25 +268,25 @@ impl Backend for Toy {
                     tokio::time::timeout(timeout, end).await.map_err(|_| late)
                 }
                 // Keys never change here, so a watch lasts until its time limit, unless it is linearizable.
-                Work::Read(Query::Watch(watch), Consistency::Linearizable) => {
+                CallWork::Read(Query::Watch(watch), Consistency::Linearizable) => {
                     Ok(Answer::Changes(protocol::state::Changes { changes: Vec::new(), next: watch.after }))
                 }
-                Work::Read(Query::Watch(_), _) => {
+                CallWork::Read(Query::Watch(_), _) => {
                     tokio::time::sleep(timeout).await;
                     Err(Error::NoQuorum { maybe_applied: false, waited: timeout, master: None })
                 }
-                Work::Read(Query::Events(query), _) => loop {
+                CallWork::Read(Query::Events(query), _) => loop {
                     let page = self.events_after(&query);
                     if !query.waits || !page.events.is_empty() || page.missing_up_to.is_some() {
                         return Ok(Answer::Events(Box::new(page)));
                     }
                     tokio::task::yield_now().await;
                 },
-                Work::Read(query @ (Query::Shards(_) | Query::Actors(_) | Query::Jobs(_)), _) => {
+                CallWork::Read(query @ (Query::Shards(_) | Query::Actors(_) | Query::Jobs(_)), _) => {
                     let late = Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
                     tokio::time::timeout(timeout, self.awaited(&query)).await.map_err(|_| late)
                 }
-                Work::Read(query, _) if query.waits() => loop {
+                CallWork::Read(query, _) if query.waits() => loop {
                     let answer = self.state.lock().0.query(&query);
                     match (&query, &answer) {
                         (_, Answer::Claim(ClaimState::Waiting)) => tokio::task::yield_now().await,
@@ -300,7 +300,7 @@ impl Backend for Toy {
                     }
                 },
                 // Nothing changes while a test reads the chunks.
-                Work::Read(Query::Freeze { number }, _) => {
+                CallWork::Read(Query::Freeze { number }, _) => {
                     let guard = self.state.lock();
                     let state = &guard.0;
                     let meta = SnapMeta { last: GENESIS, time: state.time(), conf: ConfState::default() };
@@ -308,21 +308,21 @@ impl Backend for Toy {
                     let id = FrozenId { node: NodeId(1), number };
                     Ok(Answer::Frozen(Box::new(FrozenState { id, meta, version, contents })))
                 }
-                Work::Read(Query::FrozenChunk { place, .. }, _) => {
+                CallWork::Read(Query::FrozenChunk { place, .. }, _) => {
                     if place as usize >= self.chunks.load(Ordering::SeqCst) {
                         return Err(Error::Busy);
                     }
                     Ok(Answer::FrozenChunk(self.state.lock().0.image().nth(place as usize)))
                 }
-                Work::Read(Query::Waits(_), _) if needs_quorum && !self.waits.lock().is_empty() => {
+                CallWork::Read(Query::Waits(_), _) if needs_quorum && !self.waits.lock().is_empty() => {
                     Ok(Answer::Waits(self.waits.lock().clone()))
                 }
-                Work::Read(Query::Archive, _) => Ok(Answer::Archive(Box::new(self.archive_stats()))),
-                Work::HandOver { .. } => Ok(Answer::Ok),
-                Work::Read(query, _) => Ok(self.state.lock().0.query(&query)),
-                Work::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
-                Work::RenewAll(sessions) => Ok(self.apply(&Command::Renew { sessions })),
-                Work::Keep(_) => panic!("nobody keeps sessions here"),
+                CallWork::Read(Query::Archive, _) => Ok(Answer::Archive(Box::new(self.archive_stats()))),
+                CallWork::HandOver { .. } => Ok(Answer::Ok),
+                CallWork::Read(query, _) => Ok(self.state.lock().0.query(&query)),
+                CallWork::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
+                CallWork::RenewAll(sessions) => Ok(self.apply(&Command::Renew { sessions })),
+                CallWork::Keep(_) => panic!("nobody keeps sessions here"),
             }
         }
         .boxed()
@@ -348,11 +348,11 @@ struct ToyNode {
     http_workers: Arc<HttpWorkers>,
     task_logs: TaskLogs,
     readiness: Readiness,
-    identity: Identity,
+    identity: NodeIdentity,
 }
 
 impl NodeAccess for ToyNode {
-    fn identity(&self) -> &Identity {
+    fn identity(&self) -> &NodeIdentity {
         &self.identity
     }
 
@@ -442,7 +442,7 @@ struct Fixture {
     toy: Arc<Toy>,
     http_workers: Arc<HttpWorkers>,
     task_logs: TaskLogs,
-    server: Server,
+    server: HttpServer,
     cluster: Cluster,
     _service_thread: sdk::os::service_thread::ServiceThread,
 }
@@ -452,16 +452,16 @@ fn fixture() -> Fixture {
 }
 
 /// Returns a fixture whose server has this secret and other settings.
-fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection::Settings)) -> Fixture {
+fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection::HttpSettings)) -> Fixture {
     let toy = Toy::new();
     let http_workers = HttpWorkers::renewing_all();
     let node = toy_node(&toy, &http_workers);
     let task_logs = node.task_logs.clone();
-    let mut settings = protection::Settings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let mut settings = protection::HttpSettings::new(std::net::TcpListener::bind("127.0.0.1:0").unwrap());
     change(&mut settings);
     let service_thread = sdk::os::service_thread::ServiceThread::start(::actors::Fatal::default()).unwrap();
-    let bounds = listening::Bounds { streams: STREAMS, ..listening::Bounds::of_this_process() };
-    let server = Server::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
+    let bounds = listening::ConnectionLimits { streams: STREAMS, ..listening::ConnectionLimits::of_this_process() };
+    let server = HttpServer::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
     Fixture { toy, http_workers, task_logs, server, cluster, _service_thread: service_thread }
 }
@@ -476,7 +476,7 @@ const TOY_NODE: NodeId = NodeId(1);
 
 /// Returns a node whose cluster is `toy`.
 fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
-    let identity = Identity {
+    let identity = NodeIdentity {
         node: TOY_NODE,
         incarnation: Incarnation(1),
         cluster: "toy".into(),

@@ -10,7 +10,7 @@ use futures_util::stream::BoxStream;
 use protocol::state::{RightId, RightKind};
 
 use super::*;
-use crate::http::coordination::right_watch::{Form, Readers};
+use crate::http::coordination::right_watch::{EventFormat, Readers};
 
 impl Fixture {
     async fn claim(&self, path: &str, claim: Value) -> Value {
@@ -356,10 +356,10 @@ struct Link {
 }
 
 impl Backend for Link {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         Box::pin(async move {
             self.calls.fetch_add(1, Ordering::SeqCst);
-            if !matches!(work, Work::Read(Query::AwaitRight { .. }, _)) {
+            if !matches!(work, CallWork::Read(Query::AwaitRight { .. }, _)) {
                 return self.toy.call(work, timeout).await;
             }
             let _waiting = self.waiting.clone();
@@ -403,7 +403,7 @@ impl Watching {
         Self { link: Arc::new(link), readers: Readers::default() }
     }
 
-    fn stream(&self, form: Form) -> BoxStream<'static, Bytes> {
+    fn stream(&self, form: EventFormat) -> BoxStream<'static, Bytes> {
         let client = Client::new(self.link.clone(), protocol::Profile::WAN);
         Box::pin(self.readers.follow(client, RightId::new(RightKind::Group, "g"), false, form))
     }
@@ -436,7 +436,7 @@ async fn all_streams_of_a_right_share_its_queries_and_events() {
     let fixture = fixture();
     let session = fixture.session().await;
     let watching = Watching::new(&fixture);
-    let mut streams: Vec<_> = (0..50).map(|_| watching.stream(Form::Whole)).collect();
+    let mut streams: Vec<_> = (0..50).map(|_| watching.stream(EventFormat::Whole)).collect();
     for stream in &mut streams {
         assert_eq!(members(stream).await, "");
     }
@@ -458,13 +458,13 @@ async fn a_late_stream_begins_with_the_current_state_and_none_goes_back() {
     let fixture = fixture();
     let session = fixture.session().await;
     let watching = Watching::new(&fixture);
-    let mut early = watching.stream(Form::Whole);
+    let mut early = watching.stream(EventFormat::Whole);
     assert_eq!(members(&mut early).await, "");
 
     // The delayed answer shows a member that has left before the second stream begins.
     let gone = watching.delay(fixture.join(&session, "a")).await;
     fixture.free(&gone, "/v1/groups/g").await;
-    let mut late = watching.stream(Form::Whole);
+    let mut late = watching.stream(EventFormat::Whole);
     assert_eq!(members(&mut late).await, "");
     watching.link.is_delayed.store(false, Ordering::SeqCst);
     fixture.join(&session, "b").await;
@@ -475,7 +475,7 @@ async fn a_late_stream_begins_with_the_current_state_and_none_goes_back() {
     // The delayed answer lacks a member that has joined before the third stream begins.
     watching.delay(fixture.join(&session, "c")).await;
     fixture.join(&session, "d").await;
-    let mut last = watching.stream(Form::Whole);
+    let mut last = watching.stream(EventFormat::Whole);
     for stream in [&mut early, &mut late, &mut last] {
         assert_eq!(members(stream).await, "bcd");
     }
@@ -489,7 +489,7 @@ async fn a_stream_that_misses_a_change_gets_the_whole_right_again() {
     let fixture = fixture();
     let session = fixture.session().await;
     let watching = Watching::new(&fixture);
-    let (mut fast, mut slow) = (watching.stream(Form::Changes), watching.stream(Form::Changes));
+    let (mut fast, mut slow) = (watching.stream(EventFormat::Changes), watching.stream(EventFormat::Changes));
     for stream in [&mut fast, &mut slow] {
         assert_eq!(members(stream).await, "");
     }
@@ -507,10 +507,10 @@ async fn a_problem_ends_the_streams_that_it_concerns() {
     let fixture = fixture();
     let session = fixture.session().await;
     let watching = Watching::new(&fixture);
-    let mut early = watching.stream(Form::Whole);
+    let mut early = watching.stream(EventFormat::Whole);
     assert_eq!(members(&mut early).await, "");
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
-    let mut late = watching.stream(Form::Whole);
+    let mut late = watching.stream(EventFormat::Whole);
     let (name, problem) = next(&mut late).await;
     assert_eq!((name.as_str(), &problem["code"]), ("problem", &json!("no-quorum")));
     assert_eq!(late.next().await, None);
@@ -525,5 +525,5 @@ async fn a_problem_ends_the_streams_that_it_concerns() {
     let events: Vec<Bytes> = early.by_ref().collect().await;
     assert!(events.last().unwrap().starts_with(b"event: problem\n"));
     fixture.once(Request::new(Method::DELETE, format!("/v1/sessions/{session}"))).await.unwrap();
-    assert_eq!(members(&mut watching.stream(Form::Whole)).await, "", "the next stream begins with a new query");
+    assert_eq!(members(&mut watching.stream(EventFormat::Whole)).await, "", "the next stream begins with a new query");
 }

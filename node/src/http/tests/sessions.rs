@@ -57,7 +57,7 @@ async fn a_list_longer_than_a_page_is_read_to_its_end() {
     let about = protocol::state::About::default();
     let opening = OpenSession { ttl: Duration::from_secs(60), about };
     let backend: &dyn Backend = &*fixture.toy;
-    let write = |operation| backend.call(Work::Write(operation), Duration::ZERO);
+    let write = |operation| backend.call(CallWork::Write(operation), Duration::ZERO);
     for number in 0..1_005 {
         let opened = write(Operation::OpenSession(opening.clone())).await.unwrap();
         let Answer::Registered(session) = opened else { panic!("{opened:?}") };

@@ -31,7 +31,7 @@ async fn a_wait_tells_the_warning_on_nodes_with_and_without_the_log() {
     let task = api::parse::task(&id).unwrap();
     fixture.toy.grant_first(worker, task);
     let (fence, report) = (fixture.toy.fence(task), protocol::state::AttemptReport::Warning("cut".into()));
-    fixture.toy.call(Work::Write(Operation::Report { task, fence, report }), Duration::ZERO).await.unwrap();
+    fixture.toy.call(CallWork::Write(Operation::Report { task, fence, report }), Duration::ZERO).await.unwrap();
     fixture.toy.finish(worker, task, Outcome::done("1"));
     for holds_log in [true, false] {
         fixture.toy.holds_log.store(holds_log, Ordering::SeqCst);

@@ -22,7 +22,7 @@ use super::{Builder, SNAPSHOT_EVERY_MIN, Wrapping};
 use crate::cluster::joining;
 use crate::files::store::Store;
 use crate::http::access::protection;
-use crate::node::Plan;
+use crate::node::LaunchPlan;
 use crate::start_errors;
 use crate::zookeeper::{self, ZooKeeperPort};
 
@@ -43,7 +43,7 @@ pub(super) struct Checked {
 
 impl Builder {
     /// Checks the settings, and binds the ports for clients.
-    pub(super) fn plan(mut self) -> Result<Plan, Diagnostic> {
+    pub(super) fn plan(mut self) -> Result<LaunchPlan, Diagnostic> {
         let Checked { listen, http, zookeeper, advertise, advertise_http, keyring, offer, gpu_ids, store, .. } =
             self.check()?;
         let http = http.map(|address| self.http_settings(address)).transpose()?;
@@ -52,14 +52,14 @@ impl Builder {
         let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
         let outputs = Arc::new(OutputStore::new(self.folder().map(Path::to_owned)));
         if let Some(wrapping) = &self.exec {
-            let own = http.as_ref().and_then(protection::Settings::reached_at);
+            let own = http.as_ref().and_then(protection::HttpSettings::reached_at);
             let data = self.folder().map(Path::to_owned);
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
             let handler = handler.on_node(&offer.label).storing_in(outputs.clone());
             self.handlers.register_raw(exec::KIND.to_owned(), handler);
         }
-        Ok(Plan {
+        Ok(LaunchPlan {
             cluster: self.cluster,
             storage: self.storage,
             listen,
@@ -287,25 +287,25 @@ impl Builder {
     }
 
     /// Returns the hosts in the settings.
-    fn hosts(&self) -> protection::Hosts {
+    fn hosts(&self) -> protection::HostNames {
         let own = [Some(&self.listen), self.advertise.as_ref(), self.http.as_ref(), self.advertise_http.as_ref()];
         let addresses = own.into_iter().flatten().chain(&self.join).map(String::as_str);
         let addresses =
             addresses.chain(self.zookeeper.as_ref().map(ZooKeeperPort::address)).map(str::to_owned).collect();
-        protection::Hosts { addresses, further: self.tls_names.clone() }
+        protection::HostNames { addresses, further: self.tls_names.clone() }
     }
 
     /// Binds the HTTP port, and checks that the node can protect it.
-    fn http_settings(&self, address: SocketAddr) -> Result<protection::Settings, Diagnostic> {
+    fn http_settings(&self, address: SocketAddr) -> Result<protection::HttpSettings, Diagnostic> {
         let listener = protection::bind(address, self.may_open_http())?;
-        Ok(protection::Settings {
+        Ok(protection::HttpSettings {
             socket: self.http_socket.clone(),
             default_socket: protection::default_socket(self.folder()),
             hosts: self.hosts(),
             is_https: self.is_https,
             needs_token: self.needs_token,
             is_insecure: self.is_insecure,
-            ..protection::Settings::new(listener)
+            ..protection::HttpSettings::new(listener)
         })
     }
 }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use render::{FRAMES, Frame, picture};
+use render::{FRAMES, RenderedFrame, picture};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::TaskCx;
 use sdk::handler::task_error::TaskError;
@@ -19,7 +19,7 @@ impl RawHandler for Render {
             let number: u32 = number.ok_or_else(|| TaskError::fatal("the payload is not a frame number"))?;
             // A frame is drawn without a break, even if the attempt loses its right meanwhile. The cluster then
             // refuses the late result, and the demo shows that it does.
-            let frame = tokio::task::block_in_place(|| Frame::draw(number))
+            let frame = tokio::task::block_in_place(|| RenderedFrame::draw(number))
                 .ok_or_else(|| TaskError::fatal(format!("the frame number {number} is not below {FRAMES}")))?;
             Ok(picture::encode(&frame).into())
         }

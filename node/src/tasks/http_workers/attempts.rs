@@ -10,12 +10,12 @@ use super::Relayed;
 
 /// The attempts. The shares of the node count as one owner, `None`.
 #[derive(Default)]
-pub(super) struct Attempts {
+pub(super) struct RelayedAttempts {
     owners: BTreeMap<Fence, Option<Address>>,
     by_owner: BTreeMap<(Option<Address>, Fence), Relayed>,
 }
 
-impl Attempts {
+impl RelayedAttempts {
     pub(super) fn insert(&mut self, fence: Fence, relayed: Relayed) {
         self.remove(fence);
         self.owners.insert(fence, relayed.owner);

@@ -12,7 +12,7 @@ use protocol::state::Delivery;
 use protocol::worker::{HandoutInput, Input, Loan, OutsideInput};
 use tokio::sync::Notify;
 
-use super::{HttpWorkers, Outside, Relayed, Table, unknown};
+use super::{HttpWorkerTable, HttpWorkers, Relayed, RelayedAttempt, unknown};
 
 /// A worker's request for attempts.
 #[derive(Clone, Copy, Default)]
@@ -56,7 +56,7 @@ impl HttpWorkers {
         poll: Poll<'_>,
         wait: Duration,
         confirm: impl Fn() -> F,
-    ) -> Result<Vec<Outside>, Diagnostic> {
+    ) -> Result<Vec<RelayedAttempt>, Diagnostic> {
         let turn = self.begin_poll(id, poll)?;
         let mut open = self.open_poll(id)?;
         let mut end = pin!(tokio::time::sleep(wait));
@@ -99,7 +99,7 @@ impl HttpWorkers {
     /// This happens only when the poll arrives, because `held` says nothing about attempts that are fetched later.
     fn begin_poll(&self, id: &str, poll: Poll<'_>) -> Result<u64, Diagnostic> {
         let mut table = self.table.lock();
-        let Table { workers, attempts, .. } = &mut *table;
+        let HttpWorkerTable { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
         if worker.overlap.is_outdated(Instant::now(), poll.exposed()) {
             return Ok(worker.polls);
@@ -134,9 +134,9 @@ impl HttpWorkers {
 
     /// Returns the answer to the poll with the number `turn`, or `None` if the poll should wait. An outdated poll
     /// gets no attempts, because the worker may not read its answer.
-    fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<Outside>>, Diagnostic> {
+    fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<RelayedAttempt>>, Diagnostic> {
         let mut table = self.table.lock();
-        let Table { workers, attempts, .. } = &mut *table;
+        let HttpWorkerTable { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
         let exposed = poll.exposed();
         if worker.polls != turn || worker.overlap.is_outdated(Instant::now(), exposed) {

@@ -11,16 +11,16 @@ use futures_util::future::BoxFuture;
 use protocol::sorting::{CollectTree as _, OrderBy as _};
 use protocol::state::bounds::MAX_KIND;
 use protocol::state::{KindDefaults, Program, Refused, TokenHash, WorkerOffer};
-use protocol::worker::{self, Address, Input, Intake, Moved, News, OutsideInput, Share};
+use protocol::worker::{self, Address, ExternalWorkerEvent, Input, Moved, OutsideInput, PollFacts, Share};
 use protocol::{Fence, Incarnation, NodeId};
 use sdk::error::Error;
 use sdk::os::service_thread::vital;
 use tokio::sync::watch;
 
-use super::{HttpWorkers, Overlap, Table, Worker, unknown};
+use super::{HttpWorkerRecord, HttpWorkerTable, HttpWorkers, RecentExchanges, unknown};
 
 /// A program that wants to register.
-pub(crate) struct Registration {
+pub(crate) struct RegistrationRequest {
     /// Its name, slots, kinds, labels and resources.
     pub(crate) offer: WorkerOffer,
     pub(crate) gpu_ids: Vec<String>,
@@ -70,15 +70,16 @@ type Renewals = watch::Receiver<Result<u64, Refused>>;
 
 impl HttpWorkers {
     /// Registers a worker. Returns its secret id and its time to live, when its lease has begun.
-    pub(crate) async fn register(self: &Arc<Self>, new: Registration) -> Result<(String, Duration), Diagnostic> {
+    pub(crate) async fn register(self: &Arc<Self>, new: RegistrationRequest) -> Result<(String, Duration), Diagnostic> {
         let (id, sign) = self.insert(new)?;
         let ttl = sign.answered(&id).await?;
         self.await_brought(&id).await;
         Ok((id, ttl))
     }
 
-    fn insert(self: &Arc<Self>, new: Registration) -> Result<(String, SignOfLife), Diagnostic> {
-        let Registration { mut offer, gpu_ids, defaults, mut program, gets_session, moved, token, revocation } = new;
+    fn insert(self: &Arc<Self>, new: RegistrationRequest) -> Result<(String, SignOfLife), Diagnostic> {
+        let RegistrationRequest { mut offer, gpu_ids, defaults, mut program, gets_session, moved, token, revocation } =
+            new;
         let id = moved.as_ref().map_or_else(|| format!("{:032x}", rand::random::<u128>()), |moved| moved.id.clone());
         let address =
             Address { worker: worker_id(&id, token), moves: moved.as_ref().map_or(Incarnation(0), |it| it.moves) };
@@ -94,7 +95,7 @@ impl HttpWorkers {
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
         // No attempt may be granted before the first poll has declared the defaults.
-        let intake = Intake::new(offer.slots, gets_session && !defaults.is_empty());
+        let intake = PollFacts::new(offer.slots, gets_session && !defaults.is_empty());
         offer.slots = intake.offered_slots();
         let stay = gets_session.then(|| Stay {
             address,
@@ -105,14 +106,14 @@ impl HttpWorkers {
             renewed: watch::Sender::new(Ok(0)),
         });
         let ended = stay.as_ref().map(|stay| stay.renewed.subscribe());
-        let worker = Worker {
+        let worker = HttpWorkerRecord {
             kinds: offer.kinds.clone(),
             intake,
             ttl: program.ttl,
             seen: Instant::now(),
             token,
             polls: 0,
-            overlap: Overlap::default(),
+            overlap: RecentExchanges::default(),
             news: if gets_session { Arc::default() } else { Arc::clone(&self.news) },
             has_heartbeats: moved.is_some(),
             stay,
@@ -125,7 +126,7 @@ impl HttpWorkers {
                 offer.label = api::types::short(address.worker);
             }
             // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
-            let registration = Box::new(worker::Registration { program, offer, gpu_ids, moved });
+            let registration = Box::new(worker::WorkerRegistration { program, offer, gpu_ids, moved });
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         }
         if let Some(earlier) = earlier {
@@ -147,7 +148,7 @@ impl HttpWorkers {
 
     /// Notes that the cluster has recorded the defaults of this stay of a worker.
     pub(crate) fn note_declared(&self, id: &str, address: Address) {
-        if let Some(Worker { stay: Some(stay), .. }) = self.table.lock().workers.get_mut(id)
+        if let Some(HttpWorkerRecord { stay: Some(stay), .. }) = self.table.lock().workers.get_mut(id)
             && stay.address == address
         {
             stay.undeclared.clear();
@@ -172,7 +173,7 @@ impl HttpWorkers {
             let mut news = pin!(news.notified());
             news.as_mut().enable();
             let is_missing = {
-                let Table { workers, attempts, .. } = &*self.table.lock();
+                let HttpWorkerTable { workers, attempts, .. } = &*self.table.lock();
                 let mut brought =
                     workers.get(id).and_then(|it| it.stay.as_ref()).into_iter().flat_map(|it| &it.brought);
                 brought.any(|(fence, _)| attempts.get(*fence).is_none())
@@ -185,36 +186,41 @@ impl HttpWorkers {
     }
 
     /// Handles news from the state machine.
-    pub(crate) fn hear(&self, address: Address, news: News) {
+    pub(crate) fn hear(&self, address: Address, news: ExternalWorkerEvent) {
         let mut table = self.table.lock();
-        let Some((id, Worker { stay: Some(stay), .. })) = table.at(address) else { return };
+        let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = table.at(address) else { return };
         match news {
-            News::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
-            News::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
-            News::Silent => {
+            ExternalWorkerEvent::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
+            ExternalWorkerEvent::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
+            ExternalWorkerEvent::Silent => {
                 tracing::info!(worker = %address.worker, "an external worker stopped responding and was removed")
             }
-            News::Ended(None) => {}
-            News::Recall(through) => {
+            ExternalWorkerEvent::Ended(None) => {}
+            ExternalWorkerEvent::Recall(through) => {
                 let id = id.clone();
                 return self.recall(&mut table, &id, through);
             }
-            News::Start(_) => return,
+            ExternalWorkerEvent::Start(_) => return,
         }
         let id = id.clone();
         self.remove_from(&mut table, &id);
     }
 
     /// Hands back the attempts up to a fence that a worker has not fetched.
-    fn recall(&self, table: &mut Table, id: &str, through: Fence) {
-        if let Some(Worker { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
+    fn recall(&self, table: &mut HttpWorkerTable, id: &str, through: Fence) {
+        if let Some(HttpWorkerRecord { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
             intake.recall(through);
             let owner = stay.address;
             self.call_off(table, Some(owner));
         }
     }
 
-    fn note_life(&self, table: &mut Table, id: &str, token: Option<TokenHash>) -> Result<SignOfLife, Diagnostic> {
+    fn note_life(
+        &self,
+        table: &mut HttpWorkerTable,
+        id: &str,
+        token: Option<TokenHash>,
+    ) -> Result<SignOfLife, Diagnostic> {
         let worker = table.workers.get_mut(id).filter(|worker| worker.token == token).ok_or_else(|| unknown(id))?;
         worker.seen = Instant::now();
         let awaited = worker.stay.as_mut().map(|stay| {
@@ -227,7 +233,7 @@ impl HttpWorkers {
     }
 
     /// Refuses a worker that is invalid, or for which this node has no room.
-    fn check(&self, table: &Table, offer: &WorkerOffer, gets_session: bool) -> Result<(), Diagnostic> {
+    fn check(&self, table: &HttpWorkerTable, offer: &WorkerOffer, gets_session: bool) -> Result<(), Diagnostic> {
         let WorkerOffer { slots, kinds, labels, resources, .. } = offer;
         let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
         let full = |why: String| Err(Diagnostic::new(Code::Quota, why).hint("register at another node"));
@@ -317,7 +323,7 @@ pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
 }
 
 /// Returns the slots of the workers that are shares. Those with a kind in common share their slots.
-pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a Worker>) -> Vec<Share> {
+pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a HttpWorkerRecord>) -> Vec<Share> {
     let mut shares: Vec<Share> = Vec::new();
     for worker in workers.filter(|worker| worker.intake.slots > 0 && worker.stay.is_none()) {
         let mut share = Share { kinds: worker.kinds.clone(), slots: worker.intake.slots };

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use protocol::Fence;
 use protocol::master::Grant;
 use protocol::state::Delivery;
-use protocol::worker::{Address, Handout, HandoutInput, Input, Intake, Loan};
+use protocol::worker::{Address, Handout, HandoutInput, Input, Loan, PollFacts};
 use sdk::handler::lost_attempt::{LostAttempt, past_of};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
@@ -23,11 +23,11 @@ use sdk::handler::task_error::TaskError;
 use tokio::sync::{Notify, SetOnce, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{HttpWorkers, Relayed, Worker};
+use super::{HttpWorkerRecord, HttpWorkers, Relayed};
 
 /// An attempt as its worker gets it.
 #[derive(Clone)]
-pub(crate) struct Outside {
+pub(crate) struct RelayedAttempt {
     pub(crate) cx: TaskCx,
     pub(crate) kind: String,
     pub(crate) payload: Bytes,
@@ -48,7 +48,7 @@ pub(crate) struct Outside {
 
 /// The moments at which the program of a worker learns about an attempt.
 #[derive(Default)]
-pub(crate) struct Pace {
+pub(crate) struct RelayTiming {
     /// Set when the program has the attempt: the time for which it had run it before.
     pub(crate) began: SetOnce<Duration>,
     /// Cancelled when the program knows that the attempt must stop, or cannot be told.
@@ -61,21 +61,25 @@ pub(crate) struct Pace {
 struct Relay {
     workers: Arc<HttpWorkers>,
     owner: Option<Address>,
-    pace: Arc<Pace>,
+    pace: Arc<RelayTiming>,
     kind: String,
     delivery: Delivery,
     timeout: Duration,
 }
 
 /// Removes an attempt from the table when it is dropped.
-struct Entry<'a> {
+struct RemoveRelayOnDrop<'a> {
     workers: &'a HttpWorkers,
     fence: Fence,
 }
 
 impl HttpWorkers {
     /// Returns the handler of an attempt that is granted to this worker, or to the shares of the node.
-    pub(crate) fn handler(self: &Arc<Self>, grant: &Grant, owner: Option<Address>) -> (Arc<dyn RawHandler>, Arc<Pace>) {
+    pub(crate) fn handler(
+        self: &Arc<Self>,
+        grant: &Grant,
+        owner: Option<Address>,
+    ) -> (Arc<dyn RawHandler>, Arc<RelayTiming>) {
         let (kind, delivery, timeout, pace) = (grant.kind.clone(), grant.delivery, grant.timeout, Arc::default());
         (Arc::new(Relay { workers: Arc::clone(self), owner, pace: Arc::clone(&pace), kind, delivery, timeout }), pace)
     }
@@ -95,11 +99,11 @@ impl HttpWorkers {
     }
 
     /// Adds an attempt until the returned value is dropped.
-    fn add(&self, mut relayed: Relayed) -> Entry<'_> {
+    fn add(&self, mut relayed: Relayed) -> RemoveRelayOnDrop<'_> {
         let fence = relayed.attempt.cx.fence();
         let mut table = self.table.lock();
         let owner = relayed.owner.and_then(|owner| table.at(owner));
-        if let Some((id, Worker { stay: Some(stay), .. })) = owner
+        if let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = owner
             && let Some(&ran) = stay.brought.get(&fence)
         {
             relayed.holder = Some(id.clone());
@@ -115,7 +119,7 @@ impl HttpWorkers {
         }
         drop(table);
         news.notify_waiters();
-        Entry { workers: self, fence }
+        RemoveRelayOnDrop { workers: self, fence }
     }
 
     /// Handles an attempt that its worker has not fetched in time.
@@ -123,7 +127,8 @@ impl HttpWorkers {
         let mut table = self.table.lock();
         let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
         let Some(id) = table.at(owner).map(|(id, _)| id.clone()) else { return };
-        let is_ready = |other: &Worker| other.intake.is_polling() && other.kinds.contains(&relayed.attempt.kind);
+        let is_ready =
+            |other: &HttpWorkerRecord| other.intake.is_polling() && other.kinds.contains(&relayed.attempt.kind);
         let is_another_polling = table.workers.values().any(is_ready);
         let worker = table.workers.get_mut(&id).expect("it was found above");
         if worker.intake.on_overdue(is_another_polling) {
@@ -142,7 +147,7 @@ impl RawHandler for Relay {
             let was_paused = if is_brought { None } else { sdk::compat::attempts::was_paused(cx).await };
             let (reply, result) = oneshot::channel();
             let (kind, delivery, timeout) = (self.kind.clone(), self.delivery, self.timeout);
-            let attempt = Outside {
+            let attempt = RelayedAttempt {
                 cx: cx.clone(),
                 kind,
                 payload,
@@ -182,7 +187,7 @@ impl Relay {
             tokio::select! {
                 _ = self.pace.began.wait() => {}
                 () = cx.cancelled() => {}
-                () = tokio::time::sleep(Intake::FETCH_TIMEOUT) => self.workers.pass_on(owner, cx.fence()),
+                () = tokio::time::sleep(PollFacts::FETCH_TIMEOUT) => self.workers.pass_on(owner, cx.fence()),
             }
         }
         cx.cancelled().await;
@@ -201,13 +206,13 @@ impl Relay {
     }
 }
 
-impl Drop for Entry<'_> {
+impl Drop for RemoveRelayOnDrop<'_> {
     fn drop(&mut self) {
         self.workers.table.lock().attempts.remove(self.fence);
     }
 }
 
-impl Outside {
+impl RelayedAttempt {
     /// Adds output of the worker to the log of the attempt. `offset` is the number of bytes that the worker had written
     /// before.
     pub(crate) fn log(&self, offset: Option<u64>, bytes: &[u8]) {

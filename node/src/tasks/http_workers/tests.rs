@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::state::{Delivery, Program};
-use protocol::worker::{Allocation, News, Run, Share};
+use protocol::worker::{Allocation, ExternalWorkerEvent, Run, Share};
 use protocol::{Attempt, Epoch, SessionId, TaskId};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::TaskCx;
@@ -22,7 +22,7 @@ impl HttpWorkers {
         let table = Arc::downgrade(&workers);
         workers.connect(move |input| {
             if let (Input::Outside(address, OutsideInput::Heard(_)), Some(table)) = (input, table.upgrade()) {
-                tokio::spawn(async move { table.hear(address, News::Renewed(u64::MAX)) });
+                tokio::spawn(async move { table.hear(address, ExternalWorkerEvent::Renewed(u64::MAX)) });
             }
         });
         workers
@@ -30,8 +30,13 @@ impl HttpWorkers {
 
     /// Returns the handler of an attempt for the first worker of its kind.
     pub(crate) fn handler_by_kind(self: &Arc<Self>, grant: &Grant) -> Arc<dyn RawHandler> {
-        let owner =
-            self.table.lock().workers.values().find(|it| it.kinds.contains(&grant.kind)).and_then(Worker::address);
+        let owner = self
+            .table
+            .lock()
+            .workers
+            .values()
+            .find(|it| it.kinds.contains(&grant.kind))
+            .and_then(HttpWorkerRecord::address);
         self.handler(grant, owner).0
     }
 }
@@ -60,20 +65,20 @@ impl Fixture {
 
     /// Registers a worker with one slot.
     async fn register_with_session(&self) -> (String, Address) {
-        let new = Registration { gets_session: true, ..self.share(&["resize"], 1, LONG) };
+        let new = RegistrationRequest { gets_session: true, ..self.share(&["resize"], 1, LONG) };
         let mut registered = pin!(self.workers.register(new));
         assert!(registered.as_mut().now_or_never().is_none());
-        let address = self.workers.table.lock().workers.values().find_map(Worker::address).unwrap();
-        self.workers.hear(address, News::Renewed(u64::MAX));
+        let address = self.workers.table.lock().workers.values().find_map(HttpWorkerRecord::address).unwrap();
+        self.workers.hear(address, ExternalWorkerEvent::Renewed(u64::MAX));
         (registered.await.unwrap().0, address)
     }
 
-    fn share(&self, kinds: &[&str], slots: u32, ttl: Duration) -> Registration {
+    fn share(&self, kinds: &[&str], slots: u32, ttl: Duration) -> RegistrationRequest {
         let kinds = kinds.iter().map(|&kind| kind.to_owned()).collect();
         let revocation = self.revoked.clone().cancelled_owned().boxed();
         let (offer, program) =
             (WorkerOffer { kinds, slots, ..WorkerOffer::default() }, Program { ttl, ..Program::default() });
-        Registration {
+        RegistrationRequest {
             offer,
             gpu_ids: Vec::new(),
             defaults: Default::default(),
@@ -289,13 +294,13 @@ async fn attempts_that_never_began_use_up_no_free_losses() {
     attempt.previous.as_mut().unwrap().skipped = 1;
     assert_eq!(attempt.tries(), 9);
     // Without its history, each earlier attempt may have begun.
-    let brought = Outside { previous: None, is_brought: true, ..attempt };
+    let brought = RelayedAttempt { previous: None, is_brought: true, ..attempt };
     assert_eq!(brought.tries(), 10);
     // In a task with steps, each may also have been suspended.
     let mut run = fixture.run(1, 10);
     run.options.has_steps = true;
     let cx = TaskCx::new(&run, "test", CancellationToken::new(), crate::fixtures::idle_client());
-    assert_eq!(Outside { cx, ..brought }.tries(), 1);
+    assert_eq!(RelayedAttempt { cx, ..brought }.tries(), 1);
 }
 
 #[tokio::test]
@@ -354,7 +359,7 @@ async fn a_recall_hands_back_only_the_attempts_that_were_not_fetched() {
     let [_fetched, recalled, _later] = [1, 2, 4].map(start);
     assert_eq!(fetch(&[]).await, Fence(1));
     assert!(fixture.told.lock().contains(&Input::Outside(address, OutsideInput::AllowPrefetch)));
-    fixture.workers.hear(address, News::Recall(Fence(3)));
+    fixture.workers.hear(address, ExternalWorkerEvent::Recall(Fence(3)));
     assert!(recalled.await.unwrap().is_err());
     assert!(start(3).await.unwrap().is_err(), "the recall has overtaken this handler");
     assert_eq!(fixture.lost(), [2, 3].map(|fence| Input::Lost { fence: Fence(fence), may_have_started: false }));

@@ -7,7 +7,7 @@ use actors::router::Router;
 use actors::{Clock, KeptSession, Remote};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Answer, Host, OpenSession};
 use protocol::version::Version;
 use protocol::{SessionId, UnixTime};
@@ -15,11 +15,11 @@ use sdk::client::{self, Backend};
 use sdk::coordination::pause::Pause;
 use sdk::error::Error;
 
-use crate::node::Local;
+use crate::node::LocalBackend;
 
 /// The transport of a node's client, whose guards stand still with the node.
 pub(super) struct OfNode {
-    pub(super) local: Local,
+    pub(super) local: LocalBackend,
     pub(super) clock: Clock,
     pub(super) pause: Arc<Pause>,
 }
@@ -31,7 +31,7 @@ pub(super) struct External {
 }
 
 impl Backend for OfNode {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         self.local.call(work, timeout)
     }
 
@@ -69,7 +69,7 @@ impl Backend for OfNode {
 }
 
 impl Backend for External {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         async move { Ok(self.remote.client().call(work, timeout).await?) }.boxed()
     }
 

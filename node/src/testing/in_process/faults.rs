@@ -7,7 +7,7 @@ use harness::chaos::{Chaos, Grant, Holder, Target, Timeline, grants, names, pair
 use protocol::Profile;
 use sdk::error::{Error, StartError};
 
-use super::{Member, NodeSettings, TIMEOUT, TestCluster, check_size};
+use super::{InProcessNode, NodeSettings, TIMEOUT, TestCluster, check_size};
 use crate::testing::chaos;
 
 /// # Inject faults
@@ -83,7 +83,7 @@ impl TestCluster {
         let (index, own) = (self.nodes(), change(self.common.without_code()));
         check_size(index + 1)?;
         self.note("add", index);
-        let member = Member::start(self, index, &own).await?;
+        let member = InProcessNode::start(self, index, &own).await?;
         self.own.push(own);
         self.members.push(member);
         self.introduce(index);
@@ -181,14 +181,14 @@ impl TestCluster {
 
     async fn start_again(&mut self, index: usize) -> Result<(), StartError> {
         self.members[index].ended().await;
-        self.members[index] = Member::start(self, index, &self.own[index]).await?;
+        self.members[index] = InProcessNode::start(self, index, &self.own[index]).await?;
         self.introduce(index);
         Ok(())
     }
 
     async fn all_know_a_master(&self) -> Result<(), Diagnostic> {
         let wait = async {
-            for node in self.members.iter().filter_map(Member::running) {
+            for node in self.members.iter().filter_map(InProcessNode::running) {
                 while !node.status().await.is_some_and(|status| status.master_fresh) {
                     tokio::time::sleep(super::POLL).await;
                 }
@@ -277,8 +277,9 @@ impl Target for Scheduled {
 
     async fn settle(&mut self) -> Result<(), Diagnostic> {
         let TestCluster { members, hub, .. } = &self.0;
-        let is_healthy =
-            |one: &Member| one.running().is_some() && members.iter().all(|other| !hub.is_cut(one.node, other.node));
+        let is_healthy = |one: &InProcessNode| {
+            one.running().is_some() && members.iter().all(|other| !hub.is_cut(one.node, other.node))
+        };
         // With a fault of the test, the cluster may never have a master.
         if members.iter().all(is_healthy) { self.0.all_know_a_master().await } else { Ok(()) }
     }

@@ -10,10 +10,10 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::effects::Role;
 use protocol::linearizability::{
-    self, CancelAnswer, Ending, Register, RegisterAct, Standing, Task, TaskAct, Timed, WriteAnswer,
+    self, CancelAnswer, ModelEnd, ObservedStage, RegisterAct, RegisterModel, TaskAct, TaskModel, Timed, WriteAnswer,
 };
 use protocol::state::{
     Answer, Delivery, HistoryEvent, KeyOperation, Operation, Outcome, Put, Query, Refused, StepAction, Submitted,
@@ -23,7 +23,7 @@ use protocol::{Attempt, Epoch, Fence, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::recorder::{Call, Recorder, Seen};
+use super::recorder::{CallRecorder, CheckedCall, Recordings};
 
 /// The recorded history of a [`TestCluster`](super::TestCluster). Created by [`history`](super::TestCluster::history).
 /// Each `assert` method panics with the evidence if its claim does not hold.
@@ -37,7 +37,7 @@ use super::recorder::{Call, Recorder, Seen};
 /// ```
 #[derive(Clone)]
 pub struct History {
-    pub(super) seen: Seen,
+    pub(super) seen: Recordings,
     /// The state of each acknowledged task when the history was requested; `None` if the cluster does not know the
     /// task.
     pub(super) tasks: BTreeMap<TaskId, Option<TaskView>>,
@@ -47,7 +47,7 @@ pub struct History {
 impl History {
     /// Queries the current state of all acknowledged tasks. `age` is the time since the start, including skipped time.
     pub(super) async fn new(
-        recorder: &Recorder,
+        recorder: &CallRecorder,
         names: Vec<String>,
         client: &Client,
         age: Duration,
@@ -157,7 +157,7 @@ impl History {
     /// If the check fails.
     #[track_caller]
     pub fn assert_linearizable(&self) -> &Self {
-        let hard = match (self.registers().check(Register::of), self.task_acts().check(|_| Task)) {
+        let hard = match (self.registers().check(RegisterModel::of), self.task_acts().check(|_| TaskModel)) {
             (Ok(keys), Ok(tasks)) => keys + tasks,
             (Err(why), _) => panic!("the answers about keys are not linearizable: {why}"),
             (_, Err(why)) => panic!("the answers about tasks are not linearizable: {why}"),
@@ -189,10 +189,10 @@ impl History {
         })
     }
 
-    fn registers(&self) -> linearizability::History<String, RegisterAct> {
+    fn registers(&self) -> linearizability::ObservedHistory<String, RegisterAct> {
         let mut values = Values::default();
         let unjudged = Unjudged::of(&self.seen);
-        let mut registers = linearizability::History::default();
+        let mut registers = linearizability::ObservedHistory::default();
         for call in &self.seen.calls {
             if let Some((key, act)) = values.register_act(call).filter(|(key, _)| !unjudged.has(key)) {
                 registers.add(key, timed(call, act));
@@ -201,8 +201,8 @@ impl History {
         registers
     }
 
-    fn task_acts(&self) -> linearizability::History<TaskId, TaskAct> {
-        let mut acts = linearizability::History::default();
+    fn task_acts(&self) -> linearizability::ObservedHistory<TaskId, TaskAct> {
+        let mut acts = linearizability::ObservedHistory::default();
         let fences: BTreeMap<_, Fence> =
             self.seen.starts.iter().map(|start| (start.run.grant.attempt, start.run.grant.fence)).collect();
         for start in &self.seen.starts {
@@ -285,11 +285,11 @@ impl Values {
     }
 
     /// Converts a call into an act on the register of its key. Returns `None` if the call proves nothing.
-    fn register_act(&mut self, call: &Call) -> Option<(String, RegisterAct)> {
+    fn register_act(&mut self, call: &CheckedCall) -> Option<(String, RegisterAct)> {
         let (key, value, expect) = match &call.work {
-            Work::Write(Operation::Put(put)) => (&put.key, Some(self.number(&put.value)), put.expect),
-            Work::Write(Operation::Delete(delete)) => (&delete.key, None, delete.expect),
-            Work::Read(Query::Get(key), _) => {
+            CallWork::Write(Operation::Put(put)) => (&put.key, Some(self.number(&put.value)), put.expect),
+            CallWork::Write(Operation::Delete(delete)) => (&delete.key, None, delete.expect),
+            CallWork::Read(Query::Get(key), _) => {
                 let Some(Answer::Value { found, .. }) = &call.answer else { return None };
                 let found = found.as_ref().map(|found| (self.number(&found.value), found.modified));
                 return Some((key.clone(), RegisterAct::Read(found)));
@@ -316,7 +316,7 @@ struct Unjudged {
 }
 
 impl Unjudged {
-    fn of(seen: &Seen) -> Self {
+    fn of(seen: &Recordings) -> Self {
         let mut unjudged = Self::default();
         for finish in &seen.finishes {
             let effects = match &finish.outcome {
@@ -328,11 +328,11 @@ impl Unjudged {
         }
         for call in &seen.calls {
             match &call.work {
-                Work::Write(Operation::Put(put)) => unjudged.add(put, false),
-                Work::Write(Operation::Step { action: StepAction::Store { effects, .. }, .. }) => {
+                CallWork::Write(Operation::Put(put)) => unjudged.add(put, false),
+                CallWork::Write(Operation::Step { action: StepAction::Store { effects, .. }, .. }) => {
                     unjudged.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
                 }
-                Work::Write(Operation::Transact(transaction)) => {
+                CallWork::Write(Operation::Transact(transaction)) => {
                     for step in transaction.then.iter().chain(&transaction.or_else) {
                         match step {
                             KeyOperation::Put(put) => unjudged.add(put, true),
@@ -361,13 +361,13 @@ impl Unjudged {
 }
 
 /// Converts a call into acts on tasks.
-fn task_acts(call: &Call, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
+fn task_acts(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
     match (&call.work, &call.answer) {
-        (Work::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
+        (CallWork::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
             let act = |delivery, task: &Submitted| if task.fresh { TaskAct::Submit(delivery) } else { TaskAct::Name };
             specs.iter().zip(tasks).map(|(spec, task)| (task.task, act(spec.delivery, task))).collect()
         }
-        (Work::Write(Operation::Cancel { task, .. }), answer) => {
+        (CallWork::Write(Operation::Cancel { task, .. }), answer) => {
             let answer = match answer {
                 None => CancelAnswer::Unknown,
                 Some(Answer::Task(_)) => CancelAnswer::Done,
@@ -376,7 +376,7 @@ fn task_acts(call: &Call, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(Task
             };
             vec![(*task, TaskAct::Cancel(answer))]
         }
-        (Work::Read(..), Some(Answer::Task(view))) => {
+        (CallWork::Read(..), Some(Answer::Task(view))) => {
             standing(view, fence).map(|standing| (view.id, TaskAct::Look(Some(standing)))).into_iter().collect()
         }
         _ => Vec::new(),
@@ -384,23 +384,23 @@ fn task_acts(call: &Call, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(Task
 }
 
 /// Returns the observed state of a task, or `None` if its history does not show which attempt has succeeded.
-fn standing(view: &TaskView, fence: impl Fn(Attempt) -> Option<Fence>) -> Option<Standing> {
-    Some(Standing::Ended(match &view.state {
-        TaskState::Pending { .. } | TaskState::Assigned { .. } => return Some(Standing::Live(view.attempts)),
+fn standing(view: &TaskView, fence: impl Fn(Attempt) -> Option<Fence>) -> Option<ObservedStage> {
+    Some(ObservedStage::Ended(match &view.state {
+        TaskState::Pending { .. } | TaskState::Assigned { .. } => return Some(ObservedStage::Live(view.attempts)),
         TaskState::Done { .. } => {
             let line = view.history.iter().find(|line| matches!(line.what, HistoryEvent::Done))?;
-            Ending::Done(fence(Attempt { task: view.id, number: line.attempt })?)
+            ModelEnd::Done(fence(Attempt { task: view.id, number: line.attempt })?)
         }
-        TaskState::Failed { .. } => Ending::Failed,
-        TaskState::Cancelled { .. } => Ending::Cancelled,
-        TaskState::Lost { .. } => Ending::Lost,
+        TaskState::Failed { .. } => ModelEnd::Failed,
+        TaskState::Cancelled { .. } => ModelEnd::Cancelled,
+        TaskState::Lost { .. } => ModelEnd::Lost,
     }))
 }
 
 /// Returns the tasks that a call has created, with their specifications.
-fn submitted(call: &Call) -> Vec<(TaskId, &TaskSpec)> {
+fn submitted(call: &CheckedCall) -> Vec<(TaskId, &TaskSpec)> {
     match (&call.work, &call.answer) {
-        (Work::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
+        (CallWork::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
             let fresh = specs.iter().zip(tasks).filter(|(_, task)| task.fresh);
             fresh.map(|(spec, task)| (task.task, spec)).collect()
         }
@@ -408,17 +408,17 @@ fn submitted(call: &Call) -> Vec<(TaskId, &TaskSpec)> {
     }
 }
 
-fn is_about(call: &Call, task: TaskId) -> bool {
+fn is_about(call: &CheckedCall, task: TaskId) -> bool {
     let is_named = match &call.work {
-        Work::Write(Operation::Cancel { task: named, .. }) => *named == task,
-        Work::Read(Query::Task(named) | Query::Await(named), _) => *named == task,
+        CallWork::Write(Operation::Cancel { task: named, .. }) => *named == task,
+        CallWork::Read(Query::Task(named) | Query::Await(named), _) => *named == task,
         _ => false,
     };
     is_named || submitted(call).iter().any(|(made, _)| *made == task)
 }
 
 /// Adds the time to an act. A call without an answer has no end, because it may still be executed.
-fn timed<A>(call: &Call, act: A) -> Timed<A> {
+fn timed<A>(call: &CheckedCall, act: A) -> Timed<A> {
     Timed { begin: call.begin, end: call.answer.is_some().then_some(call.end), act }
 }
 

@@ -13,7 +13,7 @@ use protocol::NodeId;
 use protocol::archive::{ArchiveMode, ArchiveSettings};
 use protocol::replica::{Compaction, REPLACE_AFTER};
 use protocol::state::WorkerOffer;
-use sdk::actors::host::{Hosted, Hosts};
+use sdk::actors::host::{ActorHosts, Hosted};
 use sdk::client::Client;
 use sdk::coordination::pause::Pause;
 use sdk::error::{Error, StartError};
@@ -22,34 +22,34 @@ use sdk::start;
 use tokio::task::JoinHandle;
 
 use super::backends::OfNode;
-use super::recorder::Recorded;
-use super::threads::{Ending, Threads};
+use super::recorder::Recording;
+use super::threads::{DyingThreads, Threads};
 use super::{NAME, NodeSettings, TestCluster, TestNode};
-use crate::node::{Local, builder, drain_actors};
+use crate::node::{LocalBackend, builder, drain_actors};
 use crate::start_errors;
 use crate::tasks::executor::Handlers;
 
 /// A node since its last start.
-pub(super) struct Member {
+pub(super) struct InProcessNode {
     pub(super) node: NodeId,
     pub(super) clock: Clock,
     pub(super) client: Client,
     pause: Arc<Pause>,
     /// `None` if the node was killed or shut down.
-    process: Option<Process>,
+    process: Option<NodeProcess>,
     /// The threads of a killed node, which may still be ending.
-    remains: Option<(Ending, JoinHandle<()>)>,
+    remains: Option<(DyingThreads, JoinHandle<()>)>,
 }
 
 /// All that would be in the process of a real node. The fields are dropped in this order.
-struct Process {
+struct NodeProcess {
     threads: Threads,
-    hosts: Hosts,
+    hosts: ActorHosts,
     frozen: Option<Frozen>,
     node_runtime: NodeRuntime,
 }
 
-impl Member {
+impl InProcessNode {
     /// Starts a node with the data that it has left.
     pub(super) async fn start(cluster: &TestCluster, index: usize, own: &NodeSettings) -> Result<Self, StartError> {
         own.check()?;
@@ -69,16 +69,16 @@ impl Member {
         let threads = Threads::start(&name, cluster.panics.clone()).map_err(start_errors::thread)?;
         let handlers = Handlers::new(NAME.to_owned(), handlers, threads.handle().clone());
         let client_of_handlers = handlers.client();
-        let handlers = Arc::new(Recorded::new(handlers, index, &cluster.recorder));
+        let handlers = Arc::new(Recording::new(handlers, index, &cluster.recorder));
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
         tokio::spawn(cluster.recorder.clone().follow(index, node_runtime.mastership()));
         let pause = Arc::<Pause>::default();
-        let backend = OfNode { local: Local::of(&node_runtime), clock: clock.clone(), pause: pause.clone() };
-        let client = Client::new(Arc::new(Recorded::new(backend, index, &cluster.recorder)), cluster.profile);
+        let backend = OfNode { local: LocalBackend::of(&node_runtime), clock: clock.clone(), pause: pause.clone() };
+        let client = Client::new(Arc::new(Recording::new(backend, index, &cluster.recorder)), cluster.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         let hosts = start_code(cluster, own, &threads, &TestNode { index, client: client.clone() });
         let node = node_runtime.node();
-        let process = Some(Process { threads, hosts, frozen: None, node_runtime });
+        let process = Some(NodeProcess { threads, hosts, frozen: None, node_runtime });
         Ok(Self { node, clock, client, pause, process, remains: None })
     }
 
@@ -117,7 +117,7 @@ impl Member {
 
     /// Ends the node. The caller has closed its links, so the dropped code cannot release anything in the cluster.
     pub(super) fn kill(&mut self) {
-        if let Some(Process { threads, hosts, frozen, node_runtime }) = self.process.take() {
+        if let Some(NodeProcess { threads, hosts, frozen, node_runtime }) = self.process.take() {
             let ending = threads.kill();
             drop((hosts, frozen));
             self.remains = Some((ending, tokio::task::spawn_blocking(move || drop(node_runtime))));
@@ -128,7 +128,7 @@ impl Member {
 
     pub(super) async fn shut_down(&mut self, drain: Duration) {
         self.resume();
-        let Some(Process { threads, hosts, node_runtime, .. }) = self.process.take() else { return };
+        let Some(NodeProcess { threads, hosts, node_runtime, .. }) = self.process.take() else { return };
         let began = std::time::Instant::now();
         drain_actors(hosts, &self.client, &node_runtime, drain, std::future::pending).await;
         node_runtime.shutdown(drain.saturating_sub(began.elapsed()), std::future::pending(), async {}).await;
@@ -144,14 +144,14 @@ impl Member {
     }
 }
 
-impl Drop for Member {
+impl Drop for InProcessNode {
     fn drop(&mut self) {
         self.pause.set(false);
     }
 }
 
 /// Starts the actors and the application code of a node on its threads.
-fn start_code(cluster: &TestCluster, own: &NodeSettings, threads: &Threads, node: &TestNode) -> Hosts {
+fn start_code(cluster: &TestCluster, own: &NodeSettings, threads: &Threads, node: &TestNode) -> ActorHosts {
     let _inside = threads.handle().enter();
     let name = names(&[node.index]);
     for main in cluster.common.applications.iter().chain(&own.applications).cloned() {
@@ -165,7 +165,7 @@ fn start_code(cluster: &TestCluster, own: &NodeSettings, threads: &Threads, node
     tokio::spawn(cluster.missing_kinds.clone().watch(node.client()));
     let is_replaced = |common: &Hosted| own.hosted.iter().any(|own| own.kind == common.kind);
     let hosted = cluster.common.hosted.iter().filter(|common| !is_replaced(common)).chain(&own.hosted);
-    Hosts::start(&node.client, &name, hosted.cloned())
+    ActorHosts::start(&node.client, &name, hosted.cloned())
 }
 
 fn runtime_settings(
@@ -186,7 +186,7 @@ fn runtime_settings(
         join: join.collect(),
         is_join_recalled: false,
         had_others: false,
-        notes: actors::Notes::default(),
+        notes: actors::NoteFiles::default(),
         known: Vec::new(),
         voters: None,
         profile: cluster.profile,

@@ -39,10 +39,10 @@ use tokio::task::JoinHandle;
 
 use self::backends::External;
 pub use self::history::History;
-use self::member::{Member, address};
+use self::member::{InProcessNode, address};
 use self::missing_kinds::MissingKinds;
 use self::panics::Panics;
-use self::recorder::{Recorded, Recorder};
+use self::recorder::{CallRecorder, Recording};
 pub use self::settings::{Builder, NodeSettings, TestNode};
 use crate::start_errors;
 
@@ -66,7 +66,7 @@ use crate::start_errors;
 /// Each node runs its handlers on a Tokio runtime of its own, which stops and dies with the node. So open connections in
 /// the code of the node that uses them, as a real process would, and do not share a pool between nodes.
 pub struct TestCluster {
-    members: Vec<Member>,
+    members: Vec<InProcessNode>,
     /// The number of nodes in the join list.
     initial_nodes: usize,
     profile: Profile,
@@ -78,7 +78,7 @@ pub struct TestCluster {
     clock: Clock,
     started: SystemTime,
     folder: Arc<TempDir>,
-    recorder: Arc<Recorder>,
+    recorder: Arc<CallRecorder>,
     missing_kinds: MissingKinds,
     timeline: Timeline,
     panics: Panics,
@@ -112,7 +112,7 @@ impl TestCluster {
             timeline,
         };
         for index in 0..nodes {
-            let member = Member::start(&cluster, index, &cluster.own[index]).await?;
+            let member = InProcessNode::start(&cluster, index, &cluster.own[index]).await?;
             cluster.members.push(member);
         }
         let late =
@@ -152,7 +152,7 @@ impl TestCluster {
         let settings = RemoteSettings { cluster: NAME.into(), nodes, profile, keyring: None, insecure: false, hub };
         let remote = Remote::connect(settings).await.map_err(start::node_runtime)?;
         let backend = External { remote, clock: self.clock.clone() };
-        Ok(Client::new(Arc::new(Recorded::new(backend, usize::MAX, &self.recorder)), profile))
+        Ok(Client::new(Arc::new(Recording::new(backend, usize::MAX, &self.recorder)), profile))
     }
 
     /// Returns the number of nodes, including stopped ones.
@@ -225,14 +225,14 @@ impl TestCluster {
     async fn connected_master(&self) -> usize {
         self.master_where(|master, status| {
             let is_reached =
-                |member: &&Member| member.running().is_some() && !self.hub.is_cut(master.node, member.node);
+                |member: &&InProcessNode| member.running().is_some() && !self.hub.is_cut(master.node, member.node);
             let voters = self.members.iter().filter(|member| status.voters.contains(&member.node));
             voters.filter(is_reached).count() > status.voters.len() / 2
         })
         .await
     }
 
-    async fn master_where(&self, is_wanted: impl Fn(&Member, &Status) -> bool) -> usize {
+    async fn master_where(&self, is_wanted: impl Fn(&InProcessNode, &Status) -> bool) -> usize {
         let began = Instant::now();
         loop {
             assert!(

@@ -8,11 +8,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::{Done, Executor, KeptSession, KnownMaster, WorkerLease};
+use actors::{Executor, KeptSession, KnownMaster, ResultReporter, WorkerLease};
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Answer, OpenSession, Operation, Outcome, Query, StepAction};
 use protocol::version::Version;
 use protocol::worker::{AbortCause, Run};
@@ -26,35 +26,35 @@ use tokio::sync::watch;
 use crate::tasks::executor::Handlers;
 
 /// The records of all nodes and clients of a cluster.
-pub(super) struct Recorder {
+pub(super) struct CallRecorder {
     begin: Instant,
-    seen: Mutex<Seen>,
+    seen: Mutex<Recordings>,
 }
 
 /// All records, in the order in which they were made. Times are in nanoseconds since the start of the cluster.
 #[derive(Clone, Default)]
-pub(super) struct Seen {
-    pub(super) calls: Vec<Call>,
-    pub(super) starts: Vec<Start>,
+pub(super) struct Recordings {
+    pub(super) calls: Vec<CheckedCall>,
+    pub(super) starts: Vec<AttemptStart>,
     pub(super) finishes: Vec<Finish>,
-    pub(super) views: Vec<View>,
+    pub(super) views: Vec<MasterSighting>,
 }
 
 /// A call about keys or tasks that can be checked.
 #[derive(Clone, Debug)]
-pub(super) struct Call {
+pub(super) struct CheckedCall {
     /// The number of the node that executed the call. No node has the number of an external client.
     pub(super) index: usize,
     pub(super) begin: u64,
     pub(super) end: u64,
-    pub(super) work: Work,
+    pub(super) work: CallWork,
     /// The answer. It is `None` if the call may have been executed, or may still be executed.
     pub(super) answer: Option<Answer>,
 }
 
 /// The start of an attempt.
 #[derive(Clone, Debug)]
-pub(super) struct Start {
+pub(super) struct AttemptStart {
     pub(super) index: usize,
     pub(super) at: u64,
     pub(super) run: Run,
@@ -71,21 +71,21 @@ pub(super) struct Finish {
 
 /// The report of a node about the current master.
 #[derive(Clone, Debug)]
-pub(super) struct View {
+pub(super) struct MasterSighting {
     pub(super) index: usize,
     pub(super) at: u64,
     pub(super) mastership: KnownMaster,
 }
 
-impl Default for Recorder {
+impl Default for CallRecorder {
     fn default() -> Self {
         Self { begin: Instant::now(), seen: Mutex::default() }
     }
 }
 
-impl Recorder {
+impl CallRecorder {
     /// Returns all records so far.
-    pub(super) fn so_far(&self) -> Seen {
+    pub(super) fn so_far(&self) -> Recordings {
         self.seen.lock().clone()
     }
 
@@ -98,7 +98,7 @@ impl Recorder {
     pub(super) async fn follow(self: Arc<Self>, index: usize, mut masterships: watch::Receiver<KnownMaster>) {
         loop {
             let mastership = *masterships.borrow_and_update();
-            self.seen.lock().views.push(View { index, at: self.now(), mastership });
+            self.seen.lock().views.push(MasterSighting { index, at: self.now(), mastership });
             if masterships.changed().await.is_err() {
                 return;
             }
@@ -107,25 +107,30 @@ impl Recorder {
 }
 
 /// A wrapper around a node's client backend or executor that records its calls.
-pub(super) struct Recorded<T> {
+pub(super) struct Recording<T> {
     inner: T,
     index: usize,
-    recorder: Arc<Recorder>,
+    recorder: Arc<CallRecorder>,
 }
 
-impl<T> Recorded<T> {
-    pub(super) fn new(inner: T, index: usize, recorder: &Arc<Recorder>) -> Self {
+impl<T> Recording<T> {
+    pub(super) fn new(inner: T, index: usize, recorder: &Arc<CallRecorder>) -> Self {
         Self { inner, index, recorder: recorder.clone() }
     }
 }
 
-impl<B: Backend> Backend for Recorded<B> {
-    fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+impl<B: Backend> Backend for Recording<B> {
+    fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
             let begin = self.recorder.now();
-            let call =
-                tells(&work).then(|| Call { index: self.index, begin, end: begin, work: work.clone(), answer: None });
-            let mut pending = Pending { recorder: &self.recorder, call };
+            let call = tells(&work).then(|| CheckedCall {
+                index: self.index,
+                begin,
+                end: begin,
+                work: work.clone(),
+                answer: None,
+            });
+            let mut pending = UnfinishedCall { recorder: &self.recorder, call };
             let result = self.inner.call(work, timeout).await;
             pending.end(&result);
             result
@@ -170,10 +175,10 @@ impl<B: Backend> Backend for Recorded<B> {
     }
 }
 
-impl Executor for Recorded<Handlers> {
-    fn start(&self, run: Run, done: Done) {
+impl Executor for Recording<Handlers> {
+    fn start(&self, run: Run, done: ResultReporter) {
         let (index, attempt, recorder) = (self.index, run.grant.attempt, self.recorder.clone());
-        recorder.seen.lock().starts.push(Start { index, at: recorder.now(), run: run.clone() });
+        recorder.seen.lock().starts.push(AttemptStart { index, at: recorder.now(), run: run.clone() });
         Handlers::start(&self.inner, run, Slot::new(done.lender()), move |outcome| {
             let finish = Finish { index, at: recorder.now(), attempt, outcome: outcome.clone() };
             recorder.seen.lock().finishes.push(finish);
@@ -191,12 +196,12 @@ impl Executor for Recorded<Handlers> {
 }
 
 /// A call in progress. If it is dropped before it has ended, its outcome is unknown.
-struct Pending<'a> {
-    recorder: &'a Recorder,
-    call: Option<Call>,
+struct UnfinishedCall<'a> {
+    recorder: &'a CallRecorder,
+    call: Option<CheckedCall>,
 }
 
-impl Pending<'_> {
+impl UnfinishedCall<'_> {
     fn end(&mut self, result: &Result<Answer, Error>) {
         match (&mut self.call, result) {
             (Some(call), Ok(answer)) => call.answer = Some(answer.clone()),
@@ -207,19 +212,19 @@ impl Pending<'_> {
     }
 }
 
-impl Drop for Pending<'_> {
+impl Drop for UnfinishedCall<'_> {
     fn drop(&mut self) {
         if let Some(call) = self.call.take() {
             let end = self.recorder.now();
-            self.recorder.seen.lock().calls.push(Call { end, ..call });
+            self.recorder.seen.lock().calls.push(CheckedCall { end, ..call });
         }
     }
 }
 
 /// Returns true if the checks can use this call.
-fn tells(work: &Work) -> bool {
+fn tells(work: &CallWork) -> bool {
     match work {
-        Work::Write(operation) => matches!(
+        CallWork::Write(operation) => matches!(
             operation,
             Operation::Put(_)
                 | Operation::Delete(_)
@@ -228,7 +233,7 @@ fn tells(work: &Work) -> bool {
                 | Operation::Cancel { .. }
                 | Operation::Step { action: StepAction::Store { .. }, .. }
         ),
-        Work::Read(query, Consistency::Linearizable) => {
+        CallWork::Read(query, Consistency::Linearizable) => {
             matches!(query, Query::Get(_) | Query::Task(_) | Query::Await(_))
         }
         _ => false,

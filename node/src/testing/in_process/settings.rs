@@ -38,7 +38,7 @@ pub struct Builder {
     pub(super) nodes: usize,
     pub(super) profile: Profile,
     pub(super) common: NodeSettings,
-    pub(super) changes: Vec<(usize, Change)>,
+    pub(super) changes: Vec<(usize, SettingsChange)>,
     pub(super) fails_on_panic: bool,
 }
 
@@ -61,7 +61,7 @@ pub struct TestNode {
     pub(super) client: Client,
 }
 
-type Change = Box<dyn FnOnce(NodeSettings) -> NodeSettings + Send + Sync>;
+type SettingsChange = Box<dyn FnOnce(NodeSettings) -> NodeSettings + Send + Sync>;
 
 type Application = Arc<dyn Fn(TestNode) -> BoxFuture<'static, ()> + Send + Sync>;
 

@@ -13,7 +13,7 @@ use sdk::client::ClientInternals as _;
 use sdk::handler::task::TaskHandler;
 use sdk::keys::kv::{held, put};
 
-use super::recorder::Call;
+use super::recorder::CheckedCall;
 use super::*;
 use crate::{Error, Guard as _, NodeEvent, TaskCx, TaskError};
 
@@ -210,7 +210,8 @@ async fn a_history_that_cannot_be_true_is_told_with_its_evidence() {
     assert!(fails(&two_masters, History::assert_single_master_per_epoch).contains("more than one master"));
 
     let two_ends = |history: &mut History| {
-        let is_end = |call: &&mut Call| matches!(&call.answer, Some(Answer::Task(view)) if view.state.is_final());
+        let is_end =
+            |call: &&mut CheckedCall| matches!(&call.answer, Some(Answer::Task(view)) if view.state.is_final());
         let Some(Answer::Task(view)) = &mut history.seen.calls.iter_mut().find(is_end).unwrap().answer else { return };
         view.state = TaskState::Failed { message: "no".into(), output: Bytes::new(), at: view.submitted };
     };
@@ -223,7 +224,7 @@ async fn a_history_that_cannot_be_true_is_told_with_its_evidence() {
     }
 
     let old_read = |history: &mut History| {
-        let found = |call: &&mut Call| matches!(call.answer, Some(Answer::Value { found: Some(_), .. }));
+        let found = |call: &&mut CheckedCall| matches!(call.answer, Some(Answer::Value { found: Some(_), .. }));
         history.seen.calls.iter_mut().rfind(found).unwrap().answer =
             Some(Answer::Value { found: None, at: Revision(0) });
     };

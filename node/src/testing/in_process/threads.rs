@@ -21,7 +21,7 @@ pub(super) struct Threads {
 }
 
 /// The threads of a node that was killed.
-pub(super) struct Ending(watch::Receiver<usize>);
+pub(super) struct DyingThreads(watch::Receiver<usize>);
 
 impl Threads {
     pub(super) fn start(name: &str, panics: Panics) -> io::Result<Self> {
@@ -71,9 +71,9 @@ impl Threads {
     }
 
     /// Drops all tasks. None of them is polled after this returns.
-    pub(super) fn kill(mut self) -> Ending {
+    pub(super) fn kill(mut self) -> DyingThreads {
         self.pause();
-        Ending(self.running.clone())
+        DyingThreads(self.running.clone())
     }
 }
 
@@ -84,7 +84,7 @@ impl Drop for Threads {
     }
 }
 
-impl Ending {
+impl DyingThreads {
     /// Waits until the tasks are dropped, so that their ports and names are free. Blocking code gets only a moment.
     pub(super) async fn wait(mut self) {
         let _ = tokio::time::timeout(PAUSE_TIMEOUT, self.0.wait_for(|count| *count == 0)).await;

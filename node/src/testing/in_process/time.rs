@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
 
-use actors::Probe;
+use actors::StatusReader;
 use protocol::state::{DueWork, Outlook};
 
 use super::{POLL, TestCluster};
@@ -73,7 +73,7 @@ impl TestCluster {
     }
 
     /// Waits until no work is due, except for work that is stuck. Returns the master and its outlook.
-    async fn finish_due_work(&self, stuck: &mut BTreeSet<DueWork>) -> (Probe, Outlook) {
+    async fn finish_due_work(&self, stuck: &mut BTreeSet<DueWork>) -> (StatusReader, Outlook) {
         let (began, mut changed, mut seen) = (Instant::now(), Instant::now(), BTreeSet::new());
         loop {
             let master = self.members[self.connected_master().await].running().expect("the master runs").probe();

@@ -7,7 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Archiver;
-use crate::archive::{ArchiveDisk, ArchiveRead, Bundle, FileName, FilePart, Files, Question, ReadError, Unavailable};
+use crate::archive::{
+    ArchiveDisk, ArchiveRead, Bundle, BundleFiles, FileName, FilePart, PendingArchiveRead, ReadError, Unavailable,
+};
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Answer, Query};
@@ -16,7 +18,7 @@ use crate::version::Version;
 
 impl<S: ArchiveDisk> Archiver<S> {
     /// Answers a read, or lets it wait for a file until this time.
-    pub(super) fn answer(&mut self, question: Box<Question>, until: Nanos, effects: &mut Effects) {
+    pub(super) fn answer(&mut self, question: Box<PendingArchiveRead>, until: Nanos, effects: &mut Effects) {
         let answer = match *question.read.query() {
             Query::ArchiveFile { bundle, offset } => {
                 self.part_for_backup(&question.read, bundle, offset).map(|part| Answer::ArchiveFile(part.map(Box::new)))
@@ -96,7 +98,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 }
 
-impl<S: ArchiveDisk> Files for Archiver<S> {
+impl<S: ArchiveDisk> BundleFiles for Archiver<S> {
     fn frames(&mut self, file: FileName, task: TaskId) -> Result<Option<Vec<Bytes>>, Unavailable> {
         match self.copies.frames(file, task) {
             Ok(frames) => return Ok(Some(frames)),

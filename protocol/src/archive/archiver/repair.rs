@@ -6,13 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Archiver, RETRY};
-use crate::archive::{ArchiveDisk, Bundle, Catalog, FileName, Message, View};
+use crate::archive::{ArchiveDisk, Bundle, Catalog, FileName, Message, ReplicaView};
 use crate::effects::Effects;
 use crate::types::{Nanos, NodeId};
 
 impl<S: ArchiveDisk> Archiver<S> {
     /// Begins to fetch the first file that the disk lacks.
-    pub(super) fn repair(&mut self, view: &View, effects: &mut Effects) {
+    pub(super) fn repair(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let now = self.now;
         if !self.fetcher.is_idle() || self.has_fetch_ended || !self.may_write() {
             self.review_at = self.review_at.min(if self.health.missing > 0 { now + RETRY } else { Nanos::NEVER });
@@ -27,7 +27,13 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Begins to fetch a file, unless a second look finds the copy on the disk intact.
-    pub(super) fn fetch(&mut self, name: FileName, offered_by: Option<NodeId>, view: &View, effects: &mut Effects) {
+    pub(super) fn fetch(
+        &mut self,
+        name: FileName,
+        offered_by: Option<NodeId>,
+        view: &ReplicaView,
+        effects: &mut Effects,
+    ) {
         match self.copies.check(name) {
             Ok(_) if self.copies.has(name) => self.fetcher.finish(name),
             checked => {

@@ -1,6 +1,6 @@
 //! Compares configuration changes with the test data of etcd-io/raft, step by step.
 //!
-//! A step there is a list of operations on single nodes (`v1 l2 r3 u4`). A change in this crate has a [`Target`]
+//! A step there is a list of operations on single nodes (`v1 l2 r3 u4`). A change in this crate has a [`TargetConfig`]
 //! instead, so the operations are first applied to a target. etcd also has simple changes of one voter without a joint
 //! configuration. The test builds them from `enter` and `leave`, and refuses a step that etcd would not allow as a
 //! simple change.
@@ -17,7 +17,7 @@ fn step(conf: &ConfState, verb: &str, operations: &str) -> Result<ConfState, &'s
         "leave-joint" if !is_joint(conf) => Err("can't leave a non-joint config"),
         "leave-joint" => Ok(leave(conf)),
         "enter-joint" => match enter(conf, &target) {
-            Err(Refusal::UnderWay) => Err("config is already joint"),
+            Err(ChangeRefusal::UnderWay) => Err("config is already joint"),
             Err(_) if conf.voters.is_empty() => Err("can't make a zero-voter config joint"),
             entered => Ok(entered.expect("nothing else is refused in these tests")),
         },
@@ -26,7 +26,7 @@ fn step(conf: &ConfState, verb: &str, operations: &str) -> Result<ConfState, &'s
     }
 }
 
-fn simple(conf: &ConfState, target: &Target) -> Result<ConfState, &'static str> {
+fn simple(conf: &ConfState, target: &TargetConfig) -> Result<ConfState, &'static str> {
     if target.voters.is_empty() {
         return Err("removed all voters");
     }
@@ -36,7 +36,7 @@ fn simple(conf: &ConfState, target: &Target) -> Result<ConfState, &'static str> 
         return Ok(ConfState { voters, learners, ..ConfState::default() });
     }
     let joint = enter(conf, target).map_err(|why| match why {
-        Refusal::UnderWay => "can't apply simple config change in joint config",
+        ChangeRefusal::UnderWay => "can't apply simple config change in joint config",
         other => panic!("not refused there: {other}"),
     })?;
     let only = |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
@@ -47,8 +47,8 @@ fn simple(conf: &ConfState, target: &Target) -> Result<ConfState, &'static str> 
 }
 
 /// Returns the target of a list of operations.
-fn played(conf: &ConfState, operations: &str) -> Target {
-    let mut target = Target { voters: conf.voters.clone(), learners: conf.learners.clone() };
+fn played(conf: &ConfState, operations: &str) -> TargetConfig {
+    let mut target = TargetConfig { voters: conf.voters.clone(), learners: conf.learners.clone() };
     for word in operations.split_whitespace() {
         let (verb, node) = word.split_at(1);
         let node = NodeId(node.parse().expect("an operation ends with a node"));

@@ -61,7 +61,7 @@ fn ours(asked: &str) -> String {
         _ => None,
     };
     match tally(&conf, vote) {
-        Tally::Lost if conf.voters.is_empty() => "VoteWon".into(),
+        VoteTally::Lost if conf.voters.is_empty() => "VoteWon".into(),
         tally => format!("Vote{tally:?}"),
     }
 }

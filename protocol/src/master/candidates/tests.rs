@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::dice::Dice;
 use crate::master::candidates::{Candidates, ClusterView, WorkerSearch};
 use crate::master::faults::{FaultReport, Faults};
-use crate::master::ledger::{Holder, Holding, Stage};
+use crate::master::ledger::{LedgerEntry, LedgerKey, LedgerStage};
 use crate::master::live_tasks::{LiveTasks, TaskClassRef};
-use crate::master::worker_state::{Route, WorkerState};
+use crate::master::worker_state::{RelayNode, WorkerState};
 use crate::master::worker_table::WorkerTable;
 use crate::profile::Profile;
 use crate::state::{
@@ -176,14 +176,14 @@ fn change(dice: &mut Dice, workers: &mut WorkerTable, faults: &mut Faults, now: 
         0 => workers.remove(&node),
         1 => workers.entry(node).or_default().is_full ^= true,
         2 => workers.entry(node).or_default().is_dead ^= true,
-        3 | 4 => workers.entry(node).or_default().route = Some(Route { via: at, moves: Incarnation(1) }),
+        3 | 4 => workers.entry(node).or_default().route = Some(RelayNode { via: at, moves: Incarnation(1) }),
         5 | 6 => {
             let ledger = &mut workers.entry(node).or_default().ledger;
             ledger.drop_in_flight();
             for task in (0..dice.below(4)).map(TaskId) {
                 ledger.insert(
-                    Holder::Reserved(task),
-                    Holding::new(Stage::Reserved, Some(task), Requirements::default(), now),
+                    LedgerKey::Reserved(task),
+                    LedgerEntry::new(LedgerStage::Reserved, Some(task), Requirements::default(), now),
                 );
             }
         }

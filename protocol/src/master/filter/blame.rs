@@ -12,7 +12,7 @@
 use std::collections::BTreeSet;
 
 use crate::master::candidates::{Candidate, Candidates, ClusterView};
-use crate::master::faults::{Fault, WorkFaults};
+use crate::master::faults::{FaultRecord, WorkFaults};
 use crate::master::live_tasks::TaskClassRef;
 use crate::mutants::{Bug, is_on};
 use crate::state::{GpuSet, Site};
@@ -54,9 +54,9 @@ enum Tried {
 /// The rule that keeps a task from a place.
 enum Bar<'a> {
     Required,
-    Failing(&'a Fault),
-    RunsElsewhere(&'a Fault),
-    Shared(&'a Fault),
+    Failing(&'a FaultRecord),
+    RunsElsewhere(&'a FaultRecord),
+    Shared(&'a FaultRecord),
 }
 
 impl<'a> Blame<'a> {
@@ -152,7 +152,7 @@ impl<'a> Blame<'a> {
     /// Returns the failing workers that are due for a probe. They get it even if others have room.
     pub(in crate::master) fn probes(&self) -> BTreeSet<NodeId> {
         let Some(faults) = self.faults.filter(|_| self.class.avoids.is_empty()) else { return BTreeSet::new() };
-        let is_due = |fault: &Fault| fault.is_failing(self.cluster.now) && self.is_probe_due(fault);
+        let is_due = |fault: &FaultRecord| fault.is_failing(self.cluster.now) && self.is_probe_due(fault);
         faults.to_probe.iter().copied().filter(|&worker| self.fault(worker.into()).is_some_and(is_due)).collect()
     }
 
@@ -214,16 +214,16 @@ impl<'a> Blame<'a> {
         Some(offer.all - offer.taken - self.cluster.workers[&worker.node].ledger.gpus() - worker.new_gpus)
     }
 
-    fn next_probe(&self, fault: &Fault) -> Option<ClusterTime> {
+    fn next_probe(&self, fault: &FaultRecord) -> Option<ClusterTime> {
         let may_fail = !self.class.requirements.is_last_try || is_on(Bug::ProbesWithLastTry);
         fault.next_probe().filter(|_| may_fail && !self.class.is_isolated)
     }
 
-    fn is_probe_due(&self, fault: &Fault) -> bool {
+    fn is_probe_due(&self, fault: &FaultRecord) -> bool {
         self.next_probe(fault).is_some_and(|time| time <= self.cluster.now)
     }
 
-    fn fault(&self, place: Site) -> Option<&'a Fault> {
+    fn fault(&self, place: Site) -> Option<&'a FaultRecord> {
         self.faults?.places.get(&place)
     }
 

@@ -3,7 +3,7 @@
 //! If the other workers leave, the task returns. Its worker declines it again, and the state then fails it (D54).
 
 use crate::master::candidates::ClusterView;
-use crate::master::offer_index::Group;
+use crate::master::offer_index::OfferGroup;
 use crate::state::Requirements;
 use crate::types::NodeId;
 
@@ -20,6 +20,6 @@ impl ClusterView<'_> {
         };
         let is_untried =
             |other| !has_declined(other) && offers.offer(other).is_some_and(|offer| requirements.is_met_by(offer));
-        has_declined(node) && offers.narrowest(requirements).into_iter().flat_map(Group::workers).any(is_untried)
+        has_declined(node) && offers.narrowest(requirements).into_iter().flat_map(OfferGroup::workers).any(is_untried)
     }
 }

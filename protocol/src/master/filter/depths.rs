@@ -8,7 +8,7 @@
 //! No child starves: it competes only with attempts of its own depth, and these either run or wait for deeper tasks.
 //! [`Depth::MAX`] has no limit, because its tasks wait for each other.
 
-use crate::master::ledger::{Ledger, SlotsByDepth};
+use crate::master::ledger::{SlotsByDepth, WorkerLedger};
 use crate::master::worker_state::WorkerState;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Depth, Nesting, Requirements};
@@ -67,7 +67,7 @@ impl Depths {
 }
 
 /// Names the attempts of the same depth, and the deeper ones for which these may wait.
-pub(super) fn end(requirements: &Requirements, ledger: &Ledger) -> WaitEnd {
+pub(super) fn end(requirements: &Requirements, ledger: &WorkerLedger) -> WaitEnd {
     ledger.end_of(|holding| holding.takes_slot() && holding.requirements.depth >= requirements.depth)
 }
 

@@ -2,9 +2,9 @@
 //!
 //! The module `resources` creates the earmarks.
 
-use super::{PlacementRequest, Purpose};
+use super::{GrantPurpose, PlacementRequest};
 use crate::master::candidates::ClusterView;
-use crate::master::resources::{Booking, Earmark, Outlook, collected_from};
+use crate::master::resources::{Booking, Earmark, ResourceForecast, collected_from};
 use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
@@ -29,7 +29,7 @@ impl<'a> Spare<'a> {
     pub(super) fn check(&self, task: &PlacementRequest<'_>, now: ClusterTime) -> Result<(), Unfit> {
         let passes = |end| self.in_the_way(task.class.requirements, end).next().is_none();
         match task.class.time_limit.map(|limit| now + limit) {
-            end if task.purpose == Purpose::Collect || passes(end) => Ok(()),
+            end if task.purpose == GrantPurpose::Collect || passes(end) => Ok(()),
             None if passes(Some(now)) => Err(Unfit::NO_TIME_LIMIT),
             _ => Err(Unfit::EARMARKED),
         }
@@ -75,8 +75,10 @@ impl<'a> Spare<'a> {
         offer: &WorkerOffer,
         cluster: ClusterView<'_>,
     ) -> Resources {
-        let (mut earmark, outlook) =
-            (Earmark::new(id, Resources::default()), Outlook::new(offer, &cluster.workers[&node].ledger, &self.placed));
+        let (mut earmark, outlook) = (
+            Earmark::new(id, Resources::default()),
+            ResourceForecast::new(offer, &cluster.workers[&node].ledger, &self.placed),
+        );
         earmark.update(&requirements.resources, &self.earmarks, &outlook);
         if !cluster.workers.earmarks().are_spare {
             earmark.withhold(&mut self.amounts);

@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::master::candidates::ClusterView;
-use crate::master::offer_index::Group;
+use crate::master::offer_index::OfferGroup;
 use crate::mutants::{Bug, is_on};
 use crate::profile::Profile;
 use crate::state::bounds::MAX_NODES;
@@ -26,14 +26,14 @@ use crate::types::{ClusterTime, Incarnation, NodeId};
 /// The processes that have lost a session recently, and the workers that are paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Flapping {
-    losses: BTreeMap<Process, Loss>,
+    losses: BTreeMap<WorkerProcess, LostSession>,
     /// The end of each pause.
     paused: BTreeMap<NodeId, ClusterTime>,
 }
 
 /// The identity of a worker's process, which outlasts its sessions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-enum Process {
+enum WorkerProcess {
     Node(NodeId, Incarnation),
     /// An external worker has a new id in each session.
     External {
@@ -45,7 +45,7 @@ enum Process {
 
 /// The latest lost session of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-struct Loss {
+struct LostSession {
     at: ClusterTime,
     /// The pause that begins when the process returns.
     pause: Duration,
@@ -62,19 +62,19 @@ impl Flapping {
     ) {
         let was_paused = self.paused.remove(&session.node).is_some();
         // An idle external worker that falls silent leaves like any other, because its node speaks for it.
-        let Some(process) = Process::of(session).filter(|_| is_lost || was_paused) else { return };
+        let Some(process) = WorkerProcess::of(session).filter(|_| is_lost || was_paused) else { return };
         let pause = match self.losses.get(&process) {
             None if self.losses.len() >= MAX_NODES => return,
             None => Duration::ZERO,
             Some(loss) if was_paused => loss.pause,
             Some(loss) => (loss.pause.max(profile.session) * 2).min(PAUSE_MAX),
         };
-        self.losses.insert(process, Loss { at: now, pause });
+        self.losses.insert(process, LostSession { at: now, pause });
     }
 
     /// Records that a new session has been opened. Returns the pause of its worker, if it gets one.
     pub(in crate::master) fn on_opened(&mut self, session: &NodeSession, now: ClusterTime) -> Option<Duration> {
-        let pause = self.losses.get(&Process::of(session)?)?.pause;
+        let pause = self.losses.get(&WorkerProcess::of(session)?)?.pause;
         if pause.is_zero() || is_on(Bug::NeverPausesWorkers) {
             return None;
         }
@@ -103,11 +103,12 @@ impl ClusterView<'_> {
                 && offers.offer(other).is_some_and(|offer| requirements.is_met_by(offer))
                 && !self.is_ruled_out(other, requirements)
         };
-        paused.contains_key(&node) && offers.narrowest(requirements).into_iter().flat_map(Group::workers).any(can_run)
+        paused.contains_key(&node)
+            && offers.narrowest(requirements).into_iter().flat_map(OfferGroup::workers).any(can_run)
     }
 }
 
-impl Process {
+impl WorkerProcess {
     /// Returns `None` for an external worker that has not told its process id.
     fn of(session: &NodeSession) -> Option<Self> {
         let Some(outside) = &session.outside else { return Some(Self::Node(session.node, session.incarnation)) };

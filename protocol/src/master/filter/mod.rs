@@ -23,7 +23,7 @@ pub(super) use self::flapping::Flapping;
 pub(super) use self::isolation::{Isolation, Trial};
 pub(super) use self::resource_holders::ResourceHolders;
 use super::candidates::Candidates;
-use super::ledger::Holding;
+use super::ledger::LedgerEntry;
 use super::live_tasks::TaskClassRef;
 use super::offer_index::LoadRank;
 use crate::state::{GpuSet, Requirements};
@@ -35,12 +35,12 @@ use crate::waits::{Unfit, WaitEnd};
 pub(super) struct PlacementRequest<'a> {
     pub(super) class: TaskClassRef<'a>,
     pub(super) blame: Blame<'a>,
-    pub(super) purpose: Purpose,
+    pub(super) purpose: GrantPurpose,
 }
 
 /// The purpose of a grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Purpose {
+pub(super) enum GrantPurpose {
     Ordinary,
     /// The task takes the resources that its earmark has collected.
     Collect,
@@ -56,14 +56,14 @@ pub(super) struct WorkerRank {
 impl<'a> PlacementRequest<'a> {
     /// Returns `None` if no worker passes [`Candidates::check_offer`]. `known` does, and usually spares a search.
     pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
-        Some(Self { class, blame: Blame::new(class, known, candidates)?, purpose: Purpose::Ordinary })
+        Some(Self { class, blame: Blame::new(class, known, candidates)?, purpose: GrantPurpose::Ordinary })
     }
 
     /// Returns a task whose earmark is complete.
     pub(super) fn collecting(id: TaskId, requirements: &'a Requirements, candidates: &Candidates<'a>) -> Self {
         let class = candidates.cluster_view().live_tasks.class_ref_of(id, requirements);
         let blame = Blame::collecting(class, candidates);
-        Self { class: TaskClassRef::plain(requirements), blame, purpose: Purpose::Collect }
+        Self { class: TaskClassRef::plain(requirements), blame, purpose: GrantPurpose::Collect }
     }
 }
 
@@ -125,7 +125,7 @@ impl Candidates<'_> {
         match unfit {
             Unfit::UNREACHABLE | Unfit::HANDED_BACK => WaitEnd::at(worker.session.as_ref().map(|it| it.deadline)),
             Unfit::FLAPPING => WaitEnd::at(cluster.workers.flapping.paused_until(node)),
-            Unfit::SLOTS_TAKEN => worker.ledger.end_of(Holding::takes_slot),
+            Unfit::SLOTS_TAKEN => worker.ledger.end_of(LedgerEntry::takes_slot),
             Unfit::ISOLATION => self.meet(node).isolation.end(cluster.live_tasks),
             Unfit::DEPTH => depths::end(requirements, &worker.ledger),
             Unfit::IN_USE | Unfit::PARENTS => {

@@ -21,22 +21,22 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::master::ledger::Ledger;
+use crate::master::ledger::WorkerLedger;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Depth, Requirements, WorkerOffer};
 
 /// The resource holders of one worker. They are counted only while one of them waits.
 pub(in crate::master) struct ResourceHolders<'a> {
     offer: &'a WorkerOffer,
-    all: Load,
-    by_depth: BTreeMap<Depth, Load>,
+    all: HolderUsage,
+    by_depth: BTreeMap<Depth, HolderUsage>,
     /// True if the worker has reported a stall, and no resource holder has started or ended since.
     is_stalled: bool,
 }
 
 /// The slots and processors of some resource holders, including the lent ones.
 #[derive(Clone, Copy, Default)]
-struct Load {
+struct HolderUsage {
     slots: u32,
     cpus: u64,
 }
@@ -52,8 +52,9 @@ enum Margin {
 }
 
 impl<'a> ResourceHolders<'a> {
-    pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &Ledger) -> Self {
-        let mut resource_holders = Self { offer, all: Load::default(), by_depth: BTreeMap::new(), is_stalled: false };
+    pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &WorkerLedger) -> Self {
+        let mut resource_holders =
+            Self { offer, all: HolderUsage::default(), by_depth: BTreeMap::new(), is_stalled: false };
         if let Some(room) = offer.keeper_room {
             ledger.iter().filter(|it| it.takes_slot()).for_each(|it| resource_holders.take(&it.requirements));
             resource_holders.is_stalled = room.stalled == Some(resource_holders.all.slots);
@@ -93,7 +94,7 @@ impl<'a> ResourceHolders<'a> {
             .offer
             .keeper_room
             .filter(|_| requirements.depth != Depth::MAX && !is_on(Bug::LendsToResourceHolders))?;
-        let own = Load { slots: room.slots, cpus: room.cpus };
+        let own = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
         if self.all.leaves(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
             None
@@ -107,7 +108,7 @@ impl<'a> ResourceHolders<'a> {
     }
 }
 
-impl Load {
+impl HolderUsage {
     /// Returns true if this load leaves a slot and the processors for a task.
     fn leaves(self, requirements: &Requirements, bound: Self) -> bool {
         self.slots < bound.slots && requirements.resources.cpus <= bound.cpus.saturating_sub(self.cpus)

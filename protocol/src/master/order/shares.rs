@@ -11,9 +11,9 @@ use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 use crate::master::candidates::ClusterView;
-use crate::master::ledger::{Holding, Ledger};
+use crate::master::ledger::{LedgerEntry, WorkerLedger};
 use crate::master::offer_index::change_entry;
-use crate::master::turns::Level;
+use crate::master::turns::ShareLevel;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Requirements, Resources};
 use crate::types::ClusterTime;
@@ -30,13 +30,13 @@ pub(in crate::master) struct TenantSums {
 /// The sums of one submitter for one kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct SubmitterSums {
-    all: Usage,
-    by_tenant: BTreeMap<String, Usage>,
+    all: ShareUsage,
+    by_tenant: BTreeMap<String, ShareUsage>,
 }
 
 /// The amounts that some attempts hold, and the time of the last start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Usage {
+struct ShareUsage {
     held: Amounts,
     last_start: ClusterTime,
 }
@@ -57,16 +57,16 @@ pub(in crate::master) struct ShareChange {
 }
 
 /// The shares during one placement. They only grow.
-pub(in crate::master) struct Shares<'a> {
+pub(in crate::master) struct FairShares<'a> {
     cluster: ClusterView<'a>,
     /// The grants of this placement.
     placed: TenantSums,
 }
 
 /// A fraction with 64 binary places.
-pub(super) type Share = u128;
+pub(super) type ShareFraction = u128;
 
-impl<'a> Shares<'a> {
+impl<'a> FairShares<'a> {
     pub(in crate::master) fn new(cluster: ClusterView<'a>) -> Self {
         Self { cluster, placed: TenantSums::default() }
     }
@@ -77,14 +77,14 @@ impl<'a> Shares<'a> {
     }
 
     /// Returns the share of the submitter or of the tenant of such a task.
-    pub(super) fn of(&self, level: Level, requirements: &Requirements) -> Share {
+    pub(super) fn of(&self, level: ShareLevel, requirements: &Requirements) -> ShareFraction {
         self.fraction(&self.held(level, requirements), requirements)
     }
 
     /// Returns true if tasks with `requirements` run, and one more would put their submitter ahead of that of `rival`.
     /// Within one submitter, it compares the tenants.
     pub(in crate::master) fn has_enough(&self, requirements: &Requirements, rival: &Requirements) -> bool {
-        let level = if requirements.submitter == rival.submitter { Level::Tenant } else { Level::Submitter };
+        let level = if requirements.submitter == rival.submitter { ShareLevel::Tenant } else { ShareLevel::Submitter };
         let after_start = |requirements: &Requirements| {
             let mut held = self.held(level, requirements);
             held.add(1, &requirements.resources);
@@ -95,20 +95,20 @@ impl<'a> Shares<'a> {
             || is_on(Bug::YieldsToAllTenants)
     }
 
-    fn held(&self, level: Level, requirements: &Requirements) -> Amounts {
+    fn held(&self, level: ShareLevel, requirements: &Requirements) -> Amounts {
         let (mut all, mut is_recent) = (Amounts::default(), false);
-        for Usage { held, last_start } in self.sums().filter_map(|sums| sums.usage(level, requirements)) {
+        for ShareUsage { held, last_start } in self.sums().filter_map(|sums| sums.usage(level, requirements)) {
             all.add(held.slots, &held.resources);
             is_recent |= self.cluster.now < *last_start + SHARE_LAPSES;
         }
         if is_recent && !is_on(Bug::IgnoresShares) { all } else { Amounts::default() }
     }
 
-    fn fraction(&self, held: &Amounts, requirements: &Requirements) -> Share {
+    fn fraction(&self, held: &Amounts, requirements: &Requirements) -> ShareFraction {
         let Some(offered) = self.cluster.workers.offers().offered(&requirements.kind) else { return 0 };
         let resources = held.resources.iter().map(|(name, amount)| (amount, offered.resources.get(name)));
         let all = resources.chain([(held.slots, offered.slots)]);
-        all.filter_map(|(part, whole)| (Share::from(part) << 64).checked_div(whole.into())).max().unwrap_or(0)
+        all.filter_map(|(part, whole)| (ShareFraction::from(part) << 64).checked_div(whole.into())).max().unwrap_or(0)
     }
 
     fn sums(&self) -> impl Iterator<Item = &TenantSums> {
@@ -118,21 +118,21 @@ impl<'a> Shares<'a> {
 
 impl TenantSums {
     /// Follows the changes of a ledger.
-    pub(in crate::master) fn follow(&mut self, ledger: &mut Ledger) {
+    pub(in crate::master) fn follow(&mut self, ledger: &mut WorkerLedger) {
         ledger.report().for_each(|change| self.apply(change));
     }
 
     /// Subtracts the ledger of a worker that was removed.
-    pub(in crate::master) fn forget(&mut self, mut ledger: Ledger) {
+    pub(in crate::master) fn forget(&mut self, mut ledger: WorkerLedger) {
         self.follow(&mut ledger);
         ledger.iter().filter_map(|holding| ShareChange::of(holding, false)).for_each(|change| self.apply(change));
     }
 
-    fn usage(&self, level: Level, requirements: &Requirements) -> Option<&Usage> {
+    fn usage(&self, level: ShareLevel, requirements: &Requirements) -> Option<&ShareUsage> {
         let sums = self.held.get(&requirements.kind)?.get(&requirements.submitter)?;
         match level {
-            Level::Submitter => Some(&sums.all),
-            Level::Tenant => sums.by_tenant.get(&requirements.tenant),
+            ShareLevel::Submitter => Some(&sums.all),
+            ShareLevel::Tenant => sums.by_tenant.get(&requirements.tenant),
         }
     }
 
@@ -153,7 +153,7 @@ impl TenantSums {
     }
 }
 
-impl Usage {
+impl ShareUsage {
     /// Adds an attempt that began at this time, or else subtracts one.
     fn change(&mut self, resources: &Resources, since: Option<ClusterTime>) {
         match since {
@@ -180,7 +180,7 @@ impl Amounts {
 }
 
 impl ShareChange {
-    pub(in crate::master) fn of(holding: &Holding, is_added: bool) -> Option<Self> {
+    pub(in crate::master) fn of(holding: &LedgerEntry, is_added: bool) -> Option<Self> {
         holding
             .takes_slot()
             .then(|| Self { requirements: holding.requirements.clone(), since: is_added.then_some(holding.since) })

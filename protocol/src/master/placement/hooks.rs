@@ -6,7 +6,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::{Placement, isolate, pick};
+use super::{TaskPlacement, isolate, pick};
 use crate::access::EXEC;
 use crate::master::candidates::{Candidates, ClusterView, WorkerSearch};
 use crate::master::filter::PlacementRequest;
@@ -37,7 +37,7 @@ impl HookSlot {
 }
 
 /// Places at most `limit` of the hooks that get such a slot.
-pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: usize) -> Vec<Placement> {
+pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: usize) -> Vec<TaskPlacement> {
     let mut candidates = Candidates::new(cluster);
     isolate(cluster, &mut candidates, 0);
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
@@ -54,7 +54,7 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
                 HookSlot::Extra => find_extra_slot(class, &served, &mut candidates),
             };
             let Some(node) = found.filter(|&node| served.insert(node)) else { break };
-            placements.push(Placement::take(&mut candidates, node, task, priority, class.requirements));
+            placements.push(TaskPlacement::take(&mut candidates, node, task, priority, class.requirements));
         }
     }
     placements

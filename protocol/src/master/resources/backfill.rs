@@ -14,7 +14,7 @@
 //! * The reserved amounts shrink only when the margin of a resource holder does (M14). Otherwise, a task that borrows a
 //!   collected GPU would make the earmark release its CPUs.
 
-use crate::master::ledger::{Holding, Ledger, Stage};
+use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
 use crate::state::{Depth, Resources, WorkerOffer};
 use crate::types::{ClusterTime, TaskId};
@@ -41,7 +41,7 @@ pub(in crate::master) struct Earmark {
 pub(in crate::master) type Booking<'a> = (Option<ClusterTime>, &'a Resources);
 
 /// The resources of a worker that are in use, and the times at which they become free.
-pub(in crate::master) struct Outlook<'a> {
+pub(in crate::master) struct ResourceForecast<'a> {
     offer: &'a WorkerOffer,
     used: Resources,
     /// The known ends, the earliest first.
@@ -55,7 +55,7 @@ impl Earmark {
     }
 
     /// Follows a change of the worker. The `earlier` earmarks are served first.
-    pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], outlook: &Outlook<'_>) {
+    pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], outlook: &ResourceForecast<'_>) {
         let ahead: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
         let free = outlook.free(&outlook.used, &ahead);
         let is_in_sight = free.covers_devices(asked) && outlook.first_with(asked, &ahead).is_some();
@@ -101,10 +101,10 @@ impl Earmark {
     }
 }
 
-impl<'a> Outlook<'a> {
+impl<'a> ResourceForecast<'a> {
     /// Reads a ledger, and the grants that it does not have yet.
-    pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a Ledger, placed: &[Booking<'a>]) -> Self {
-        let end = |it: &Holding| if it.stage == Stage::Stopping { Some(AT_ONCE) } else { it.ends_by() };
+    pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a WorkerLedger, placed: &[Booking<'a>]) -> Self {
+        let end = |it: &LedgerEntry| if it.stage == LedgerStage::Stopping { Some(AT_ONCE) } else { it.ends_by() };
         let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.requirements.resources));
         let mut ends: Vec<_> = held.chain(placed.iter().copied()).filter_map(|(end, it)| Some((end?, it))).collect();
         ends.sort_by_key(|&(end, _)| end);

@@ -23,11 +23,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::backfill::{Earmark, Outlook};
+use super::backfill::{Earmark, ResourceForecast};
 use crate::master::candidates::ClusterView;
 use crate::master::filter::ResourceHolders;
 use crate::master::machine::Master;
-use crate::master::offer_index::Group;
+use crate::master::offer_index::OfferGroup;
 use crate::mutants::{Bug, is_on};
 use crate::state::{Requirements, Resources};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
@@ -119,7 +119,7 @@ impl Earmarks {
     pub(in crate::master) fn update(
         &mut self,
         node: NodeId,
-        outlook: &Outlook<'_>,
+        outlook: &ResourceForecast<'_>,
         resource_holders: &ResourceHolders<'_>,
     ) {
         let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
@@ -181,7 +181,7 @@ impl ClusterView<'_> {
 
     /// Returns true if such a task can start at some worker, even if no waiting parent ends.
     pub(super) fn can_collect_anywhere(&self, requirements: &Requirements) -> bool {
-        let mut nodes = self.workers.offers().narrowest(requirements).into_iter().flat_map(Group::workers);
+        let mut nodes = self.workers.offers().narrowest(requirements).into_iter().flat_map(OfferGroup::workers);
         nodes.any(|node| self.can_collect(node, requirements) && !self.is_behind_parents(node, requirements))
     }
 

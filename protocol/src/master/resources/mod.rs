@@ -16,7 +16,7 @@ mod overtaking;
 mod permits;
 mod size_index;
 
-pub(super) use backfill::{Booking, Earmark, Outlook, collected_from};
+pub(super) use backfill::{Booking, Earmark, ResourceForecast, collected_from};
 pub(super) use earmarks::{Earmarks, WaitingTask};
 pub(super) use overtaking::{KeptPlaces, Overtaking};
 pub(super) use permits::PassedOver;

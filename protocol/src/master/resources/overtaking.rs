@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::earmarks::WaitingTask;
 use crate::master::candidates::Candidates;
 use crate::master::filter::PlacementRequest;
-use crate::master::order::{Next, Shares};
+use crate::master::order::{FairShares, NextTask};
 use crate::mutants::{Bug, is_on};
 use crate::state::{Depth, Requirements, Resources};
 use crate::types::{JobId, NodeId, TaskId};
@@ -23,7 +23,7 @@ use crate::types::{JobId, NodeId, TaskId};
 #[derive(Default)]
 pub(in crate::master) struct Overtaking<'a> {
     /// The first task of each worker search without room, in the order of the placement.
-    passed: Vec<Next<'a>>,
+    passed: Vec<NextTask<'a>>,
     pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
     /// The tasks of these earmarks.
     served: BTreeSet<TaskId>,
@@ -35,14 +35,14 @@ pub(in crate::master) type KeptPlaces<'a> = BTreeMap<JobId, (TaskId, &'a Require
 
 impl<'a> Overtaking<'a> {
     /// Records a task that has found no room.
-    pub(in crate::master) fn pass(&mut self, task: Next<'a>) {
+    pub(in crate::master) fn pass(&mut self, task: NextTask<'a>) {
         if !task.class.requirements.resources.is_empty() && !is_on(Bug::NeverEarmarks) {
             self.passed.push(task);
         }
     }
 
     /// Returns true if all places that the job of `next` has left are kept for larger members.
-    pub(in crate::master) fn is_job_taken(&mut self, next: Next<'a>, candidates: &Candidates<'a>) -> bool {
+    pub(in crate::master) fn is_job_taken(&mut self, next: NextTask<'a>, candidates: &Candidates<'a>) -> bool {
         let Some(job) = next.class.requirements.job.filter(|_| !is_on(Bug::KeepsNoPlaceInJob)) else { return false };
         let (cluster, left) = (candidates.cluster_view(), candidates.jobs.left(Some(job)));
         if left == 0 || !cluster.live_tasks.is_limited(job) {
@@ -65,9 +65,9 @@ impl<'a> Overtaking<'a> {
     /// Earmarks a worker if `next` must not overtake there, and returns true then.
     pub(in crate::master) fn prevent(
         &mut self,
-        next: Next<'a>,
+        next: NextTask<'a>,
         node: NodeId,
-        shares: &Shares<'_>,
+        shares: &FairShares<'_>,
         candidates: &mut Candidates<'a>,
     ) -> bool {
         let (cluster, asked) = (candidates.cluster_view(), &next.class.requirements.resources);
@@ -102,7 +102,7 @@ impl<'a> Overtaking<'a> {
     }
 }
 
-impl Next<'_> {
+impl NextTask<'_> {
     /// Returns true if `next` is one of the next members of the same job. A job ends sooner if these fill its gaps.
     fn yields_to(self, next: Self) -> bool {
         let job = self.class.requirements.job;

@@ -11,10 +11,10 @@ use crate::types::{ClusterTime, LogId};
 
 /// A computation that would delay the heartbeats of a replica.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Errand(pub(super) Work);
+pub struct Errand(pub(super) ErrandWork);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) enum Work {
+pub(super) enum ErrandWork {
     /// Applies the commands, which were written at this time, and fills in the results.
     Apply(ClusterTime, Box<AppliedEntry>),
     /// Frees the changes of an entry, and the records that only the state before it had.
@@ -55,20 +55,20 @@ impl Errand {
             changes_beside_keys: Vec::new(),
             keys: Vec::new(),
         };
-        Self(Work::Apply(entry.time, Box::new(begun)))
+        Self(ErrandWork::Apply(entry.time, Box::new(begun)))
     }
 
     /// Does the work. The replica waits for a result as [`Input::Applied`](crate::replica::Input::Applied).
     #[must_use]
     pub fn run(self) -> Option<Box<AppliedEntry>> {
         match self.0 {
-            Work::Apply(time, mut entry) => {
+            ErrandWork::Apply(time, mut entry) => {
                 entry.apply_commands(time);
                 entry.sort_changes();
                 return Some(entry);
             }
-            Work::FreeEntry(entry) => drop(entry),
-            Work::FreeState(state) => drop(state),
+            ErrandWork::FreeEntry(entry) => drop(entry),
+            ErrandWork::FreeState(state) => drop(state),
         }
         None
     }

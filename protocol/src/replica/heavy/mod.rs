@@ -25,7 +25,7 @@ use crate::effects::{Effects, Role};
 use crate::state::{Command, State};
 use crate::types::{Index, Nanos};
 
-use errand::Work;
+use errand::ErrandWork;
 
 /// The progress of a replica with heavy entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -61,7 +61,7 @@ impl Heavy {
     /// Frees a state that a snapshot has replaced.
     pub(super) fn discard(&mut self, state: State) {
         if self.limit.is_some() {
-            self.errands.push(Errand(Work::FreeState(Box::new(state))));
+            self.errands.push(Errand(ErrandWork::FreeState(Box::new(state))));
         }
     }
 }
@@ -126,7 +126,7 @@ impl Replica {
             self.repeat_watches(&subject, before, effects);
         }
         self.conclude(entry, &mut applied.changes_beside_keys, effects);
-        self.heavy.errands.push(Errand(Work::FreeEntry(applied)));
+        self.heavy.errands.push(Errand(ErrandWork::FreeEntry(applied)));
     }
 
     /// Returns true if the message brings entries while too many wait behind a heavy one. It then counts as lost, so the

@@ -21,7 +21,7 @@ use crate::types::{ClusterTime, Index, Nanos, NodeId, TaskId};
 /// The last events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct EventHistory {
-    events: BTreeMap<EventId, Recorded>,
+    events: BTreeMap<EventId, RecordedEvent>,
     /// The ids of the events of each class, oldest first.
     ids: [VecDeque<EventId>; 3],
     /// The newest event, or the beginning of the next entry.
@@ -37,7 +37,7 @@ pub(in crate::replica) struct EventHistory {
 /// An event before it has a place.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct Fact {
-    class: Class,
+    class: EventClass,
     name: &'static str,
     node: Option<NodeId>,
     subject: Option<String>,
@@ -47,14 +47,14 @@ pub(in crate::replica) struct Fact {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Class {
+enum EventClass {
     Rare,
     Frequent,
     Observed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Recorded {
+struct RecordedEvent {
     /// The time on the clock of this node.
     at: Nanos,
     /// The name that decides which clients with a prefix see the event. `None` if all do.
@@ -66,20 +66,20 @@ struct Recorded {
 impl Fact {
     /// Describes a change of the cluster itself.
     pub(in crate::replica) fn rare(name: &'static str, predicate: impl Into<String>) -> Self {
-        Self::new(Class::Rare, name, predicate.into())
+        Self::new(EventClass::Rare, name, predicate.into())
     }
 
     /// Describes a change that clients and tasks can cause in large numbers.
     pub(in crate::replica) fn frequent(name: &'static str, predicate: impl Into<String>) -> Self {
-        Self::new(Class::Frequent, name, predicate.into())
+        Self::new(EventClass::Frequent, name, predicate.into())
     }
 
     /// Describes something that only this node has noticed.
     pub(in crate::replica) fn observed(name: &'static str, predicate: impl Into<String>) -> Self {
-        Self::new(Class::Observed, name, predicate.into())
+        Self::new(EventClass::Observed, name, predicate.into())
     }
 
-    fn new(class: Class, name: &'static str, mut predicate: String) -> Self {
+    fn new(class: EventClass, name: &'static str, mut predicate: String) -> Self {
         predicate.truncate(predicate.floor_char_boundary(PREDICATE_MAX));
         Self { class, name, node: None, subject: None, task: None, scope: None, predicate }
     }
@@ -129,12 +129,12 @@ impl EventHistory {
         let Fact { class, name, node, subject, task, scope, predicate } = fact;
         let EventId { entry, place, seen } = self.position;
         let id = match class {
-            Class::Observed => EventId { entry, place, seen: seen.saturating_add(1) },
-            Class::Rare | Class::Frequent => EventId { entry, place: place.saturating_add(1), seen: 0 },
+            EventClass::Observed => EventId { entry, place, seen: seen.saturating_add(1) },
+            EventClass::Rare | EventClass::Frequent => EventId { entry, place: place.saturating_add(1), seen: 0 },
         };
         let name = name.to_owned();
         let event = ClusterEvent { id, name, time, age: Duration::ZERO, node, subject, predicate };
-        self.events.insert(id, Recorded { at, scope, task, event });
+        self.events.insert(id, RecordedEvent { at, scope, task, event });
         self.position = id;
         self.has_news = true;
         let ids = &mut self.ids[class as usize];
@@ -177,7 +177,7 @@ impl EventHistory {
     }
 }
 
-impl Recorded {
+impl RecordedEvent {
     fn is_visible_under(&self, prefix: &str) -> bool {
         self.scope.as_ref().is_none_or(|scope| scope.starts_with(prefix))
     }

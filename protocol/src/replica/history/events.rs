@@ -13,7 +13,7 @@ use crate::durable::Entry;
 use crate::effects::Effects;
 use crate::events::EventsAfter;
 use crate::replica::Replica;
-use crate::replica::batch::Waiter;
+use crate::replica::batch::WaitingRequest;
 use crate::replica::blocking_queries::{BlockingQuery, Subject};
 use crate::state::{
     Answer, ClientEnd, ClusterChange, Command, HistoryEvent, MasterCommand, Operation, PauseOperation, Query,
@@ -24,7 +24,12 @@ use crate::version::Version;
 
 impl Replica {
     /// Answers with the events after one. If there are none and the client waits, it is answered later.
-    pub(in crate::replica) fn answer_events(&mut self, waiter: Waiter, query: &EventsAfter, effects: &mut Effects) {
+    pub(in crate::replica) fn answer_events(
+        &mut self,
+        waiter: WaitingRequest,
+        query: &EventsAfter,
+        effects: &mut Effects,
+    ) {
         match self.find_events(query) {
             Ok(answer) => self.respond(waiter, Ok(answer), effects),
             Err(later) => self.wait(Subject::Events, waiter, Query::Events(later), effects),

@@ -10,9 +10,9 @@ use crate::client::Response;
 use crate::effects::Effects;
 use crate::erasure::TaskSet;
 use crate::replica::Replica;
-use crate::replica::batch::Waiter;
+use crate::replica::batch::WaitingRequest;
 use crate::state::Answer;
-use crate::task_history::{Ending, GapCause, HistoryPage, HistorySearch, Mark};
+use crate::task_history::{EndedTask, GapCause, HistoryPage, HistorySearch, Mark};
 use crate::types::NodeId;
 
 /// One item of work for the task history.
@@ -20,7 +20,7 @@ use crate::types::NodeId;
 #[expect(clippy::large_enum_variant, reason = "nearly all items are ends, and a box for each would cost more")]
 pub enum TaskNews {
     /// A task has ended.
-    Ended(Ending),
+    Ended(EndedTask),
     /// The ends up to this mark will not be told.
     Skipped(Mark, GapCause),
     /// A client searches.
@@ -33,7 +33,7 @@ pub struct HistoryQuestion {
     /// The conditions.
     pub search: HistorySearch,
     erased: TaskSet,
-    waiter: Waiter,
+    waiter: WaitingRequest,
     node: NodeId,
     leader: Option<NodeId>,
 }
@@ -84,7 +84,12 @@ impl Replica {
         }
     }
 
-    pub(in crate::replica) fn ask_history(&mut self, waiter: Waiter, search: &HistorySearch, effects: &mut Effects) {
+    pub(in crate::replica) fn ask_history(
+        &mut self,
+        waiter: WaitingRequest,
+        search: &HistorySearch,
+        effects: &mut Effects,
+    ) {
         let (search, erased) = (search.clone(), self.state.erased_tasks().clone());
         let question = HistoryQuestion { search, erased, waiter, node: self.node, leader: self.leader() };
         match &mut self.task_news {

@@ -16,14 +16,14 @@ use std::collections::BTreeSet;
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::replica::Replica;
-use crate::replica::batch::Waiter;
+use crate::replica::batch::WaitingRequest;
 use crate::replica::blocking_queries::{BlockingQuery, Subject};
 use crate::state::bounds::MAX_KEY;
 use crate::state::{Answer, Changes, ClusterChange, Query, Refused, Watch};
 use crate::types::Revision;
 
 impl Replica {
-    pub(in crate::replica) fn answer_watch(&mut self, waiter: Waiter, watch: &Watch, effects: &mut Effects) {
+    pub(in crate::replica) fn answer_watch(&mut self, waiter: WaitingRequest, watch: &Watch, effects: &mut Effects) {
         let (len, limit) = (watch.prefix.len() as u64, MAX_KEY as u64);
         if len > limit {
             return self.respond(waiter, Ok(Answer::Refused(Refused::TooLarge { len, limit })), effects);
@@ -42,7 +42,12 @@ impl Replica {
     }
 
     /// Answers a linearizable watch, which does not wait. So the client learns that it has all acknowledged changes.
-    pub(in crate::replica) fn answer_watch_at_once(&mut self, waiter: Waiter, watch: &Watch, effects: &mut Effects) {
+    pub(in crate::replica) fn answer_watch_at_once(
+        &mut self,
+        waiter: WaitingRequest,
+        watch: &Watch,
+        effects: &mut Effects,
+    ) {
         match self.change_history.since(watch, self.state.revision()) {
             Ok(changes) if watch.prefix.len() <= MAX_KEY => self.respond(waiter, Ok(Answer::Changes(changes)), effects),
             _ => self.answer_watch(waiter, watch, effects),
@@ -50,7 +55,7 @@ impl Replica {
     }
 
     /// Reports that nothing has changed for a while. So the client knows that the watch works, and where to continue.
-    pub(in crate::replica) fn report_progress(&mut self, waiter: Waiter, watch: &Watch, effects: &mut Effects) {
+    pub(in crate::replica) fn report_progress(&mut self, waiter: WaitingRequest, watch: &Watch, effects: &mut Effects) {
         let next = watch.after.max(self.state.revision());
         self.respond(waiter, Ok(Answer::Changes(Changes { changes: Vec::new(), next })), effects);
     }

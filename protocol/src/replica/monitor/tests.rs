@@ -220,7 +220,7 @@ fn the_memory_is_bounded() {
 #[test]
 fn the_latest_values_are_known_in_whatever_order_they_came() {
     let mut dice = crate::dice::Dice(7);
-    let (mut recent, mut added) = (Recent::<u64>::default(), Vec::<u64>::new());
+    let (mut recent, mut added) = (RecentValues::<u64>::default(), Vec::<u64>::new());
     for step in 0..4 * RECENT_MAX as u64 {
         let value = step + dice.below(2 * RECENT_MAX as u64);
         let is_known = added[added.len().saturating_sub(RECENT_MAX)..].contains(&value);

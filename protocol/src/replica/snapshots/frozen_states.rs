@@ -23,7 +23,7 @@ use crate::client::Denied;
 use crate::durable::SnapMeta;
 use crate::effects::Effects;
 use crate::replica::Replica;
-use crate::replica::batch::Waiter;
+use crate::replica::batch::WaitingRequest;
 use crate::state::{Answer, FrozenId, FrozenState, State};
 use crate::types::Nanos;
 
@@ -31,16 +31,16 @@ use crate::types::Nanos;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct FrozenStates {
     /// The requests of this step, each with the number that the client has chosen.
-    asked: Vec<(Waiter, u64)>,
+    asked: Vec<(WaitingRequest, u64)>,
     /// The frozen states by this number.
-    held: LiteMap<u64, Held>,
+    held: LiteMap<u64, RetainedState>,
 }
 
 /// A frozen state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Held {
+struct RetainedState {
     view: FrozenState,
-    image: Image,
+    image: ImageCursor,
     /// The time at which it is dropped.
     until: Nanos,
 }
@@ -66,7 +66,7 @@ impl Replica {
 
 impl FrozenStates {
     /// Notes a request for a frozen state, which [`Replica::freeze`] answers.
-    pub(in crate::replica) fn ask(&mut self, waiter: Waiter, number: u64) {
+    pub(in crate::replica) fn ask(&mut self, waiter: WaitingRequest, number: u64) {
         self.asked.push((waiter, number));
     }
 
@@ -96,7 +96,7 @@ impl FrozenStates {
             Entry::Vacant(_) if is_full => return Err(Denied::Busy),
             Entry::Vacant(place) => {
                 let view = FrozenState { id, meta: meta.clone(), version: state.version(), contents: state.contents() };
-                place.insert(Held { view, image: Image::new(state.clone()), until })
+                place.insert(RetainedState { view, image: ImageCursor::new(state.clone()), until })
             }
         };
         held.until = until;
@@ -105,7 +105,7 @@ impl FrozenStates {
 }
 
 /// The image of a frozen state, and the place up to which it was read.
-struct Image {
+struct ImageCursor {
     state: State,
     /// The number of chunks that were read.
     read: u32,
@@ -115,7 +115,7 @@ struct Image {
     rest: Box<dyn Iterator<Item = Bytes> + Send>,
 }
 
-impl Image {
+impl ImageCursor {
     fn new(state: State) -> Self {
         let rest = Box::new(state.image().fuse());
         Self { state, read: 0, latest: None, rest }
@@ -145,7 +145,7 @@ impl Image {
 
 // An iterator can be neither copied nor compared. But the state and the number of chunks determine the rest.
 
-impl Clone for Image {
+impl Clone for ImageCursor {
     fn clone(&self) -> Self {
         let mut copy = Self::new(self.state.clone());
         (0..self.read).for_each(|_| copy.latest = copy.rest.next());
@@ -153,23 +153,23 @@ impl Clone for Image {
     }
 }
 
-impl PartialEq for Image {
+impl PartialEq for ImageCursor {
     fn eq(&self, other: &Self) -> bool {
         (self.read, &self.state) == (other.read, &other.state)
     }
 }
 
-impl Eq for Image {}
+impl Eq for ImageCursor {}
 
-impl Hash for Image {
+impl Hash for ImageCursor {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         (self.read, &self.state).hash(hasher);
     }
 }
 
-impl fmt::Debug for Image {
+impl fmt::Debug for ImageCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Image").field("read", &self.read).finish_non_exhaustive()
+        f.debug_struct("ImageCursor").field("read", &self.read).finish_non_exhaustive()
     }
 }
 
@@ -185,7 +185,7 @@ pub const FROZEN_STATE_TIMEOUT: Duration = Duration::from_secs(60);
 mod tests {
     use super::*;
     use crate::image::CHUNK_BYTES;
-    use crate::state::{Command, Operation, Put, Restore};
+    use crate::state::{Command, ImageRestorer, Operation, Put};
     use crate::types::{ClusterTime, NodeId, Seq};
 
     const ID: FrozenId = FrozenId { node: NodeId(1), number: 7 };
@@ -225,7 +225,7 @@ mod tests {
         live.apply(ClusterTime(2), &Command::Register { ttl: Duration::from_secs(60) }, &mut Vec::new());
         assert_eq!(states.freeze(Nanos(1), ID, &meta(), &live), frozen, "a repeated request gets the same state");
 
-        let (mut restore, mut place) = (Restore::default(), 0);
+        let (mut restore, mut place) = (ImageRestorer::default(), 0);
         while let Some(found) = chunk(&mut states, place).unwrap() {
             assert_eq!(chunk(&mut states, place), Ok(Some(found.clone())), "an answer may be lost");
             assert_eq!(chunk(&mut states, place + 2), Err(Denied::NotMaster));

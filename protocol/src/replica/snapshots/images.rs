@@ -17,7 +17,7 @@ use crate::replica::batch::Placed;
 use crate::replica::blocking_queries::BlockingQuery;
 use crate::replica::history::change_history::ChangeHistory;
 use crate::replica::upgrade;
-use crate::state::{ImageError, Restore, State};
+use crate::state::{ImageError, ImageRestorer, State};
 use crate::task_history::GapCause;
 use crate::types::{Index, Nanos, NodeId};
 use crate::{consensus, image};
@@ -38,17 +38,17 @@ impl Replica {
         }
     }
 
-    pub(in crate::replica) fn on_image_done(&mut self, now: Nanos, done: image::Done, effects: &mut Effects) {
+    pub(in crate::replica) fn on_image_done(&mut self, now: Nanos, done: image::ImageWorkDone, effects: &mut Effects) {
         match done {
-            image::Done::Saved { last } => {
+            image::ImageWorkDone::Saved { last } => {
                 if let Some(meta) = self.local_snapshots.saved(last) {
                     self.on_saved(now, meta, effects);
                 }
             }
-            image::Done::Read { to, last, place, found } => {
+            image::ImageWorkDone::Read { to, last, place, found } => {
                 self.snapshot_sender.read(now, to, (last, place), found, effects)
             }
-            image::Done::Staged { turn, .. } => {
+            image::ImageWorkDone::Staged { turn, .. } => {
                 if let Err(why) = self.local_snapshots.staged(now, turn, effects) {
                     self.warn(why);
                 }
@@ -143,7 +143,7 @@ impl Replica {
 
 /// Restores the state from the chunks of a snapshot.
 pub(in crate::replica) fn restored(chunks: &[Bytes]) -> Result<State, ImageError> {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     chunks.iter().try_for_each(|chunk| restore.take(chunk))?;
     restore.finish()
 }

@@ -19,8 +19,8 @@ use litemap::LiteMap;
 
 use crate::durable::SnapMeta;
 use crate::effects::Effects;
-use crate::image::{Message, WANTED_MAX, Work};
-use crate::state::{Restore, State};
+use crate::image::{ImageWork, Message, WANTED_MAX};
+use crate::state::{ImageRestorer, State};
 use crate::types::{Index, LogId, Nanos, NodeId};
 
 use crate::replica::{Compaction, Fetching};
@@ -30,7 +30,7 @@ use crate::replica::{Compaction, Fetching};
 pub(in crate::replica) struct LocalSnapshots {
     /// The time to wait for an answer.
     timeout: Duration,
-    fetch: Option<Fetch>,
+    fetch: Option<IncomingImage>,
     /// The number of fetches so far.
     turns: u64,
     /// A complete and readable image that waits for its installation.
@@ -47,7 +47,7 @@ pub(in crate::replica) struct LocalSnapshots {
 
 /// An image that is being received.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Fetch {
+struct IncomingImage {
     from: NodeId,
     meta: SnapMeta,
     /// A newer snapshot that the same source has named since.
@@ -64,7 +64,7 @@ struct Fetch {
     staged: u32,
     /// Chunks that arrived before their turn.
     early: LiteMap<u32, Bytes>,
-    restore: Restore,
+    restore: ImageRestorer,
     /// The time at which missing chunks are requested again.
     ask_at: Nanos,
     /// The number of times in a row that no chunk arrived in time.
@@ -115,7 +115,7 @@ impl LocalSnapshots {
         self.since = (0, 0);
         self.is_urgent = false;
         self.saving = Some(meta.clone());
-        effects.images.push(Work::Save { meta, state: Box::new(state.clone()) });
+        effects.images.push(ImageWork::Save { meta, state: Box::new(state.clone()) });
     }
 
     /// Returns the description of the snapshot that the store has written.
@@ -145,7 +145,7 @@ impl LocalSnapshots {
 
     fn begin(&mut self, now: Nanos, from: NodeId, meta: SnapMeta, effects: &mut Effects) {
         self.turns += 1;
-        self.fetch = Some(Fetch::new(from, meta, self.turns, now));
+        self.fetch = Some(IncomingImage::new(from, meta, self.turns, now));
         self.ask(now, effects);
     }
 
@@ -195,7 +195,7 @@ impl LocalSnapshots {
             self.ask(now, effects);
             return Ok(());
         }
-        let Fetch { meta, restore, from, .. } = self.fetch.take().expect("seen above");
+        let IncomingImage { meta, restore, from, .. } = self.fetch.take().expect("seen above");
         let unfit = |why| format!("the snapshot at {} from {from} cannot be used: {why}", meta.last);
         let state = restore.finish().map_err(unfit)?;
         self.ready = Some((meta, Box::new(state)));
@@ -245,7 +245,7 @@ impl LocalSnapshots {
 
     /// Returns the progress of the image that is being received.
     pub(in crate::replica) fn fetching(&self) -> Option<Fetching> {
-        let Fetch { from, meta, staged, count, .. } = self.fetch.as_ref()?;
+        let IncomingImage { from, meta, staged, count, .. } = self.fetch.as_ref()?;
         Some(Fetching { from: *from, last: meta.last.index.0, staged: *staged, count: count.unwrap_or(0) })
     }
 
@@ -267,7 +267,7 @@ impl LocalSnapshots {
     }
 }
 
-impl Fetch {
+impl IncomingImage {
     fn new(from: NodeId, meta: SnapMeta, turn: u64, now: Nanos) -> Self {
         Self {
             from,
@@ -279,7 +279,7 @@ impl Fetch {
             taken: 0,
             staged: 0,
             early: LiteMap::new_vec(),
-            restore: Restore::default(),
+            restore: ImageRestorer::default(),
             ask_at: now,
             silences: 0,
         }
@@ -289,7 +289,7 @@ impl Fetch {
     fn take(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
         while let Some(chunk) = self.early.remove(&self.taken) {
             self.restore.take(&chunk)?;
-            effects.images.push(Work::Stage { last: self.meta.last, turn: self.turn, place: self.taken, chunk });
+            effects.images.push(ImageWork::Stage { last: self.meta.last, turn: self.turn, place: self.taken, chunk });
             self.taken += 1;
         }
         Ok(())

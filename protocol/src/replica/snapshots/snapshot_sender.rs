@@ -19,7 +19,7 @@ use bytes::Bytes;
 use litemap::LiteMap;
 
 use crate::effects::Effects;
-use crate::image::{Message, WANTED_MAX, Work};
+use crate::image::{ImageWork, Message, WANTED_MAX};
 use crate::types::{Index, LogId, Nanos, NodeId};
 
 /// The peers that fetch images of this node.
@@ -48,7 +48,7 @@ impl SnapshotSender {
             return; // It asks again.
         }
         self.reading.insert(from, under_way + 1);
-        effects.images.push(Work::Read { to: from, last, place });
+        effects.images.push(ImageWork::Read { to: from, last, place });
     }
 
     /// Sends a chunk that the store has read, or reports that the image is gone.
@@ -118,7 +118,7 @@ impl SnapshotSender {
     pub(in crate::replica) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         self.forget_stale(now);
         if let Some(last) = self.former.take_if(|former| !self.served.values().any(|(last, _)| last == former)) {
-            effects.images.push(Work::Forget { last });
+            effects.images.push(ImageWork::Forget { last });
         }
     }
 

@@ -4,7 +4,7 @@
 //! busy to elect another one. So their clients pause longer, and are woken when a master announces itself (F38).
 
 use crate::client;
-use crate::effects::{Effects, Local};
+use crate::effects::{Effects, LocalInput};
 use crate::replica::Replica;
 
 impl Replica {
@@ -13,14 +13,14 @@ impl Replica {
         let groups = u32::try_from(self.known_nodes.living() / GROUP).unwrap_or(u32::MAX).min(FACTOR_MAX);
         let factor = if groups > 1 && (self.is_outside() || !self.consensus.is_member()) { groups } else { 1 };
         if std::mem::replace(&mut self.crowd, factor) != factor {
-            effects.local.push(Local::Client(client::Input::Crowd(factor)));
+            effects.local.push(LocalInput::Client(client::Input::Crowd(factor)));
         }
     }
 
     /// Ends the long pauses of the client, because a master has announced itself.
     pub(super) fn wake_client(&self, effects: &mut Effects) {
         if self.crowd > 1 {
-            effects.local.push(Local::Client(client::Input::MasterAnnounced));
+            effects.local.push(LocalInput::Client(client::Input::MasterAnnounced));
         }
     }
 }

@@ -22,10 +22,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::policy::{self, Next};
+use super::policy::{self, NextChange};
 use super::probation::Probation;
 use super::shortlist::Shortlist;
-use crate::consensus::{Consensus, Follower};
+use crate::consensus::{Consensus, FollowerStatus};
 use crate::profile::Profile;
 use crate::replica::Config;
 use crate::replica::snapshots::snapshot_sender::SnapshotSender;
@@ -225,9 +225,9 @@ impl KnownNodes {
         consensus: &Consensus,
         snapshot_sender: &SnapshotSender,
         (state, version): (&State, Version),
-    ) -> Next {
+    ) -> NextChange {
         if now < self.look_at || !consensus.may_begin_change() {
-            return Next::Nothing;
+            return NextChange::Nothing;
         }
         self.look_at = now + self.profile.election_timeout / 2;
         let picture = self.picture(now, consensus, snapshot_sender, (state, version));
@@ -240,7 +240,7 @@ impl KnownNodes {
         };
         let unreliable = self.probation.unreliable(now, lost.iter().copied().filter(has_failed));
         self.keep_best(&picture, roster, &unreliable);
-        let next = policy::next(&policy::View {
+        let next = policy::next(&policy::PolicyView {
             leader: self.node,
             roster,
             voters: &picture.voters,
@@ -259,15 +259,15 @@ impl KnownNodes {
             unreliable: &unreliable,
         });
         self.waits_for = match &next {
-            Next::Wait(what) => Some(what.clone()),
+            NextChange::Wait(what) => Some(what.clone()),
             _ => None,
         };
         match &next {
-            Next::Change { voters, .. } | Next::HandOver { voters, .. }
+            NextChange::Change { voters, .. } | NextChange::HandOver { voters, .. }
                 if *voters != picture.voters && !self.is_confirmed(now, voters, &picture) =>
             {
                 self.look_at = now + self.profile.heartbeat;
-                Next::Nothing
+                NextChange::Nothing
             }
             _ => next,
         }
@@ -310,7 +310,7 @@ impl KnownNodes {
             return None;
         }
         let present = &consensus.conf()?.voters;
-        let is_transfer_target = |follower: &Follower| {
+        let is_transfer_target = |follower: &FollowerStatus| {
             follower.keeps_up && voters.contains(&follower.node) && present.contains(&follower.node)
         };
         consensus.followers(now).find(is_transfer_target).map(|follower| follower.node)

@@ -25,7 +25,7 @@ use crate::types::NodeId;
 
 /// The facts that the leader knows between two changes.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct View<'a> {
+pub(in crate::replica) struct PolicyView<'a> {
     /// The leader, which is this node.
     pub(in crate::replica) leader: NodeId,
     /// The wanted number of voters, and the excluded and preferred nodes.
@@ -61,7 +61,7 @@ pub(in crate::replica) struct View<'a> {
     pub(in crate::replica) unreliable: &'a BTreeSet<NodeId>,
 }
 
-impl View<'_> {
+impl PolicyView<'_> {
     /// Returns true if this node should lose a seat that it has.
     fn is_out(&self, node: NodeId) -> bool {
         self.lost.contains(&node) || self.roster.excluded.contains(&node) || self.barred.contains(&node)
@@ -85,7 +85,7 @@ impl View<'_> {
 
 /// The next step towards the roster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::replica) enum Next {
+pub(in crate::replica) enum NextChange {
     /// The configuration is as wanted.
     Nothing,
     /// No step is possible yet. The text names what is missing.
@@ -107,7 +107,7 @@ pub(in crate::replica) enum Next {
 }
 
 /// Returns the next step towards the roster.
-pub(in crate::replica) fn next(view: &View<'_>) -> Next {
+pub(in crate::replica) fn next(view: &PolicyView<'_>) -> NextChange {
     let seats = Seats::of(view);
     let voters = seats.voters(view);
     let learners = seats.learners(view, &voters);
@@ -116,21 +116,21 @@ pub(in crate::replica) fn next(view: &View<'_>) -> Next {
         // If no present voter keeps its seat, there is no transfer target, and the leader leaves last.
         let has_transfer_target = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
         let goes = !voters.contains(&view.leader) && has_transfer_target;
-        return if goes { Next::HandOver { voters, learners } } else { Next::Change { voters, learners } };
+        return if goes { NextChange::HandOver { voters, learners } } else { NextChange::Change { voters, learners } };
     }
     // The learners may change in the meantime.
     let learners = if moves_votes { seats.learners(view, view.voters) } else { learners };
     if learners != *view.learners && has_majority(view, view.voters) {
-        return Next::Change { voters: view.voters.clone(), learners };
+        return NextChange::Change { voters: view.voters.clone(), learners };
     }
     match seats.why_stuck(view, moves_votes) {
-        Some(obstacle) => Next::Wait(obstacle),
-        None => Next::Nothing,
+        Some(obstacle) => NextChange::Wait(obstacle),
+        None => NextChange::Nothing,
     }
 }
 
 /// Returns true if a majority of `voters` was heard.
-pub(in crate::replica) fn has_majority(view: &View<'_>, voters: &BTreeSet<NodeId>) -> bool {
+pub(in crate::replica) fn has_majority(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>) -> bool {
     voters.intersection(view.heard).count() > voters.len() / 2
 }
 
@@ -149,7 +149,7 @@ struct Seats {
 }
 
 impl Seats {
-    fn of(view: &View<'_>) -> Self {
+    fn of(view: &PolicyView<'_>) -> Self {
         let roster = view.roster;
         let staying: BTreeSet<NodeId> = view.voters.iter().copied().filter(|node| !view.is_out(*node)).collect();
         let missing = usize::from(roster.target).saturating_sub(staying.len());
@@ -170,7 +170,7 @@ impl Seats {
     }
 
     /// Returns the seats on the way from healthy voters to better ones. No voter leaves before all new ones are stable.
-    fn moving_to(view: &View<'_>, better: &BTreeSet<NodeId>) -> Self {
+    fn moving_to(view: &PolicyView<'_>, better: &BTreeSet<NodeId>) -> Self {
         let (new, none) = (better - view.voters, BTreeSet::new);
         if new.iter().all(|node| is_ready(view, *node) && view.stable.contains(node)) {
             return Self { staying: better & view.voters, missing: 0, ready: new, coming: none(), called: none() };
@@ -183,7 +183,7 @@ impl Seats {
     /// need three. So an even number is not worth a change while one more learner is coming. If more than two voters
     /// are wanted, the second one is added alone only if an operator named it. If it then died with its disk, the first
     /// voter could never continue, but alone it can.
-    fn waits_for_company(&self, view: &View<'_>) -> bool {
+    fn waits_for_company(&self, view: &PolicyView<'_>) -> bool {
         let count = self.staying.len() + self.ready.len();
         let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
         let comes = self.coming.iter().any(|node| view.heard.contains(node));
@@ -192,7 +192,7 @@ impl Seats {
     }
 
     /// Returns the voters after the next change.
-    fn voters(&self, view: &View<'_>) -> BTreeSet<NodeId> {
+    fn voters(&self, view: &PolicyView<'_>) -> BTreeSet<NodeId> {
         let mut voters: BTreeSet<NodeId> = self.staying.union(&self.ready).copied().collect();
         let leaving_later = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
         let mut unfilled = usize::from(view.roster.target).saturating_sub(voters.len()).min(leaving_later);
@@ -213,7 +213,7 @@ impl Seats {
     }
 
     /// Returns the learners in addition to these voters.
-    fn learners(&self, view: &View<'_>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+    fn learners(&self, view: &PolicyView<'_>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let may_observe = |node: &&NodeId| !view.lost.contains(node) && !view.roster.removed.contains(node);
         let observers = view.observers.iter().filter(may_observe);
         let all = self.ready.iter().chain(&self.coming).chain(&self.called).chain(observers);
@@ -221,7 +221,7 @@ impl Seats {
     }
 
     /// Returns the reason why no step is possible although the configuration is not as wanted.
-    fn why_stuck(&self, view: &View<'_>, moves_votes: bool) -> Option<String> {
+    fn why_stuck(&self, view: &PolicyView<'_>, moves_votes: bool) -> Option<String> {
         if moves_votes {
             return Some("a majority of the voters, old and new".into());
         }
@@ -245,7 +245,7 @@ impl Seats {
     }
 }
 
-fn is_ready(view: &View<'_>, node: NodeId) -> bool {
+fn is_ready(view: &PolicyView<'_>, node: NodeId) -> bool {
     view.caught_up.contains(&node) && view.heard.contains(&node)
 }
 

@@ -12,8 +12,8 @@
 
 use std::time::Duration;
 
-use super::policy::Next;
-use crate::consensus::{self, Target};
+use super::policy::NextChange;
+use crate::consensus::{self, TargetConfig};
 use crate::effects::{Effects, Event, Part, Role};
 use crate::founding;
 use crate::replica::Replica;
@@ -21,7 +21,7 @@ use crate::types::{Epoch, Nanos, NodeId};
 
 /// A master that has announced itself to this node, and the time of its last announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(in crate::replica) struct KnownMaster {
+pub(in crate::replica) struct AnnouncedMaster {
     pub(in crate::replica) node: NodeId,
     pub(in crate::replica) epoch: Epoch,
     at: Nanos,
@@ -41,9 +41,9 @@ impl Replica {
             &self.snapshot_sender,
             (&self.state, self.needed_version()),
         ) {
-            Next::Nothing | Next::Wait(_) => return,
-            Next::Change { voters, learners } => (voters, learners),
-            Next::HandOver { voters, learners } => {
+            NextChange::Nothing | NextChange::Wait(_) => return,
+            NextChange::Change { voters, learners } => (voters, learners),
+            NextChange::HandOver { voters, learners } => {
                 match self.known_nodes.transfer_target(now, &self.consensus, &voters) {
                     Some(to) => return self.on_transfer(now, Some(to), effects),
                     // There is no transfer target, or a transfer has failed before. This node leads until the change that
@@ -56,7 +56,7 @@ impl Replica {
             return;
         }
         effects.note(format!("the voters change to {} with {} learners", named(&voters), learners.len()));
-        let target = Target { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
+        let target = TargetConfig { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
         let (context, epoch) = (self.context(), self.consensus.epoch());
         self.core(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
     }
@@ -99,13 +99,13 @@ impl Replica {
         epoch: Epoch,
         effects: &mut Effects,
     ) {
-        let is_outranked = |master: KnownMaster| master.epoch > epoch && self.is_heard(master, now);
+        let is_outranked = |master: AnnouncedMaster| master.epoch > epoch && self.is_heard(master, now);
         if epoch > consensus::EPOCH_MAX || self.known_master.is_some_and(is_outranked) {
             return;
         }
         self.removed_since = None;
         let is_news = self.known_master.is_none_or(|master| master.node != node);
-        self.known_master = Some(KnownMaster { node, epoch, at: now });
+        self.known_master = Some(AnnouncedMaster { node, epoch, at: now });
         if is_news && self.is_outside() {
             self.give_back_forwarded(|forwarded| forwarded.to != node, effects);
         }
@@ -152,13 +152,13 @@ impl Replica {
     /// Returns true if this node belongs to a cluster but has no place in the log. Its own state is then empty or old.
     pub(in crate::replica) fn is_outside(&self) -> bool {
         // The announcement of a master counts only while it is repeated and no leader sends entries to this node.
-        let leads = |master: KnownMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
+        let leads = |master: AnnouncedMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
         let is_overtaken = || !self.consensus.is_fresh(self.now) && self.known_master.is_some_and(leads);
         self.consensus.is_founded() && (self.part() == Part::Outside || is_overtaken())
     }
 
     /// Returns true if this master has announced itself recently. It does so once in every renewal period.
-    fn is_heard(&self, master: KnownMaster, now: Nanos) -> bool {
+    fn is_heard(&self, master: AnnouncedMaster, now: Nanos) -> bool {
         now < master.at + self.profile.renewal * 2 + self.profile.election_timeout
     }
 

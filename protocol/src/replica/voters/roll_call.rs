@@ -13,14 +13,14 @@
 use crate::client::Denied;
 use crate::effects::{Effects, Role};
 use crate::replica::Replica;
-use crate::replica::batch::Waiter;
+use crate::replica::batch::WaitingRequest;
 use crate::state::{Answer, RosterView};
 use crate::types::Nanos;
 
 /// A query about the roster that waits for the voters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct RollCall {
-    waiter: Waiter,
+    waiter: WaitingRequest,
     view: RosterView,
     /// The time at which the query arrived.
     since: Nanos,
@@ -28,7 +28,12 @@ pub(in crate::replica) struct RollCall {
 
 impl Replica {
     /// Answers a query about the roster. Only the leader adds which nodes are present.
-    pub(in crate::replica) fn answer_roster(&mut self, waiter: Waiter, view: RosterView, effects: &mut Effects) {
+    pub(in crate::replica) fn answer_roster(
+        &mut self,
+        waiter: WaitingRequest,
+        view: RosterView,
+        effects: &mut Effects,
+    ) {
         if self.consensus.role() != Role::Leader {
             return self.respond(waiter, Ok(Answer::Roster(Box::new(view))), effects);
         }
@@ -39,7 +44,12 @@ impl Replica {
     }
 
     /// Answers a stale read of the roster at the leader.
-    pub(in crate::replica) fn answer_roster_at_once(&mut self, now: Nanos, waiter: Waiter, effects: &mut Effects) {
+    pub(in crate::replica) fn answer_roster_at_once(
+        &mut self,
+        now: Nanos,
+        waiter: WaitingRequest,
+        effects: &mut Effects,
+    ) {
         let view = RosterView { roster: self.state.roster().clone(), ..RosterView::default() };
         let since = Nanos(now.0.saturating_sub((self.profile.election_timeout / 2).as_nanos() as u64));
         self.end_roll_call(now, RollCall { waiter, view, since }, effects);

@@ -20,30 +20,30 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::actor::{Actor, Context};
+use self::actor::{HostContext, HostedActor};
 use self::queue::QueuedBatch;
 use self::responses::Responses;
-use self::shard::Shard;
+use self::shard::HostedShard;
 pub use self::types::*;
-use super::message::{Batch, Callers, Endpoint, Failure, Request, Response};
+use super::message::{Batch, Callers, DeliveryFailure, Endpoint, Request, Response};
 use crate::hosting::{GrantEvent, Grants};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::CollectTree as _;
 use crate::state::{Holding, shard_of};
 use crate::types::{Fence, Nanos, NodeId};
 
-/// The host. Its driver passes all waiting inputs to [`Host::step`], and then takes all orders. When the session ends,
-/// the driver kills the actors, passes [`HostInput::Abort`] and drops the host.
+/// The host. Its driver passes all waiting inputs to [`ShardHost::step`], and then takes all orders. When the session
+/// ends, the driver kills the actors, passes [`ShardHostInput::Abort`] and drops the host.
 #[derive(Debug)]
-pub struct Host {
+pub struct ShardHost {
     settings: HostSettings,
     seen: Grants,
-    shards: BTreeMap<Fence, Shard>,
-    actors: BTreeMap<Arc<str>, Actor>,
+    shards: BTreeMap<Fence, HostedShard>,
+    actors: BTreeMap<Arc<str>, HostedActor>,
     /// The keys without an instance. They wait for a new token, or for the end of a pause.
     waiting: BTreeSet<Arc<str>>,
     responses: Responses,
-    /// The id of this node, between [`HostInput::Quiesce`] and [`HostInput::Reopen`].
+    /// The id of this node, between [`ShardHostInput::Quiesce`] and [`ShardHostInput::Reopen`].
     quiescing_node: Option<NodeId>,
     is_closed: bool,
     bytes: usize,
@@ -51,12 +51,12 @@ pub struct Host {
     retry_at: Option<Nanos>,
     /// One of the actors that made no progress at the last sweep.
     trouble: Option<(Arc<str>, Trouble)>,
-    orders: Vec<HostOrder>,
+    orders: Vec<ShardHostOrder>,
     released: Vec<Fence>,
     needs_revision: bool,
 }
 
-impl Host {
+impl ShardHost {
     /// Returns a host without shards.
     #[must_use]
     pub fn new(settings: HostSettings, now: Nanos) -> Self {
@@ -80,31 +80,35 @@ impl Host {
     }
 
     /// Handles one input.
-    pub fn step(&mut self, now: Nanos, input: HostInput) {
+    pub fn step(&mut self, now: Nanos, input: ShardHostInput) {
         match input {
-            HostInput::Holding(holding) => self.on_holding(now, &holding),
-            HostInput::Quiesce(node) => self.quiescing_node = Some(node),
-            HostInput::Reopen => self.quiescing_node = None,
-            HostInput::Close => self.close(now),
-            HostInput::Abort => {
+            ShardHostInput::Holding(holding) => self.on_holding(now, &holding),
+            ShardHostInput::Quiesce(node) => self.quiescing_node = Some(node),
+            ShardHostInput::Reopen => self.quiescing_node = None,
+            ShardHostInput::Close => self.close(now),
+            ShardHostInput::Abort => {
                 self.is_closed = true;
                 self.shards.values_mut().for_each(|shard| shard.revoked_at = shard.revoked_at.or(Some(now)));
-                Vec::from_iter(self.actors.keys().cloned()).iter().for_each(|key| self.update(now, key, Actor::abort));
+                Vec::from_iter(self.actors.keys().cloned())
+                    .iter()
+                    .for_each(|key| self.update(now, key, HostedActor::abort));
             }
-            HostInput::Request(from, Request::Deliver(batch)) => self.on_batch(now, from, batch, None),
-            HostInput::Request(from, Request::DeliverWith(batch, callers)) => {
+            ShardHostInput::Request(from, Request::Deliver(batch)) => self.on_batch(now, from, batch, None),
+            ShardHostInput::Request(from, Request::DeliverWith(batch, callers)) => {
                 self.on_batch(now, from, batch, Some(callers));
             }
-            HostInput::Request(from, Request::Ask { id, open }) => self.on_question(now, from, id, open),
-            HostInput::Started(key) => self.update(now, &key, Actor::on_started),
-            HostInput::Finished(key, outcome) => self.update(now, &key, |actor, cx| actor.on_finished(outcome, cx)),
-            HostInput::Replied(from, id, outcome) => {
+            ShardHostInput::Request(from, Request::Ask { id, open }) => self.on_question(now, from, id, open),
+            ShardHostInput::Started(key) => self.update(now, &key, HostedActor::on_started),
+            ShardHostInput::Finished(key, outcome) => {
+                self.update(now, &key, |actor, cx| actor.on_finished(outcome, cx))
+            }
+            ShardHostInput::Replied(from, id, outcome) => {
                 let Some(key) = self.responses.close(from, id) else { return };
                 self.actors.entry(key).and_modify(|actor| actor.last_used = now);
                 self.responses.send(from, Response::Reply(id, outcome));
             }
-            HostInput::Stopped(key, end) => self.update(now, &key, |actor, cx| actor.on_stopped(end, cx)),
-            HostInput::Tick => {
+            ShardHostInput::Stopped(key, end) => self.update(now, &key, |actor, cx| actor.on_stopped(end, cx)),
+            ShardHostInput::Tick => {
                 if self.retry_at.is_some_and(|at| at <= now) {
                     self.start_waiting(now);
                 }
@@ -116,15 +120,15 @@ impl Host {
     }
 
     /// Returns the orders that follow from the inputs so far.
-    pub fn take_orders(&mut self) -> Vec<HostOrder> {
+    pub fn take_orders(&mut self) -> Vec<ShardHostOrder> {
         self.responses.flush(&mut self.orders);
         if mem::take(&mut self.needs_revision) || !self.released.is_empty() {
-            self.orders.push(HostOrder::Release(mem::take(&mut self.released)));
+            self.orders.push(ShardHostOrder::Release(mem::take(&mut self.released)));
         }
         mem::take(&mut self.orders)
     }
 
-    /// Returns the time of the next [`HostInput::Tick`].
+    /// Returns the time of the next [`ShardHostInput::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
         self.retry_at.map_or(self.sweep_at, |at| at.min(self.sweep_at))
@@ -145,7 +149,7 @@ impl Host {
     /// Returns true if no batch is left that the host would refuse now.
     #[must_use]
     pub fn has_quiesced(&self) -> bool {
-        let mut batches = self.actors.values().flat_map(Actor::batches);
+        let mut batches = self.actors.values().flat_map(HostedActor::batches);
         !batches.any(|batch| self.is_new_work(batch.from, batch.depth))
     }
 
@@ -160,7 +164,7 @@ impl Host {
         for event in self.seen.update(holding) {
             match event {
                 GrantEvent::Granted(grant) => {
-                    self.shards.insert(grant.fence, Shard::new(grant.shard, grant.fence));
+                    self.shards.insert(grant.fence, HostedShard::new(grant.shard, grant.fence));
                     revoked.extend(self.is_closed.then_some(grant.fence));
                 }
                 GrantEvent::Revoked(grant) => revoked.extend([grant.fence]),
@@ -227,7 +231,7 @@ impl Host {
             self.shards.get_mut(&batch.fence).filter(|shard| shard.number == number && shard.takes(depth, None));
         let shard = shard.filter(|_| is_welcome).ok_or(Response::Retry(batch.id))?;
         if batch.version != version {
-            return Err(Response::Rejected(batch.id, Failure::OtherVersion { host: version }));
+            return Err(Response::Rejected(batch.id, DeliveryFailure::OtherVersion { host: version }));
         }
         match self.actors.get(&batch.key) {
             Some(actor) if actor.grant == batch.fence && actor.bytes < ACTOR_BYTES && !actor.has_batch_of(from) => {
@@ -235,11 +239,11 @@ impl Host {
             }
             Some(_) => Err(Response::Retry(batch.id)),
             None if self.actors.len() >= max_actors => {
-                Err(Response::Rejected(batch.id, Failure::TooManyActors { limit: max_actors as u64 }))
+                Err(Response::Rejected(batch.id, DeliveryFailure::TooManyActors { limit: max_actors as u64 }))
             }
             None => {
                 shard.keys += 1;
-                self.actors.insert(batch.key.clone(), Actor::new(now, batch.fence));
+                self.actors.insert(batch.key.clone(), HostedActor::new(now, batch.fence));
                 Ok(())
             }
         }
@@ -273,12 +277,12 @@ impl Host {
     }
 
     /// Changes an actor, lets it take its next step, and updates what the host keeps about it.
-    fn update(&mut self, now: Nanos, key: &Arc<str>, change: impl FnOnce(&mut Actor, &mut Context<'_>)) {
+    fn update(&mut self, now: Nanos, key: &Arc<str>, change: impl FnOnce(&mut HostedActor, &mut HostContext<'_>)) {
         let Some(actor) = self.actors.get_mut(key) else { return };
         let (grant, bytes_before) = (actor.grant, actor.bytes);
         let shard = self.shards.get_mut(&grant).expect("a shard is kept as long as its keys");
         let (was_spent, responses, orders) = (shard.is_token_spent, &mut self.responses, &mut self.orders);
-        let cx = &mut Context { now, key, settings: &self.settings, shard, responses, orders };
+        let cx = &mut HostContext { now, key, settings: &self.settings, shard, responses, orders };
         change(actor, cx);
         cx.shard.renew_token(self.seen.revision().into());
         // A revoked shard needs a token, too, because its handlers may still call its other keys.
@@ -308,7 +312,7 @@ impl Host {
         let Self { settings, shards, responses, orders, .. } = self;
         for (key, actor) in &mut self.actors {
             let shard = shards.get_mut(&actor.grant).expect("a shard is kept as long as its keys");
-            actor.sweep(&mut Context { now, key, settings, shard, responses, orders });
+            actor.sweep(&mut HostContext { now, key, settings, shard, responses, orders });
         }
         self.trouble = self.actors.iter().find_map(|(key, actor)| actor.trouble(now).map(|it| (key.clone(), it)));
         self.responses.forget_silent_senders(now);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::sharding::message::{Batch, Callers, Endpoint, Failure, Message, Response};
+use crate::sharding::message::{Batch, Callers, DeliveryFailure, Endpoint, Message, Response};
 use crate::types::Nanos;
 
 /// A batch from which the actor takes one message at a time.
@@ -17,13 +17,13 @@ pub(super) struct QueuedBatch {
     /// True if the sender can only send the whole batch again, and knows no newer responses.
     is_indivisible: bool,
     len: usize,
-    waiting: VecDeque<Waiting>,
-    failed: Vec<(u64, Failure)>,
+    waiting: VecDeque<WaitingMessage>,
+    failed: Vec<(u64, DeliveryFailure)>,
 }
 
 /// A message that the actor has not taken.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct WaitingMessage {
     pub(super) message: Message,
     position: usize,
     /// The time at which the caller gives up, if the sender has told it.
@@ -37,7 +37,7 @@ impl QueuedBatch {
         let mut timeouts = timeouts.into_iter();
         let waiting = VecDeque::from_iter(batch.messages.into_iter().enumerate().map(|(position, message)| {
             let timeout = message.is_call.then(|| timeouts.next()).flatten();
-            Waiting { message, position, deadline: timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX)) }
+            WaitingMessage { message, position, deadline: timeout.map(|timeout| now + timeout.min(TIMEOUT_MAX)) }
         }));
         Self { from, id: batch.id, size, depth, is_indivisible, len: waiting.len(), waiting, failed: Vec::new() }
     }
@@ -56,31 +56,36 @@ impl QueuedBatch {
         self.waiting.iter().filter(|it| it.message.is_call).map(|it| it.message.id)
     }
 
-    pub(super) fn pop(&mut self) -> Option<Waiting> {
+    pub(super) fn pop(&mut self) -> Option<WaitingMessage> {
         self.waiting.pop_front()
     }
 
-    pub(super) fn put_back(&mut self, message: Waiting) {
+    pub(super) fn put_back(&mut self, message: WaitingMessage) {
         self.waiting.push_front(message);
     }
 
     /// Records the failure of a message that was removed.
-    pub(super) fn fail(&mut self, id: u64, why: Failure) {
+    pub(super) fn fail(&mut self, id: u64, why: DeliveryFailure) {
         self.failed.push((id, why));
     }
 
     /// Fails the waiting calls that match, and returns their ids with the failure as the sender can read it.
-    pub(super) fn fail_calls(&mut self, why: &Failure, matches: impl Fn(&Waiting) -> bool) -> Vec<(u64, Failure)> {
+    pub(super) fn fail_calls(
+        &mut self,
+        why: &DeliveryFailure,
+        matches: impl Fn(&WaitingMessage) -> bool,
+    ) -> Vec<(u64, DeliveryFailure)> {
         let first = self.failed.len();
         self.waiting.retain(|it| {
             let has_failed = it.message.is_call && matches(it);
             self.failed.extend(has_failed.then(|| (it.message.id, why.clone())));
             !has_failed
         });
-        let readable = |(id, why): &(u64, Failure)| match why {
-            Failure::NotStarted(why) if self.is_indivisible => {
-                (*id, Failure::Actor(crate::state::ActorFailure::Failed(format!("the actor has failed: {why}"))))
-            }
+        let readable = |(id, why): &(u64, DeliveryFailure)| match why {
+            DeliveryFailure::NotStarted(why) if self.is_indivisible => (
+                *id,
+                DeliveryFailure::Actor(crate::state::ActorFailure::Failed(format!("the actor has failed: {why}"))),
+            ),
             _ => (*id, why.clone()),
         };
         self.failed[first..].iter().map(readable).collect()
@@ -102,7 +107,7 @@ impl QueuedBatch {
     }
 }
 
-impl Waiting {
+impl WaitingMessage {
     /// Returns the time that the caller still waits.
     pub(super) fn timeout(&self, now: Nanos) -> Option<Duration> {
         self.deadline.map(|deadline| deadline.since(now))

@@ -5,7 +5,7 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::HostOrder;
+use super::ShardHostOrder;
 use crate::mutants::{Bug, is_on};
 use crate::sharding::message::{Endpoint, Response};
 use crate::types::Nanos;
@@ -13,12 +13,12 @@ use crate::types::Nanos;
 /// The state of the exchanges with all senders.
 #[derive(Debug, Default)]
 pub(super) struct Responses {
-    senders: BTreeMap<Endpoint, Exchange>,
+    senders: BTreeMap<Endpoint, SenderExchange>,
     ready: BTreeMap<Endpoint, Vec<Response>>,
 }
 
 #[derive(Debug, Default)]
-struct Exchange {
+struct SenderExchange {
     /// The highest id of the sender's batches and questions.
     highest: u64,
     /// Its unsettled batches and unanswered calls, each with the key of its actor.
@@ -59,18 +59,18 @@ impl Responses {
     }
 
     /// Turns the responses that are ready into orders. Responses to one sender share frames.
-    pub(super) fn flush(&mut self, orders: &mut Vec<HostOrder>) {
+    pub(super) fn flush(&mut self, orders: &mut Vec<ShardHostOrder>) {
         for (to, responses) in mem::take(&mut self.ready) {
             let (mut frame, mut bytes) = (Vec::new(), 0);
             for response in responses {
                 if bytes >= FRAME_BYTES {
-                    orders.push(HostOrder::Respond(to, mem::take(&mut frame)));
+                    orders.push(ShardHostOrder::Respond(to, mem::take(&mut frame)));
                     bytes = 0;
                 }
                 bytes += response.size();
                 frame.push(response);
             }
-            orders.push(HostOrder::Respond(to, frame));
+            orders.push(ShardHostOrder::Respond(to, frame));
         }
     }
 

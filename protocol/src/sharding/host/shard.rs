@@ -16,7 +16,7 @@ use crate::mutants::{Bug, is_on};
 use crate::types::{Fence, Nanos};
 
 #[derive(Debug)]
-pub(super) struct Shard {
+pub(super) struct HostedShard {
     pub(super) number: u32,
     pub(super) revoked_at: Option<Nanos>,
     /// False if the cluster has ended the grant, so that the shard may have another holder.
@@ -31,7 +31,7 @@ pub(super) struct Shard {
     depths: BTreeMap<u8, usize>,
 }
 
-impl Shard {
+impl HostedShard {
     pub(super) fn new(number: u32, fence: Fence) -> Self {
         Self {
             number,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::sharding::message::{Endpoint, Failure, Message, Request, Response};
+use crate::sharding::message::{DeliveryFailure, Endpoint, Message, Request, Response};
 use crate::state::{ActorFailure, Holding};
 use crate::types::{Fence, NodeId};
 
@@ -24,9 +24,9 @@ pub struct HostSettings {
     pub max_actors: usize,
 }
 
-/// An input of a [`Host`](super::Host).
+/// An input of a [`ShardHost`](super::ShardHost).
 #[derive(Debug)]
-pub enum HostInput {
+pub enum ShardHostInput {
     /// The grants of the session, as the cluster has them.
     Holding(Holding),
     /// The node with this id is about to shut down. Take only its own messages and the calls of handlers, so that the
@@ -43,18 +43,18 @@ pub enum HostInput {
     /// The instance with this key is ready for messages.
     Started(Arc<str>),
     /// The instance with this key has finished with the message that was passed to it.
-    Finished(Arc<str>, Outcome),
+    Finished(Arc<str>, MessageOutcome),
     /// This call has its outcome.
-    Replied(Endpoint, u64, Result<Bytes, Failure>),
+    Replied(Endpoint, u64, Result<Bytes, DeliveryFailure>),
     /// The instance with this key has ended. A message without a [`Self::Finished`] has not reached it.
-    Stopped(Arc<str>, End),
+    Stopped(Arc<str>, InstanceEnd),
     /// Time has passed.
     Tick,
 }
 
 /// The fate of a message that was passed to an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum MessageOutcome {
     /// The handler has returned.
     Handled,
     /// The message cannot be decoded. The instance keeps running.
@@ -67,16 +67,16 @@ pub enum Outcome {
 
 /// The way in which an instance has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum End {
+pub enum InstanceEnd {
     /// Its `post_stop` has succeeded.
     Orderly,
     /// It has failed or was killed, for this reason. Work that it has begun may still take effect.
     Failed(String),
 }
 
-/// An order of a [`Host`](super::Host) to its driver.
+/// An order of a [`ShardHost`](super::ShardHost) to its driver.
 #[derive(Debug, PartialEq, Eq)]
-pub enum HostOrder {
+pub enum ShardHostOrder {
     /// Start an instance.
     Start {
         /// The key.

@@ -6,13 +6,13 @@ use std::mem;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Orders, SenderOrder};
-use crate::sharding::message::{CAST_TIMEOUT, Failure, Message};
+use super::{SenderOrder, SenderOrders};
+use crate::sharding::message::{CAST_TIMEOUT, DeliveryFailure, Message};
 use crate::types::Nanos;
 
 /// The messages in all lanes.
 #[derive(Debug, Default)]
-pub(super) struct Totals {
+pub(super) struct LaneTotals {
     pub(super) bytes: usize,
     pub(super) messages: usize,
     /// The id of the last marked message.
@@ -22,7 +22,7 @@ pub(super) struct Totals {
 
 /// The messages for one key.
 #[derive(Debug)]
-pub(super) struct Lane {
+pub(super) struct KeyLane {
     pub(super) key: Arc<str>,
     pub(super) waiting: VecDeque<Buffered>,
     pub(super) is_in_flight: bool,
@@ -43,7 +43,7 @@ pub(super) struct Buffered {
     pub(super) deadline: Nanos,
 }
 
-impl Lane {
+impl KeyLane {
     pub(super) fn new(key: Arc<str>) -> Self {
         let (waiting, nested_calls) = Default::default();
         Self { key, waiting, is_in_flight: false, bytes: 0, nested_calls, nested_since: Nanos(0), progressed: None }
@@ -79,10 +79,10 @@ impl Lane {
 
     pub(super) fn fail_waiting(
         &mut self,
-        why: &Failure,
+        why: &DeliveryFailure,
         matches: impl Fn(&Self, &Buffered) -> bool,
-        totals: &mut Totals,
-        orders: &mut Orders,
+        totals: &mut LaneTotals,
+        orders: &mut SenderOrders,
     ) {
         let mut waiting = mem::take(&mut self.waiting);
         waiting.retain(|buffered| {
@@ -97,7 +97,7 @@ impl Lane {
     }
 
     /// Frees the space of a message that has left the buffers.
-    pub(super) fn remove(&mut self, message: &Buffered, totals: &mut Totals) {
+    pub(super) fn remove(&mut self, message: &Buffered, totals: &mut LaneTotals) {
         self.bytes -= message.message.size();
         totals.bytes -= message.message.size();
         totals.messages -= 1;

@@ -17,26 +17,26 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use self::lane::{Buffered, Lane, Totals};
-use super::message::{Batch, Callers, Endpoint, Failure, Message, Request, Response};
-use super::placement::{Holder, Placement};
+use self::lane::{Buffered, KeyLane, LaneTotals};
+use super::message::{Batch, Callers, DeliveryFailure, Endpoint, Message, Request, Response};
+use super::placement::{ShardOwner, ShardPlacement};
 use crate::mutants::{Bug, is_on};
 use crate::sorting::CollectTree as _;
 use crate::types::{Nanos, NodeId};
 
-/// The sender. Its driver calls [`Sender::step`] with [`SenderInput::Tick`] at [`Sender::next_deadline`].
+/// The sender. Its driver calls [`ShardSender::step`] with [`SenderInput::Tick`] at [`ShardSender::next_deadline`].
 #[derive(Debug, Default)]
-pub struct Sender {
+pub struct ShardSender {
     version: u32,
-    placement: Option<Placement>,
+    placement: Option<ShardPlacement>,
     last_id: u64,
     /// The keys that have messages.
-    lanes: BTreeMap<Arc<str>, Lane>,
+    lanes: BTreeMap<Arc<str>, KeyLane>,
     /// The hosts that owe a response.
     hosts: BTreeMap<Endpoint, Debts>,
     /// The keys whose batch was refused, or whose shard has no holder.
     stalled: BTreeSet<Arc<str>>,
-    totals: Totals,
+    totals: LaneTotals,
     retry_at: Option<Nanos>,
     review_at: Option<Nanos>,
     /// The last id at the time of the last review. Later requests are too young to be asked about.
@@ -47,7 +47,7 @@ pub struct Sender {
 
 /// A message that a sender shall deliver.
 #[derive(Debug)]
-pub struct Submission {
+pub struct MessageToSend {
     /// The encoded message.
     pub body: Bytes,
     /// The [depth](Callers::depth) of a call. `None` if the message is no call.
@@ -56,12 +56,12 @@ pub struct Submission {
     pub timeout: Duration,
 }
 
-/// An input of a [`Sender`].
+/// An input of a [`ShardSender`].
 #[derive(Debug)]
 pub enum SenderInput {
     /// The holders of the shards have changed.
-    Placed(Placement),
-    /// The cluster refuses to name the holders. The waiting messages fail with [`Failure::Expired`].
+    Placed(ShardPlacement),
+    /// The cluster refuses to name the holders. The waiting messages fail with [`DeliveryFailure::Expired`].
     Refused,
     /// A host has responded.
     Responses(Endpoint, Vec<Response>),
@@ -74,7 +74,7 @@ pub enum SenderInput {
     Tick,
 }
 
-/// An order of a [`Sender`] to its driver.
+/// An order of a [`ShardSender`] to its driver.
 #[derive(Debug, PartialEq, Eq)]
 pub enum SenderOrder {
     /// Send a request to a host.
@@ -82,14 +82,14 @@ pub enum SenderOrder {
     /// The call with this id has its reply.
     Replied(u64, Bytes),
     /// The message with this id, for this key, has failed.
-    Failed(u64, Arc<str>, Failure),
+    Failed(u64, Arc<str>, DeliveryFailure),
 }
 
 /// The responses that one host owes.
 #[derive(Debug, Default)]
 struct Debts {
     batches: BTreeMap<u64, Flight>,
-    calls: BTreeMap<u64, Call>,
+    calls: BTreeMap<u64, ActorCall>,
     /// The reviews since its last response. A count, unlike a time, stands still while this process is frozen.
     silent_reviews: u32,
     /// True if it has been silent for so long that its batches were given up.
@@ -103,15 +103,15 @@ struct Flight {
 }
 
 #[derive(Debug)]
-struct Call {
+struct ActorCall {
     key: Arc<str>,
     batch: u64,
     deadline: Nanos,
 }
 
-type Orders = Vec<SenderOrder>;
+type SenderOrders = Vec<SenderOrder>;
 
-impl Sender {
+impl ShardSender {
     /// Returns a sender whose message type has this version.
     #[must_use]
     pub fn new(version: u32) -> Self {
@@ -159,14 +159,14 @@ impl Sender {
     /// Returns true if the kind is known to have no host.
     #[must_use]
     pub fn has_no_host(&self) -> bool {
-        self.placement.as_ref().is_some_and(Placement::is_empty)
+        self.placement.as_ref().is_some_and(ShardPlacement::is_empty)
     }
 
     /// Accepts a message, and returns its id. The caller has checked [`has_room`](Self::has_room).
-    pub fn submit(&mut self, now: Nanos, key: &Arc<str>, submission: Submission, orders: &mut Orders) -> u64 {
-        let (id, Submission { body, call_depth, timeout }) = (self.next_id(), submission);
+    pub fn submit(&mut self, now: Nanos, key: &Arc<str>, submission: MessageToSend, orders: &mut SenderOrders) -> u64 {
+        let (id, MessageToSend { body, call_depth, timeout }) = (self.next_id(), submission);
         let (message, depth) = (Message { id, is_call: call_depth.is_some(), body }, call_depth.unwrap_or(0));
-        let lane = self.lanes.entry(key.clone()).or_insert_with(|| Lane::new(key.clone()));
+        let lane = self.lanes.entry(key.clone()).or_insert_with(|| KeyLane::new(key.clone()));
         lane.bytes += message.size();
         self.totals.bytes += message.size();
         self.totals.messages += 1;
@@ -188,7 +188,7 @@ impl Sender {
     }
 
     /// Handles one input.
-    pub fn step(&mut self, now: Nanos, input: SenderInput, orders: &mut Orders) {
+    pub fn step(&mut self, now: Nanos, input: SenderInput, orders: &mut SenderOrders) {
         match input {
             SenderInput::Placed(placement) => {
                 self.ask(|host| !placement.hosts.contains(host), self.last_id, orders);
@@ -197,7 +197,7 @@ impl Sender {
             }
             SenderInput::Refused => {
                 self.placement = None;
-                self.fail_waiting(&Failure::Expired, |_, _| true, orders);
+                self.fail_waiting(&DeliveryFailure::Expired, |_, _| true, orders);
             }
             SenderInput::Responses(host, responses) => {
                 responses.into_iter().for_each(|response| self.on_response(now, host, response, orders));
@@ -222,15 +222,16 @@ impl Sender {
     }
 
     /// Sends the next batch for a key, if it has one and none is in flight.
-    fn advance(&mut self, now: Nanos, key: &Arc<str>, orders: &mut Orders) {
+    fn advance(&mut self, now: Nanos, key: &Arc<str>, orders: &mut SenderOrders) {
         let Some(lane) = self.lanes.get_mut(key).filter(|lane| !lane.is_in_flight) else { return };
         if lane.waiting.is_empty() {
             self.lanes.remove(key);
             return;
         }
         let (placement, depth) = (self.placement.as_ref(), lane.depth(now));
-        let responds = |holder: &Holder| self.hosts.get(&holder.host).is_none_or(|debts| !debts.is_given_up);
-        let Some(Holder { host, fence, .. }) = placement.and_then(|it| it.holder(key, depth)).filter(responds) else {
+        let responds = |holder: &ShardOwner| self.hosts.get(&holder.host).is_none_or(|debts| !debts.is_given_up);
+        let Some(ShardOwner { host, fence, .. }) = placement.and_then(|it| it.holder(key, depth)).filter(responds)
+        else {
             self.stalled.insert(key.clone());
             return;
         };
@@ -239,7 +240,7 @@ impl Sender {
         let id = self.next_id();
         let (debts, mut timeouts) = (self.hosts.entry(host).or_default(), Vec::new());
         for call in messages.iter().filter(|it| it.message.is_call) {
-            debts.calls.insert(call.message.id, Call { key: key.clone(), batch: id, deadline: call.deadline });
+            debts.calls.insert(call.message.id, ActorCall { key: key.clone(), batch: id, deadline: call.deadline });
             timeouts.push(call.deadline.since(now));
         }
         let copies = messages.iter().map(|it| it.message.clone()).collect();
@@ -253,7 +254,7 @@ impl Sender {
         orders.push(SenderOrder::Send(host, request));
     }
 
-    fn on_response(&mut self, now: Nanos, host: Endpoint, response: Response, orders: &mut Orders) {
+    fn on_response(&mut self, now: Nanos, host: Endpoint, response: Response, orders: &mut SenderOrders) {
         let Some(debts) = self.hosts.get_mut(&host) else { return };
         debts.silent_reviews = 0;
         if mem::take(&mut debts.is_given_up) {
@@ -271,12 +272,12 @@ impl Sender {
                 self.settle(now, (host, batch), done as usize, |message| failed.remove(&message.id), orders);
             }
             Response::Interrupted(id) => {
-                let failure = |message: &Message| (!message.is_call).then_some(Failure::Unknown);
+                let failure = |message: &Message| (!message.is_call).then_some(DeliveryFailure::Unknown);
                 self.settle(now, (host, id), usize::MAX, failure, orders);
             }
             Response::Rejected(id, why) => self.settle(now, (host, id), usize::MAX, |_| Some(why.clone()), orders),
             Response::Reply(id, outcome) => {
-                if let Some(Call { key, .. }) = debts.calls.remove(&id) {
+                if let Some(ActorCall { key, .. }) = debts.calls.remove(&id) {
                     orders.push(match outcome {
                         Ok(reply) => SenderOrder::Replied(id, reply),
                         Err(why) => SenderOrder::Failed(id, key, why),
@@ -292,15 +293,15 @@ impl Sender {
     }
 
     /// Ends batches and calls whose outcome will never be known.
-    fn give_up(&mut self, now: Nanos, host: Endpoint, ids: Vec<u64>, orders: &mut Orders) {
+    fn give_up(&mut self, now: Nanos, host: Endpoint, ids: Vec<u64>, orders: &mut SenderOrders) {
         for id in ids {
             let Some(debts) = self.hosts.get_mut(&host) else { return };
-            if let Some(Call { key, .. }) = debts.calls.remove(&id) {
-                orders.push(SenderOrder::Failed(id, key, Failure::Unknown));
+            if let Some(ActorCall { key, .. }) = debts.calls.remove(&id) {
+                orders.push(SenderOrder::Failed(id, key, DeliveryFailure::Unknown));
             } else if is_on(Bug::RepeatsLostBatches) {
                 self.settle(now, (host, id), 0, |_| None, orders);
             } else {
-                self.settle(now, (host, id), usize::MAX, |_| Some(Failure::Unknown), orders);
+                self.settle(now, (host, id), usize::MAX, |_| Some(DeliveryFailure::Unknown), orders);
             }
         }
     }
@@ -311,8 +312,8 @@ impl Sender {
         now: Nanos,
         (host, batch): (Endpoint, u64),
         done: usize,
-        mut failure: impl FnMut(&Message) -> Option<Failure>,
-        orders: &mut Orders,
+        mut failure: impl FnMut(&Message) -> Option<DeliveryFailure>,
+        orders: &mut SenderOrders,
     ) {
         let Some(debts) = self.hosts.get_mut(&host) else { return };
         let Some(Flight { key, messages }) = debts.batches.remove(&batch) else { return };
@@ -340,19 +341,24 @@ impl Sender {
         returned.into_iter().rev().for_each(|message| lane.waiting.push_front(message));
         // While an actor cannot start, its messages are at the host nearly all the time, so a review would miss them.
         if lane.waiting.front().is_some_and(|first| lane.has_expired(first, now)) {
-            lane.fail_waiting(&Failure::Expired, |lane, it| lane.has_expired(it, now), &mut self.totals, orders);
+            lane.fail_waiting(
+                &DeliveryFailure::Expired,
+                |lane, it| lane.has_expired(it, now),
+                &mut self.totals,
+                orders,
+            );
         }
         self.stalled.insert(key);
         self.retry_at.get_or_insert(now + RETRY);
     }
 
-    fn retry(&mut self, now: Nanos, orders: &mut Orders) {
+    fn retry(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.retry_at = None;
         mem::take(&mut self.stalled).iter().for_each(|key| self.advance(now, key, orders));
     }
 
     /// Asks these hosts about all that was sent to them up to the id `last`.
-    fn ask(&mut self, is_asked: impl Fn(&Endpoint) -> bool, last: u64, orders: &mut Orders) {
+    fn ask(&mut self, is_asked: impl Fn(&Endpoint) -> bool, last: u64, orders: &mut SenderOrders) {
         for (host, debts) in self.hosts.iter().filter(|(host, _)| is_asked(host)) {
             let open = debts.open(last);
             if !open.is_empty() || debts.is_given_up {
@@ -363,7 +369,7 @@ impl Sender {
     }
 
     /// Ends what has waited too long, and asks about the rest.
-    fn review(&mut self, now: Nanos, orders: &mut Orders) {
+    fn review(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.expire_waiting(now, orders);
         let holders = self.placement.as_ref().map(|placement| placement.hosts.clone()).unwrap_or_default();
         self.hosts.retain(|host, debts| {
@@ -382,17 +388,22 @@ impl Sender {
         self.review_at = (!self.lanes.is_empty() || !self.hosts.is_empty()).then(|| now + REVIEW);
     }
 
-    fn expire_waiting(&mut self, now: Nanos, orders: &mut Orders) {
-        let is_moving = |lane: &&mut Lane| self.placement.as_ref().is_some_and(|it| it.is_moving(&lane.key));
+    fn expire_waiting(&mut self, now: Nanos, orders: &mut SenderOrders) {
+        let is_moving = |lane: &&mut KeyLane| self.placement.as_ref().is_some_and(|it| it.is_moving(&lane.key));
         self.lanes.values_mut().filter(is_moving).for_each(|lane| lane.progressed = Some(now));
-        let why = if self.has_no_host() { Failure::NoHost } else { Failure::Expired };
+        let why = if self.has_no_host() { DeliveryFailure::NoHost } else { DeliveryFailure::Expired };
         let is_hurried = self.is_hurried;
-        let is_given_up = |lane: &Lane, buffered: &Buffered| is_hurried && buffered.depth > 0 && !lane.is_in_flight;
+        let is_given_up = |lane: &KeyLane, buffered: &Buffered| is_hurried && buffered.depth > 0 && !lane.is_in_flight;
         self.fail_waiting(&why, |lane, it| lane.has_expired(it, now) || is_given_up(lane, it), orders);
     }
 
     /// Fails the messages that match and are not in flight.
-    fn fail_waiting(&mut self, why: &Failure, matches: impl Fn(&Lane, &Buffered) -> bool, orders: &mut Orders) {
+    fn fail_waiting(
+        &mut self,
+        why: &DeliveryFailure,
+        matches: impl Fn(&KeyLane, &Buffered) -> bool,
+        orders: &mut SenderOrders,
+    ) {
         self.lanes.retain(|key, lane| {
             lane.fail_waiting(why, &matches, &mut self.totals, orders);
             let is_empty = lane.waiting.is_empty() && !lane.is_in_flight;
@@ -418,7 +429,7 @@ impl Debts {
 
     /// Returns the calls whose deadline has passed. One in an unsettled batch stays, because it may be sent again.
     fn overdue_calls(&self, now: Nanos) -> Vec<u64> {
-        let is_overdue = |call: &Call| call.deadline <= now && !self.batches.contains_key(&call.batch);
+        let is_overdue = |call: &ActorCall| call.deadline <= now && !self.batches.contains_key(&call.batch);
         self.calls.iter().filter(|(_, call)| is_overdue(call)).map(|(id, _)| *id).collect()
     }
 }

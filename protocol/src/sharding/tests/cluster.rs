@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::sharding::{Endpoint, HostSettings, Placement};
+use crate::sharding::{Endpoint, HostSettings, ShardPlacement};
 use crate::state::{
     Answer, ClientEnd, Command, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery, ShardSet,
     State,
@@ -47,8 +47,8 @@ impl Cluster {
     }
 }
 
-pub(super) fn placement(set: &ShardSet, version: Version) -> Placement {
-    Placement::of(set, version, |session| Some(address(session)))
+pub(super) fn placement(set: &ShardSet, version: Version) -> ShardPlacement {
+    ShardPlacement::of(set, version, |session| Some(address(session)))
 }
 
 pub(super) fn address(session: SessionId) -> Endpoint {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::sharding::{End, Failure};
+use crate::sharding::{DeliveryFailure, InstanceEnd};
 use crate::types::Fence;
 
 /// A promise of sharded actors.
@@ -56,8 +56,8 @@ impl Ledger {
         check(last.is_none_or(|(last, was_orderly)| token > last || (token == last && was_orderly)), Law::GrowingTokens)
     }
 
-    pub(super) fn on_stopped(&mut self, key: &Arc<str>, end: &End) {
-        self.tokens.get_mut(key).expect("the actor has started").1 = *end == End::Orderly;
+    pub(super) fn on_stopped(&mut self, key: &Arc<str>, end: &InstanceEnd) {
+        self.tokens.get_mut(key).expect("the actor has started").1 = *end == InstanceEnd::Orderly;
     }
 
     pub(super) fn on_handled(&mut self, key: &Arc<str>, id @ (sender, number): MessageId) -> Result<(), Law> {
@@ -71,11 +71,14 @@ impl Ledger {
     }
 
     /// Records a failure. `is_excused` is true if a fault of a node or a link may have caused it.
-    pub(super) fn on_failed(&mut self, id: MessageId, why: &Failure, is_excused: bool) -> Result<(), Law> {
+    pub(super) fn on_failed(&mut self, id: MessageId, why: &DeliveryFailure, is_excused: bool) -> Result<(), Law> {
         check(self.failed.insert(id), Law::AllEnds)?;
         let (is_call, was_handled) = (self.open_calls.remove(&id), self.handled.contains(&id));
-        check(is_excused || was_handled || (is_call && matches!(why, Failure::NotStarted(_))), Law::NoNeedlessFailure)?;
-        if !matches!(why, Failure::Unknown | Failure::Actor(_)) {
+        check(
+            is_excused || was_handled || (is_call && matches!(why, DeliveryFailure::NotStarted(_))),
+            Law::NoNeedlessFailure,
+        )?;
+        if !matches!(why, DeliveryFailure::Unknown | DeliveryFailure::Actor(_)) {
             self.unseen.insert(id);
             check(!was_handled, Law::HonestFailures)?;
         }

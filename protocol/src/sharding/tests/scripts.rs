@@ -14,22 +14,23 @@ struct Script {
     now: Nanos,
     cluster: Cluster,
     session: SessionId,
-    host: Host,
-    sender: Sender,
+    host: ShardHost,
+    sender: ShardSender,
 }
 
 impl Script {
     fn new(settings: HostSettings) -> Self {
         let (now, mut cluster) = (Nanos(0), Cluster::default());
         let session = cluster.join();
-        let mut script = Self { now, cluster, session, host: Host::new(settings, now), sender: Sender::new(0) };
+        let mut script =
+            Self { now, cluster, session, host: ShardHost::new(settings, now), sender: ShardSender::new(0) };
         script.show_holding();
         script.show_placement();
         script
     }
 
-    fn show_holding(&mut self) -> Vec<HostOrder> {
-        self.tell_host(HostInput::Holding(self.cluster.set().members[0].holding.clone()))
+    fn show_holding(&mut self) -> Vec<ShardHostOrder> {
+        self.tell_host(ShardHostInput::Holding(self.cluster.set().members[0].holding.clone()))
     }
 
     fn show_placement(&mut self) -> Vec<SenderOrder> {
@@ -37,14 +38,14 @@ impl Script {
     }
 
     /// Lets the cluster apply a change of the host's session, and shows the host the result.
-    fn change(&mut self, action: ShardAction) -> Vec<HostOrder> {
+    fn change(&mut self, action: ShardAction) -> Vec<ShardHostOrder> {
         self.cluster.change(self.session, action);
         self.show_holding()
     }
 
     fn submit(&mut self, key: &str, len: usize, call_depth: Option<u8>) -> Vec<SenderOrder> {
         let (submission, mut orders) =
-            (Submission { body: vec![0; len].into(), call_depth, timeout: TIMEOUT }, Vec::new());
+            (MessageToSend { body: vec![0; len].into(), call_depth, timeout: TIMEOUT }, Vec::new());
         self.sender.submit(self.now, &key.into(), submission, &mut orders);
         orders
     }
@@ -60,32 +61,32 @@ impl Script {
         sent(self.respond(Response::Handled(first.id))).0
     }
 
-    fn deliver(&mut self, batch: &Batch) -> Vec<HostOrder> {
+    fn deliver(&mut self, batch: &Batch) -> Vec<ShardHostOrder> {
         self.deliver_nested(batch, 0)
     }
 
-    fn deliver_nested(&mut self, batch: &Batch, depth: u8) -> Vec<HostOrder> {
+    fn deliver_nested(&mut self, batch: &Batch, depth: u8) -> Vec<ShardHostOrder> {
         let callers = Callers { depth, ..Callers::default() };
-        self.tell_host(HostInput::Request(SENDER, Request::DeliverWith(batch.clone(), callers)))
+        self.tell_host(ShardHostInput::Request(SENDER, Request::DeliverWith(batch.clone(), callers)))
     }
 
     /// Delivers a batch to a new actor, which takes the first message.
     fn begin(&mut self, batch: &Batch) {
         assert_eq!(self.deliver(batch), [start(batch, batch.fence, 0)]);
-        assert_eq!(self.tell_host(HostInput::Started(batch.key.clone())), [pass(batch, 0)]);
+        assert_eq!(self.tell_host(ShardHostInput::Started(batch.key.clone())), [pass(batch, 0)]);
     }
 
-    fn finish(&mut self, key: &str, outcome: Outcome) -> Vec<HostOrder> {
-        self.tell_host(HostInput::Finished(key.into(), outcome))
+    fn finish(&mut self, key: &str, outcome: MessageOutcome) -> Vec<ShardHostOrder> {
+        self.tell_host(ShardHostInput::Finished(key.into(), outcome))
     }
 
-    fn fail(&mut self, key: &str) -> Vec<HostOrder> {
-        self.tell_host(HostInput::Stopped(key.into(), End::Failed("no database".into())))
+    fn fail(&mut self, key: &str) -> Vec<ShardHostOrder> {
+        self.tell_host(ShardHostInput::Stopped(key.into(), InstanceEnd::Failed("no database".into())))
     }
 
-    fn wait(&mut self, duration: Duration) -> Vec<HostOrder> {
+    fn wait(&mut self, duration: Duration) -> Vec<ShardHostOrder> {
         self.now = self.now + duration;
-        self.tell_host(HostInput::Tick)
+        self.tell_host(ShardHostInput::Tick)
     }
 
     /// Lets time pass for the sender, and returns its orders.
@@ -102,7 +103,7 @@ impl Script {
         self.tell_sender(SenderInput::Responses(address(self.session), vec![response]))
     }
 
-    fn tell_host(&mut self, input: HostInput) -> Vec<HostOrder> {
+    fn tell_host(&mut self, input: ShardHostInput) -> Vec<ShardHostOrder> {
         self.host.step(self.now, input);
         self.host.take_orders()
     }
@@ -122,19 +123,19 @@ fn sent(mut orders: Vec<SenderOrder>) -> (Batch, Callers) {
     }
 }
 
-fn start(batch: &Batch, token: Fence, depth: u8) -> HostOrder {
-    HostOrder::Start { key: batch.key.clone(), grant: batch.fence, token, depth }
+fn start(batch: &Batch, token: Fence, depth: u8) -> ShardHostOrder {
+    ShardHostOrder::Start { key: batch.key.clone(), grant: batch.fence, token, depth }
 }
 
-fn pass(batch: &Batch, index: usize) -> HostOrder {
-    HostOrder::Pass(
+fn pass(batch: &Batch, index: usize) -> ShardHostOrder {
+    ShardHostOrder::Pass(
         batch.key.clone(),
         Passed { from: SENDER, message: batch.messages[index].clone(), timeout: None, depth: 0 },
     )
 }
 
-fn response(response: Response) -> HostOrder {
-    HostOrder::Respond(SENDER, vec![response])
+fn response(response: Response) -> ShardHostOrder {
+    ShardHostOrder::Respond(SENDER, vec![response])
 }
 
 #[test]
@@ -143,11 +144,16 @@ fn h15_a_shard_is_released_after_its_actors_have_finished_one_message_and_stoppe
     let batch = script.long_batch("a", &[false; 3]);
     let Batch { id, fence, .. } = batch;
     script.begin(&batch);
-    assert!(matches!(&script.change(ShardAction::Drain)[..], [HostOrder::Release(empty)] if !empty.contains(&fence)));
+    assert!(
+        matches!(&script.change(ShardAction::Drain)[..], [ShardHostOrder::Release(empty)] if !empty.contains(&fence))
+    );
     assert_eq!(script.deliver(&Batch { id: id + 1, ..batch }), [response(Response::Retry(id + 1))]);
     let returned = response(Response::Settled { batch: id, done: 1, failed: Vec::new(), is_moving: true });
-    assert_eq!(script.finish("a", Outcome::Handled), [HostOrder::Stop("a".into()), returned]);
-    assert_eq!(script.tell_host(HostInput::Stopped("a".into(), End::Orderly)), [HostOrder::Release(vec![fence])]);
+    assert_eq!(script.finish("a", MessageOutcome::Handled), [ShardHostOrder::Stop("a".into()), returned]);
+    assert_eq!(
+        script.tell_host(ShardHostInput::Stopped("a".into(), InstanceEnd::Orderly)),
+        [ShardHostOrder::Release(vec![fence])]
+    );
 }
 
 #[test]
@@ -157,7 +163,7 @@ fn h16_a_batch_that_its_question_has_overtaken_is_refused() {
     let asked = script.tell_sender(SenderInput::Disconnected(address(script.session).node)).pop();
     let Some(SenderOrder::Send(_, question)) = asked else { panic!("no question: {asked:?}") };
     let unknown = Response::Unknown { question: late.id + 1, ids: vec![late.id] };
-    assert_eq!(script.tell_host(HostInput::Request(SENDER, question)), [response(unknown)]);
+    assert_eq!(script.tell_host(ShardHostInput::Request(SENDER, question)), [response(unknown)]);
     assert_eq!(script.deliver(&late), [response(Response::Retry(late.id))]);
 }
 
@@ -179,7 +185,7 @@ fn h17_only_messages_that_the_actor_has_not_seen_are_sent_again() {
     let (second, _) = sent(script.show_placement());
     assert_eq!(second.messages, first.messages[1..]);
     let lost = script.respond(Response::Unknown { question: second.id + 1, ids: vec![second.id] });
-    assert_eq!(lost, [SenderOrder::Failed(first.messages[1].id, "a".into(), Failure::Unknown)]);
+    assert_eq!(lost, [SenderOrder::Failed(first.messages[1].id, "a".into(), DeliveryFailure::Unknown)]);
     assert_eq!(script.sender.messages(), 0);
 }
 
@@ -188,13 +194,13 @@ fn h18_a_failure_costs_one_message_and_the_next_instance_has_a_greater_token() {
     let mut script = Script::new(SETTINGS);
     let batch = script.long_batch("a", &[false; 2]);
     script.begin(&batch);
-    assert_eq!(script.finish("a", Outcome::Interrupted), []);
-    let [HostOrder::Start { token: second, .. }] = script.fail("a")[..] else { panic!("no start") };
+    assert_eq!(script.finish("a", MessageOutcome::Interrupted), []);
+    let [ShardHostOrder::Start { token: second, .. }] = script.fail("a")[..] else { panic!("no start") };
     assert!(second > batch.fence);
-    assert_eq!(script.tell_host(HostInput::Started("a".into())), [pass(&batch, 1)]);
-    let failed = vec![(batch.messages[0].id, Failure::Unknown)];
+    assert_eq!(script.tell_host(ShardHostInput::Started("a".into())), [pass(&batch, 1)]);
+    let failed = vec![(batch.messages[0].id, DeliveryFailure::Unknown)];
     assert_eq!(
-        script.finish("a", Outcome::Handled),
+        script.finish("a", MessageOutcome::Handled),
         [response(Response::Settled { batch: batch.id, done: 2, failed, is_moving: false })]
     );
 }
@@ -204,13 +210,13 @@ fn h19_a_host_that_has_used_its_newest_revision_gets_another_before_the_next_sta
     let mut script = Script::new(SETTINGS);
     let batch = script.long_batch("a", &[false; 3]);
     script.begin(&batch);
-    script.finish("a", Outcome::Interrupted);
-    let [HostOrder::Start { token: second, .. }] = script.fail("a")[..] else { panic!("no start") };
-    script.tell_host(HostInput::Started("a".into()));
-    script.finish("a", Outcome::Interrupted);
-    assert_eq!(script.fail("a"), [HostOrder::Release(Vec::new())]);
+    script.finish("a", MessageOutcome::Interrupted);
+    let [ShardHostOrder::Start { token: second, .. }] = script.fail("a")[..] else { panic!("no start") };
+    script.tell_host(ShardHostInput::Started("a".into()));
+    script.finish("a", MessageOutcome::Interrupted);
+    assert_eq!(script.fail("a"), [ShardHostOrder::Release(Vec::new())]);
     let started = script.change(ShardAction::Release(Vec::new()));
-    assert!(matches!(started[..], [HostOrder::Start { token, .. }] if token > second), "{started:?}");
+    assert!(matches!(started[..], [ShardHostOrder::Start { token, .. }] if token > second), "{started:?}");
 }
 
 #[test]
@@ -218,11 +224,11 @@ fn h18_a_failed_start_fails_the_calls_and_keeps_the_casts() {
     let mut script = Script::new(SETTINGS);
     let batch = script.long_batch("a", &[false, true, false]);
     script.deliver(&batch);
-    let [HostOrder::Respond(_, responses)] = &script.fail("a")[..] else { panic!("no response") };
+    let [ShardHostOrder::Respond(_, responses)] = &script.fail("a")[..] else { panic!("no response") };
     let told = script.tell_sender(SenderInput::Responses(address(script.session), responses.clone()));
     assert_eq!(
         told,
-        [SenderOrder::Failed(batch.messages[1].id, "a".into(), Failure::NotStarted("no database".into()))]
+        [SenderOrder::Failed(batch.messages[1].id, "a".into(), DeliveryFailure::NotStarted("no database".into()))]
     );
     assert_eq!(sent(script.show_placement()).0.messages, [0, 2].map(|index| batch.messages[index].clone()));
 }
@@ -262,7 +268,8 @@ fn the_pause_after_a_failed_start_grows() {
         script.change(ShardAction::Release(Vec::new()));
         batch.id += 1;
         assert_eq!(script.deliver(&batch), []);
-        let starts = |orders: Vec<HostOrder>| orders.iter().any(|order| matches!(order, HostOrder::Start { .. }));
+        let starts =
+            |orders: Vec<ShardHostOrder>| orders.iter().any(|order| matches!(order, ShardHostOrder::Start { .. }));
         assert!(!starts(script.wait(Duration::from_millis(pause_ms - 100))));
         assert!(starts(script.wait(Duration::from_millis(100))));
     }
@@ -275,15 +282,17 @@ fn a_slow_start_or_handler_is_reported_once_and_until_it_has_ended() {
     let (starting, handling) = (script.batch("a"), script.batch("b"));
     script.deliver(&starting);
     script.begin(&handling);
-    let warnings =
-        vec![HostOrder::Warn("a".into(), Trouble::SlowStart), HostOrder::Warn("b".into(), Trouble::SlowHandler)];
+    let warnings = vec![
+        ShardHostOrder::Warn("a".into(), Trouble::SlowStart),
+        ShardHostOrder::Warn("b".into(), Trouble::SlowHandler),
+    ];
     for (seconds, orders) in [(9, vec![]), (1, warnings), (60, vec![])] {
         assert_eq!(script.wait(Duration::from_secs(seconds)), orders);
     }
-    script.tell_host(HostInput::Started("a".into()));
+    script.tell_host(ShardHostInput::Started("a".into()));
     script.wait(Duration::from_secs(1));
     assert_eq!(script.host.trouble(), Some(&("b".into(), Trouble::SlowHandler)));
-    script.finish("b", Outcome::Handled);
+    script.finish("b", MessageOutcome::Handled);
     script.wait(Duration::from_secs(1));
     assert_eq!(script.host.trouble(), None);
 }
@@ -294,8 +303,8 @@ fn an_actor_that_holds_up_its_shard_is_killed_after_the_stop_timeout() {
     let stuck = script.batch("a");
     script.begin(&stuck);
     script.change(ShardAction::Drain);
-    assert_eq!(script.wait(SETTINGS.stop_timeout / 2), [HostOrder::Warn("a".into(), Trouble::SlowHandler)]);
-    assert_eq!(script.wait(SETTINGS.stop_timeout / 2), [HostOrder::Kill("a".into())]);
+    assert_eq!(script.wait(SETTINGS.stop_timeout / 2), [ShardHostOrder::Warn("a".into(), Trouble::SlowHandler)]);
+    assert_eq!(script.wait(SETTINGS.stop_timeout / 2), [ShardHostOrder::Kill("a".into())]);
 }
 
 #[test]
@@ -317,7 +326,10 @@ fn a_sender_that_was_refused_fails_its_waiting_messages_and_continues() {
     let mut script = Script::new(SETTINGS);
     script.tell_sender(SenderInput::Refused);
     assert_eq!(script.submit("a", 0, None), []);
-    assert!(matches!(script.tell_sender(SenderInput::Refused)[..], [SenderOrder::Failed(_, _, Failure::Expired)]));
+    assert!(matches!(
+        script.tell_sender(SenderInput::Refused)[..],
+        [SenderOrder::Failed(_, _, DeliveryFailure::Expired)]
+    ));
     script.show_placement();
     assert_eq!(script.batch("a").messages, [Message { id: 2, is_call: false, body: Bytes::new() }]);
 }
@@ -326,9 +338,9 @@ fn a_sender_that_was_refused_fails_its_waiting_messages_and_continues() {
 fn a_host_rejects_another_version_and_actors_beyond_its_limit() {
     let mut script = Script::new(HostSettings { version: 2, max_actors: 1, ..SETTINGS });
     let [old, first, second] = ["a", "b", "c"].map(|key| script.batch(key));
-    assert_eq!(script.deliver(&old), [response(Response::Rejected(old.id, Failure::OtherVersion { host: 2 }))]);
+    assert_eq!(script.deliver(&old), [response(Response::Rejected(old.id, DeliveryFailure::OtherVersion { host: 2 }))]);
     script.begin(&Batch { version: 2, ..first });
-    let too_many = Response::Rejected(second.id, Failure::TooManyActors { limit: 1 });
+    let too_many = Response::Rejected(second.id, DeliveryFailure::TooManyActors { limit: 1 });
     assert_eq!(script.deliver(&Batch { version: 2, ..second }), [response(too_many)]);
 }
 
@@ -342,7 +354,7 @@ fn a_silent_host_costs_one_batch_and_gets_the_next_when_it_responds() {
     let mut orders = script.review_for(Duration::from_secs(20));
     let Some(SenderOrder::Send(_, Request::Ask { id: question, .. })) = orders.pop() else { panic!("no probe") };
     orders.retain(|order| !matches!(order, SenderOrder::Send(_, Request::Ask { .. })));
-    assert_eq!(orders, [SenderOrder::Failed(lost.messages[0].id, lost.key, Failure::Unknown)]);
+    assert_eq!(orders, [SenderOrder::Failed(lost.messages[0].id, lost.key, DeliveryFailure::Unknown)]);
 
     script.respond(Response::Unknown { question, ids: Vec::new() });
     assert_eq!(sent(script.tell_sender(SenderInput::Tick)).0.messages.len(), 1);
@@ -376,13 +388,13 @@ fn a_quiescing_host_finishes_its_work_and_takes_only_calls_of_handlers() {
     let mut script = Script::new(SETTINGS);
     let [running, new, nested] = ["a", "b", "c"].map(|key| script.batch(key));
     script.begin(&running);
-    script.tell_host(HostInput::Quiesce(NodeId(SENDER.node.0 + 1)));
-    assert_eq!(script.deliver(&new), [HostOrder::Respond(SENDER, vec![Response::Retry(new.id)])]);
+    script.tell_host(ShardHostInput::Quiesce(NodeId(SENDER.node.0 + 1)));
+    assert_eq!(script.deliver(&new), [ShardHostOrder::Respond(SENDER, vec![Response::Retry(new.id)])]);
     assert_eq!(script.deliver_nested(&nested, 1), [start(&nested, nested.fence, 1)]);
     assert!(!script.host.has_quiesced());
-    script.finish("a", Outcome::Handled);
+    script.finish("a", MessageOutcome::Handled);
     assert!(script.host.has_quiesced());
-    script.tell_host(HostInput::Reopen);
+    script.tell_host(ShardHostInput::Reopen);
     let later = script.batch("d");
     assert_eq!(script.deliver(&later), [start(&later, later.fence, 0)]);
 }
@@ -390,12 +402,15 @@ fn a_quiescing_host_finishes_its_work_and_takes_only_calls_of_handlers() {
 #[test]
 fn a_hurried_sender_fails_the_calls_of_handlers_that_no_host_takes() {
     let mut script = Script::new(SETTINGS);
-    script.tell_sender(SenderInput::Placed(Placement::default()));
+    script.tell_sender(SenderInput::Placed(ShardPlacement::default()));
     for depth in [None, Some(0), Some(1)] {
         script.submit("a", 0, depth);
     }
     script.tell_sender(SenderInput::Hurry);
-    assert_eq!(script.review_for(Duration::from_millis(300)), [SenderOrder::Failed(3, "a".into(), Failure::NoHost)]);
+    assert_eq!(
+        script.review_for(Duration::from_millis(300)),
+        [SenderOrder::Failed(3, "a".into(), DeliveryFailure::NoHost)]
+    );
 }
 
 #[test]
@@ -403,7 +418,7 @@ fn actors_that_hang_leave_a_reserve_at_their_host() {
     let mut script = Script::new(HostSettings { max_actors: 1_000, ..SETTINGS });
     let mut is_taken = |key: &str, len| {
         let batch = sent(script.submit(key, len, None)).0;
-        matches!(script.deliver(&batch)[..], [HostOrder::Start { .. }])
+        matches!(script.deliver(&batch)[..], [ShardHostOrder::Start { .. }])
     };
     assert_eq!((0..100).take_while(|key| is_taken(&key.to_string(), MESSAGE_MAX)).count(), 96);
     assert!(is_taken("healthy", 1_000));

@@ -64,7 +64,7 @@ struct World {
     ms: u64,
     cluster: Cluster,
     hosts: BTreeMap<SessionId, Process>,
-    senders: [Sender; 2],
+    senders: [ShardSender; 2],
     /// The events by their time, and then in the order of their creation.
     events: BTreeMap<(u64, u64), Event>,
     created: u64,
@@ -74,7 +74,7 @@ struct World {
 }
 
 struct Process {
-    host: Host,
+    host: ShardHost,
     instances: BTreeMap<Arc<str>, Instance>,
     frozen_until: u64,
     phase: Phase,
@@ -106,9 +106,9 @@ struct InstanceId {
 }
 
 enum Event {
-    Frame { from: Endpoint, to: Endpoint, frame: Frame },
+    Frame { from: Endpoint, to: Endpoint, frame: ShardFrame },
     Placement(usize, ShardSet),
-    Input(SessionId, HostInput),
+    Input(SessionId, ShardHostInput),
     Actor(InstanceId, ActorEvent),
     Release(SessionId, ShardAction),
     Expire(SessionId),
@@ -119,7 +119,7 @@ enum ActorEvent {
     /// The handler calls another key, or else returns.
     Work,
     Return,
-    End(End),
+    End(InstanceEnd),
 }
 
 impl World {
@@ -133,7 +133,7 @@ impl World {
             ms: 0,
             cluster: Cluster::default(),
             hosts: BTreeMap::new(),
-            senders: [Sender::new(0), Sender::new(0)],
+            senders: [ShardSender::new(0), ShardSender::new(0)],
             events: BTreeMap::new(),
             created: 0,
             callers: BTreeMap::new(),
@@ -150,7 +150,7 @@ impl World {
 
     fn submit(&mut self, key: u64, call_depth: Option<u8>) -> Result<MessageId, Law> {
         let (index, now, mut orders) = (self.dice.below(2) as usize, self.now(), Vec::new());
-        let submission = Submission { body: Bytes::new(), call_depth, timeout: MESSAGE_TIMEOUT };
+        let submission = MessageToSend { body: Bytes::new(), call_depth, timeout: MESSAGE_TIMEOUT };
         let id = (index, self.senders[index].submit(now, &key.to_string().into(), submission, &mut orders));
         self.ledger.on_accepted(id, call_depth.is_some());
         self.obey_sender(index, orders).map(|()| id)
@@ -164,7 +164,7 @@ impl World {
             (3..=4, _) => {
                 self.join();
                 self.quiesce(session);
-                self.after(REFUSAL_MAX_MS, Event::Input(session, HostInput::Reopen));
+                self.after(REFUSAL_MAX_MS, Event::Input(session, ShardHostInput::Reopen));
             }
             (5, Faults::All) => {
                 self.join();
@@ -188,8 +188,8 @@ impl World {
     fn shut_down(&mut self) -> Result<BTreeSet<MessageId>, Law> {
         self.faults = Faults::None;
         let marked = self.ledger.accepted.clone();
-        self.senders.iter_mut().for_each(Sender::mark);
-        while self.senders.iter().any(Sender::has_marked_messages) {
+        self.senders.iter_mut().for_each(ShardSender::mark);
+        while self.senders.iter().any(ShardSender::has_marked_messages) {
             self.submit_any()?;
             self.advance()?;
         }
@@ -204,19 +204,19 @@ impl World {
     }
 
     fn quiesce(&mut self, session: SessionId) {
-        self.at(self.ms, Event::Input(session, HostInput::Quiesce(address(session).node)));
+        self.at(self.ms, Event::Input(session, ShardHostInput::Quiesce(address(session).node)));
     }
 
     /// Steps a host, and begins to drain it when it has quiesced.
-    fn step_and_drain(&mut self, session: SessionId, input: HostInput) {
+    fn step_and_drain(&mut self, session: SessionId, input: ShardHostInput) {
         let now = self.now();
         let process = self.process(session);
         process.phase = match (&input, process.phase) {
-            (HostInput::Quiesce(_), Phase::Serving) => Phase::Quiescing,
-            (HostInput::Reopen, Phase::Quiesced) => Phase::Reopened,
+            (ShardHostInput::Quiesce(_), Phase::Serving) => Phase::Quiescing,
+            (ShardHostInput::Reopen, Phase::Quiesced) => Phase::Reopened,
             (_, phase) => phase,
         };
-        let is_reopened = matches!(input, HostInput::Reopen);
+        let is_reopened = matches!(input, ShardHostInput::Reopen);
         process.host.step(now, input);
         if process.phase == Phase::Quiescing && process.host.has_quiesced() {
             process.phase = if is_reopened { Phase::Reopened } else { Phase::Quiesced };
@@ -233,7 +233,7 @@ impl World {
         }
         for session in Vec::from_iter(self.hosts.keys().copied()) {
             if self.process(session).frozen_until <= self.ms {
-                self.step_host(session, HostInput::Tick)?;
+                self.step_host(session, ShardHostInput::Tick)?;
             }
         }
         (0..2).try_for_each(|index| self.step_sender(index, SenderInput::Tick))
@@ -241,7 +241,7 @@ impl World {
 
     fn happen(&mut self, event: Event) -> Result<(), Law> {
         let session = match &event {
-            Event::Frame { to, frame: Frame::Request(_), .. } => Some(SessionId(to.port)),
+            Event::Frame { to, frame: ShardFrame::Request(_), .. } => Some(SessionId(to.port)),
             Event::Input(session, _) | Event::Actor(InstanceId { session, .. }, _) => Some(*session),
             _ => None,
         };
@@ -249,10 +249,10 @@ impl World {
             (Some(Some(thaw)), event) if thaw > self.ms => self.at(thaw, event),
             (Some(None), Event::Frame { from, to, frame }) => self.bounce(from, to, frame),
             (Some(None), _) => {}
-            (_, Event::Frame { from, to, frame: Frame::Request(request) }) => {
-                self.step_host(SessionId(to.port), HostInput::Request(from, request))?;
+            (_, Event::Frame { from, to, frame: ShardFrame::Request(request) }) => {
+                self.step_host(SessionId(to.port), ShardHostInput::Request(from, request))?;
             }
-            (_, Event::Frame { from, to, frame: Frame::Responses(responses) }) => {
+            (_, Event::Frame { from, to, frame: ShardFrame::Responses(responses) }) => {
                 self.step_sender(to.port as usize, SenderInput::Responses(from, responses))?;
             }
             (_, Event::Placement(index, set)) => {
@@ -277,9 +277,9 @@ impl World {
         let depth = instance.message.as_ref().map(|passed| passed.depth);
         match event {
             ActorEvent::Start | ActorEvent::Return if self.is_unlucky(Faults::Actors, 40) => {
-                self.step_actor(id, ActorEvent::End(End::Failed("on purpose".into())))
+                self.step_actor(id, ActorEvent::End(InstanceEnd::Failed("on purpose".into())))
             }
-            ActorEvent::Start => self.step_host(session, HostInput::Started(key)),
+            ActorEvent::Start => self.step_host(session, ShardHostInput::Started(key)),
             ActorEvent::Work => {
                 // A key calls only greater keys, because a cycle of calls could never be answered.
                 let own: u64 = key.parse().expect("keys are numbers");
@@ -291,34 +291,34 @@ impl World {
                 self.callers.insert(call, id);
                 Ok(())
             }
-            ActorEvent::Return => self.finish_message(&id, Outcome::Handled),
+            ActorEvent::Return => self.finish_message(&id, MessageOutcome::Handled),
             ActorEvent::End(end) => {
-                self.finish_message(&id, Outcome::Interrupted)?;
+                self.finish_message(&id, MessageOutcome::Interrupted)?;
                 self.process(session).instances.remove(&key);
                 self.ledger.on_stopped(&key, &end);
-                self.step_host(session, HostInput::Stopped(key, end))
+                self.step_host(session, ShardHostInput::Stopped(key, end))
             }
         }
     }
 
     /// Ends the handler of an instance, if one runs.
-    fn finish_message(&mut self, id: &InstanceId, outcome: Outcome) -> Result<(), Law> {
+    fn finish_message(&mut self, id: &InstanceId, outcome: MessageOutcome) -> Result<(), Law> {
         let Some(Passed { from, message, .. }) = self.instance(id.session, &id.key).message.take() else {
             return Ok(());
         };
         if message.is_call {
-            let failure = Failure::Actor(ActorFailure::Failed("on purpose".into()));
-            let reply = if outcome == Outcome::Handled { Ok(Bytes::new()) } else { Err(failure) };
-            self.after(10, Event::Input(id.session, HostInput::Replied(from, message.id, reply)));
+            let failure = DeliveryFailure::Actor(ActorFailure::Failed("on purpose".into()));
+            let reply = if outcome == MessageOutcome::Handled { Ok(Bytes::new()) } else { Err(failure) };
+            self.after(10, Event::Input(id.session, ShardHostInput::Replied(from, message.id, reply)));
         }
-        self.step_host(id.session, HostInput::Finished(id.key.clone(), outcome))
+        self.step_host(id.session, ShardHostInput::Finished(id.key.clone(), outcome))
     }
 
-    fn step_host(&mut self, session: SessionId, input: HostInput) -> Result<(), Law> {
+    fn step_host(&mut self, session: SessionId, input: ShardHostInput) -> Result<(), Law> {
         self.step_and_drain(session, input);
         for order in self.process(session).host.take_orders() {
             match order {
-                HostOrder::Start { key, token, .. } => {
+                ShardHostOrder::Start { key, token, .. } => {
                     check(self.hosts.values().all(|it| !it.instances.contains_key(&key)), Law::OneInstance)?;
                     self.ledger.on_started(&key, token)?;
                     let number = self.created;
@@ -326,10 +326,10 @@ impl World {
                     self.tell_actor(10, session, key, ActorEvent::Start);
                 }
                 // The actor has stopped itself, and the message was still in its mailbox.
-                HostOrder::Pass(key, _) if self.is_unlucky(Faults::Actors, 50) => {
-                    self.tell_actor(10, session, key, ActorEvent::End(End::Orderly));
+                ShardHostOrder::Pass(key, _) if self.is_unlucky(Faults::Actors, 50) => {
+                    self.tell_actor(10, session, key, ActorEvent::End(InstanceEnd::Orderly));
                 }
-                HostOrder::Pass(key, passed) => {
+                ShardHostOrder::Pass(key, passed) => {
                     check(
                         passed.depth > 0 || self.process(session).phase != Phase::Quiesced,
                         Law::QuietAfterQuiescing,
@@ -338,13 +338,17 @@ impl World {
                     self.instance(session, &key).message = Some(passed);
                     self.tell_actor(20, session, key, ActorEvent::Work);
                 }
-                HostOrder::Stop(key) => self.tell_actor(150, session, key, ActorEvent::End(End::Orderly)),
-                HostOrder::Kill(key) => {
-                    self.tell_actor(10, session, key, ActorEvent::End(End::Failed("killed".into())))
+                ShardHostOrder::Stop(key) => self.tell_actor(150, session, key, ActorEvent::End(InstanceEnd::Orderly)),
+                ShardHostOrder::Kill(key) => {
+                    self.tell_actor(10, session, key, ActorEvent::End(InstanceEnd::Failed("killed".into())))
                 }
-                HostOrder::Warn(..) => {}
-                HostOrder::Release(fences) => self.after(20, Event::Release(session, ShardAction::Release(fences))),
-                HostOrder::Respond(to, responses) => self.send(address(session), to, Frame::Responses(responses)),
+                ShardHostOrder::Warn(..) => {}
+                ShardHostOrder::Release(fences) => {
+                    self.after(20, Event::Release(session, ShardAction::Release(fences)))
+                }
+                ShardHostOrder::Respond(to, responses) => {
+                    self.send(address(session), to, ShardFrame::Responses(responses))
+                }
             }
         }
         Ok(())
@@ -361,7 +365,7 @@ impl World {
         for order in orders {
             let id = match order {
                 SenderOrder::Send(to, request) => {
-                    self.send(from, to, Frame::Request(request));
+                    self.send(from, to, ShardFrame::Request(request));
                     continue;
                 }
                 SenderOrder::Replied(id, _) => self.ledger.on_replied((index, id)).map(|()| id),
@@ -376,7 +380,7 @@ impl World {
         Ok(())
     }
 
-    fn send(&mut self, from: Endpoint, to: Endpoint, frame: Frame) {
+    fn send(&mut self, from: Endpoint, to: Endpoint, frame: ShardFrame) {
         if self.is_unlucky(Faults::All, 100) {
             self.bounce(from, to, frame);
         } else if self.is_unlucky(Faults::All, 100) {
@@ -386,14 +390,14 @@ impl World {
         }
     }
 
-    fn bounce(&mut self, from: Endpoint, to: Endpoint, frame: Frame) {
+    fn bounce(&mut self, from: Endpoint, to: Endpoint, frame: ShardFrame) {
         if let Some(frame) = frame.bounce() {
             self.at(self.ms + STEP_MS, Event::Frame { from: to, to: from, frame });
         }
     }
 
     fn join(&mut self) {
-        let (session, host) = (self.cluster.join(), Host::new(SETTINGS, self.now()));
+        let (session, host) = (self.cluster.join(), ShardHost::new(SETTINGS, self.now()));
         self.hosts
             .insert(session, Process { host, instances: BTreeMap::new(), frozen_until: 0, phase: Phase::Serving });
         self.publish();
@@ -408,7 +412,7 @@ impl World {
     fn publish(&mut self) {
         let set = self.cluster.set();
         for member in &set.members {
-            self.after(40, Event::Input(member.session, HostInput::Holding(member.holding.clone())));
+            self.after(40, Event::Input(member.session, ShardHostInput::Holding(member.holding.clone())));
         }
         for (index, delay) in [STEP_MS, 60].into_iter().enumerate() {
             self.at(self.ms + delay, Event::Placement(index, set.clone()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{LAST_WORDS, Session, Worker};
+use super::{LAST_WORDS, Worker, WorkerSession};
 use crate::effects::Effects;
 use crate::mutants::{Bug, is_on};
 use crate::state::Refused;
@@ -22,7 +22,7 @@ impl Worker {
     /// Continues the session and the attempts of a program that has moved here. The master must confirm that by `end`.
     pub(in crate::worker) fn adopt(&mut self, moved: Moved, end: Nanos, effects: &mut Effects) {
         let Moved { session, held, mut gpu_ids, last_fence } = moved;
-        self.session = Some(Session { id: session, end });
+        self.session = Some(WorkerSession { id: session, end });
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }

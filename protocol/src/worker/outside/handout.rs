@@ -13,7 +13,7 @@
 //! * A stopping attempt does not go back. One that has exceeded its time limit has failed, whatever becomes of its program.
 //! * An attempt ends once.
 
-use crate::state::Loss;
+use crate::state::AttemptLoss;
 use crate::types::Fence;
 use crate::worker::message::Input;
 
@@ -23,12 +23,12 @@ pub struct Handout {
     fence: Fence,
     tries: u32,
     has_resources: bool,
-    stage: Stage,
+    stage: HandoutStage,
     is_stopping: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Stage {
+enum HandoutStage {
     Queued,
     /// The answer to the poll with this key may not have arrived.
     Fetched {
@@ -84,7 +84,7 @@ impl Handout {
     /// Queues an attempt. `tries` is its number, without the attempts that never began or were suspended at a step.
     #[must_use]
     pub fn new(fence: Fence, tries: u32, has_resources: bool) -> Self {
-        Self { fence, tries, has_resources, stage: Stage::Queued, is_stopping: false }
+        Self { fence, tries, has_resources, stage: HandoutStage::Queued, is_stopping: false }
     }
 
     /// Handles one input. Returns the end of the attempt, if the input shows that no report will come.
@@ -92,12 +92,12 @@ impl Handout {
         match input {
             _ if self.has_ended() => {}
             HandoutInput::Fetched(_) | HandoutInput::Named if self.has_begun() => {}
-            HandoutInput::Fetched(key) => self.stage = Stage::Fetched { key: key.map(str::to_owned) },
-            HandoutInput::Named => self.stage = Stage::Begun { refusal: None },
+            HandoutInput::Fetched(key) => self.stage = HandoutStage::Fetched { key: key.map(str::to_owned) },
+            HandoutInput::Named => self.stage = HandoutStage::Begun { refusal: None },
             HandoutInput::Polled { is_held, key } => return self.on_poll(is_held, key),
-            HandoutInput::Reported => self.stage = Stage::Ended,
+            HandoutInput::Reported => self.stage = HandoutStage::Ended,
             HandoutInput::Refused(why) => {
-                self.stage = Stage::Begun { refusal: Some(why.chars().take(REFUSAL_MAX).collect()) };
+                self.stage = HandoutStage::Begun { refusal: Some(why.chars().take(REFUSAL_MAX).collect()) };
             }
             HandoutInput::Released(why) => return Some(self.lose(why)),
             HandoutInput::Abandoned => return Some(self.lose(LOST)),
@@ -109,19 +109,19 @@ impl Handout {
     /// Returns true if no poll has taken the attempt.
     #[must_use]
     pub fn is_queued(&self) -> bool {
-        self.stage == Stage::Queued
+        self.stage == HandoutStage::Queued
     }
 
     /// Returns true if a poll with this key repeats the one that has fetched the attempt, whose answer was not read.
     #[must_use]
     pub fn is_unanswered(&self, key: Option<&str>) -> bool {
-        matches!(&self.stage, Stage::Fetched { key: Some(first) } if Some(first.as_str()) == key)
+        matches!(&self.stage, HandoutStage::Fetched { key: Some(first) } if Some(first.as_str()) == key)
     }
 
     /// Returns true if the program certainly has the attempt.
     #[must_use]
     pub fn has_begun(&self) -> bool {
-        matches!(self.stage, Stage::Begun { .. })
+        matches!(self.stage, HandoutStage::Begun { .. })
     }
 
     /// Returns true if the attempt was told to stop.
@@ -133,21 +133,21 @@ impl Handout {
     /// Returns true if the attempt was reported or lost.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.stage == Stage::Ended
+        self.stage == HandoutStage::Ended
     }
 
     fn on_poll(&mut self, is_held: Option<bool>, key: Option<&str>) -> Option<Unreported> {
         match (&self.stage, is_held) {
-            (Stage::Queued, _) => None,
+            (HandoutStage::Queued, _) => None,
             // No timer ends a stopping attempt with resources, even if the program has never got it.
             (_, Some(false)) if self.is_stopping && (self.has_begun() || self.has_resources) => Some(self.lose(LOST)),
             _ if self.is_stopping => None,
             (_, Some(true)) => self.step(HandoutInput::Named),
-            (Stage::Begun { refusal: Some(why) }, _) => {
+            (HandoutStage::Begun { refusal: Some(why) }, _) => {
                 let message = format!("the report of the worker was refused: {why}");
                 Some(Unreported { retry: false, ..self.fail(&message) })
             }
-            (Stage::Begun { .. }, Some(false)) => Some(self.fail(DROPPED)),
+            (HandoutStage::Begun { .. }, Some(false)) => Some(self.fail(DROPPED)),
             (_, Some(false)) if !self.is_unanswered(key) => Some(self.lose(DROPPED)),
             _ => None,
         }
@@ -156,13 +156,14 @@ impl Handout {
     /// Ends the attempt, and hands it back unless its loss counts.
     fn lose(&mut self, message: &str) -> Unreported {
         let may_have_started = !self.is_queued();
-        let goes_back = !self.is_stopping && (!may_have_started || Loss::Program { tries: self.tries }.is_free());
+        let goes_back =
+            !self.is_stopping && (!may_have_started || AttemptLoss::Program { tries: self.tries }.is_free());
         let hand_back = goes_back.then_some(Input::Lost { fence: self.fence, may_have_started });
         Unreported { hand_back, ..self.fail(message) }
     }
 
     fn fail(&mut self, message: &str) -> Unreported {
-        self.stage = Stage::Ended;
+        self.stage = HandoutStage::Ended;
         Unreported { hand_back: None, message: message.to_owned(), retry: true }
     }
 }

@@ -10,7 +10,7 @@ use crate::types::Fence;
 
 /// The facts that a node has from the polls of a program.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Intake {
+pub struct PollFacts {
     /// The number of attempts that the program runs at the same time. Zero if it takes no more.
     pub slots: u32,
     /// True if it is ending, and takes attempts only for its waiting parents.
@@ -26,7 +26,7 @@ pub struct Intake {
     has_hung_up: bool,
 }
 
-impl Intake {
+impl PollFacts {
     /// The time after which a queued attempt is [overdue](Self::on_overdue).
     pub const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -96,7 +96,7 @@ mod tests {
         for (is_answered, is_another_polling, goes_back) in
             [(true, false, false), (true, true, true), (false, false, true)]
         {
-            let mut intake = Intake::new(2, false);
+            let mut intake = PollFacts::new(2, false);
             intake.open_poll();
             assert!(!intake.on_overdue(true), "its own poll waits");
             intake.close_poll(is_answered);

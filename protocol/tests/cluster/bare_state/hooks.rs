@@ -1,7 +1,7 @@
 //! The commands of scripts that begin with `hook`. They are about the hooks of tasks, whose attempts `schedule` ends.
 
 use protocol::TaskId;
-use protocol::access::{Access, ClientRole, Request, judge};
+use protocol::access::{Access, AccessRequest, ClientRole, judge};
 use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{
     Delivery, FailedHooks, FailureNotice, HeldQuery, Operation, Query, Replay, ReplayChoice, TaskDefinition,
@@ -20,7 +20,7 @@ impl BareState {
         match words.plain[1] {
             "submit" => {
                 let submission = Operation::submit(vec![definition(words)]);
-                match judge(&access, Request::Write(&submission)) {
+                match judge(&access, AccessRequest::Write(&submission)) {
                     // The checks of N6 would take this claim for a hook without a death.
                     Ok(_) if words.plain.contains(&"unchecked") => self.request(submission),
                     Ok(_) => self.ask_aloud(submission),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::access::{Access, ClientRole, Request, judge};
+use protocol::access::{Access, AccessRequest, ClientRole, judge};
 use protocol::state::bounds::{QUOTAS, Quota};
 use protocol::state::{
     Answer, ClusterChange, Command, Delivery, DueDates, MasterCommand, Missed, Operation, Outcome, Overlap,
@@ -73,7 +73,7 @@ impl BareState {
         }
         let define = Operation::Schedule(ScheduleOperation::Define { name: NAME.into(), schedule, next: UnixTime(1) });
         let prefix = words.named.get("prefix").copied().unwrap_or_default().to_owned();
-        if let Err(why) = judge(&Access { role: ClientRole::Operator, prefix }, Request::Write(&define)) {
+        if let Err(why) = judge(&Access { role: ClientRole::Operator, prefix }, AccessRequest::Write(&define)) {
             self.lines.push(why.to_string());
         } else if self.state.version() >= Version::V8 {
             self.ask_aloud(define);

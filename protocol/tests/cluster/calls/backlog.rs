@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::bounds::{Quota, fitting};
 use protocol::state::{Operation, Purge, Query, TaskFilter, TaskRange, TaskSpec, TaskView};
 use protocol::version::Version;
@@ -26,7 +26,7 @@ use crate::options::SECOND;
 use crate::world::World;
 
 /// A call with its number and its time limit.
-type Call = (u64, Work, Duration);
+type Call = (u64, CallWork, Duration);
 
 /// The kinds of parked tasks. Every node runs the first one, but has none of the labels that these tasks need. No node
 /// runs the second one.
@@ -51,7 +51,7 @@ impl World {
             40..55 => {
                 let (mebibytes, call) = (dice.pick(&[64, 64, 100, 512]), history.number());
                 history.expect_answer(call, who, Kind::Quota);
-                (call, Work::Write(Operation::SetQuota(Quota(mebibytes << 20))), Duration::from_secs(2))
+                (call, CallWork::Write(Operation::SetQuota(Quota(mebibytes << 20))), Duration::from_secs(2))
             }
             55..70 => history.find(who, oracle, dice),
             _ => history.draw_purge(who, oracle, dice),
@@ -74,7 +74,7 @@ impl World {
         }
         let call = self.history.number();
         self.history.expect_answer(call, (at, self.time), Kind::Quota);
-        let least = Work::Write(Operation::SetQuota(Quota(64 << 20)));
+        let least = CallWork::Write(Operation::SetQuota(Quota(64 << 20)));
         if !self.is_served(at, (call, least, Duration::from_secs(5)))? {
             return Err("I11 a quota was not set".into());
         }
@@ -135,7 +135,7 @@ impl History {
         let tokens = specs.iter().map(|spec| token(&spec.payload)).collect();
         let deliveries = specs.iter().map(|spec| spec.delivery).collect();
         self.expect_answer(call, who, Kind::Submit { tokens, deliveries, is_once: false });
-        (call, Work::Write(Operation::Submit(specs)), Duration::from_secs(2))
+        (call, CallWork::Write(Operation::Submit(specs)), Duration::from_secs(2))
     }
 
     /// Draws a submission of many tasks.
@@ -184,7 +184,7 @@ impl History {
         let call = self.number();
         let purge = Purge { reason: format!("purge {call}"), ..purge };
         self.expect_answer(call, who, Kind::Purge(purge.clone()));
-        (call, Work::Write(Operation::Purge(purge)), Duration::from_secs(10))
+        (call, CallWork::Write(Operation::Purge(purge)), Duration::from_secs(10))
     }
 
     /// Draws a search for tasks, or a question about the room for more.
@@ -200,7 +200,7 @@ impl History {
             (Kind::Find(filter.clone(), range), Query::FindTasks { filter, range, limit: 50 })
         };
         self.expect_answer(call, who, kind);
-        (call, Work::Read(query, consistency), Duration::from_secs(2))
+        (call, CallWork::Read(query, consistency), Duration::from_secs(2))
     }
 
     /// Checks that a purge tells the number of tasks that it has removed, and plans its continuation.

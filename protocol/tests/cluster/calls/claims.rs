@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{
     Add, Answer, Claim, ClaimState, CounterOperation, Mode, Operation, Query, Refused, RightId, RightKind,
     RightOperation,
@@ -64,7 +64,13 @@ impl Asked {
 
 impl Claims {
     /// Draws the next call. `own` are the sessions on which the caller's application relies.
-    pub fn draw(&mut self, call: u64, own: &BTreeSet<SessionId>, oracle: &Oracle, dice: &mut Dice) -> (Asked, Work) {
+    pub fn draw(
+        &mut self,
+        call: u64,
+        own: &BTreeSet<SessionId>,
+        oracle: &Oracle,
+        dice: &mut Dice,
+    ) -> (Asked, CallWork) {
         let right = RightId::new(dice.pick(&KINDS), format!("r{}", dice.between(1, 2)));
         let known = self.made.len() as u64;
         let of_right = self.made.iter().rev().take(30).find(|(other, _)| *other == right).map(|(_, claim)| *claim);
@@ -84,11 +90,11 @@ impl Claims {
                 };
                 let mode = mode(right.kind, dice);
                 let claim = Claim { right, session, mode, value, wait: dice.happens(800) };
-                return (Asked::Claim(claim.clone()), Work::Write(Operation::Right(RightOperation::Claim(claim))));
+                return (Asked::Claim(claim.clone()), CallWork::Write(Operation::Right(RightOperation::Claim(claim))));
             }
             30..45 => {
                 let operation = RightOperation::Release { right: place.clone(), session, claim };
-                return (Asked::Release { right: place, claim }, Work::Write(Operation::Right(operation)));
+                return (Asked::Release { right: place, claim }, CallWork::Write(Operation::Right(operation)));
             }
             45..50 => RightOperation::SetValue { right: place, session, claim, value },
             50..58 => {
@@ -102,20 +108,20 @@ impl Claims {
                 let claims: Vec<_> =
                     claims.into_iter().filter(|claim| oracle.rights.owner(*claim) == Some(session)).collect();
                 let query = Query::AwaitEnd { session, claims: claims.clone() };
-                return (Asked::AwaitEnd(session, claims), Work::Read(query, Consistency::Linearizable));
+                return (Asked::AwaitEnd(session, claims), CallWork::Read(query, Consistency::Linearizable));
             }
             72..80 => {
                 let query = Query::AwaitClaim { right: place.clone(), claim };
-                return (Asked::Await(place, claim), Work::Read(query, Consistency::Linearizable));
+                return (Asked::Await(place, claim), CallWork::Read(query, Consistency::Linearizable));
             }
             80..90 => {
                 let floor = self.shown.get(&right).copied().unwrap_or_default();
                 let query = Query::Right { right: right.clone(), after: Fence(0) };
-                return (Asked::View(right, floor), Work::Read(query, Consistency::Linearizable));
+                return (Asked::View(right, floor), CallWork::Read(query, Consistency::Linearizable));
             }
             _ => return count(call, dice),
         };
-        (Asked::Other, Work::Write(Operation::Right(operation)))
+        (Asked::Other, CallWork::Write(Operation::Right(operation)))
     }
 
     /// Returns a recent grant, which may have ended.
@@ -196,12 +202,12 @@ impl Claims {
     }
 }
 
-fn count(call: u64, dice: &mut Dice) -> (Asked, Work) {
+fn count(call: u64, dice: &mut Dice) -> (Asked, CallWork) {
     let counter = format!("n{}", dice.between(1, 2)).into();
     let by = dice.pick(&[1, 5, -2]);
     let marked = dice.happens(400).then(|| format!("m{}", call / 4).into());
     let asked = if marked.is_some() { Asked::Other } else { Asked::Add };
-    (asked, Work::Write(Operation::Counter(CounterOperation::Add(Add { counter, by, once: marked }))))
+    (asked, CallWork::Write(Operation::Counter(CounterOperation::Add(Add { counter, by, once: marked }))))
 }
 
 fn mode(kind: RightKind, dice: &mut Dice) -> Mode {

@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallError, Consistency, GuardPolicy, Validity, Work};
+use protocol::client::{CallError, CallWork, Consistency, GuardPolicy, Validity};
 use protocol::state::{
     Answer, Claim, ClaimState, Condition, KeyOperation, Mode, Operation, Put, Query, RightId, RightKind,
     RightOperation, Transaction,
@@ -205,7 +205,7 @@ impl World {
             return;
         }
         let query = Query::AwaitClaim { right: right.clone(), claim };
-        self.ask(at, Asked::Await(right, claim), Work::Read(query, Consistency::Linearizable));
+        self.ask(at, Asked::Await(right, claim), CallWork::Read(query, Consistency::Linearizable));
     }
 
     fn begin_work(&mut self, at: usize, claim: ClaimId, wish: Wish, fence: Fence) {
@@ -223,7 +223,7 @@ impl World {
         let claims: Vec<ClaimId> = works.filter(|(_, work)| !work.has_ended).map(|(claim, _)| claim).collect();
         if !claims.is_empty() {
             let query = Query::AwaitEnd { session, claims: claims.clone() };
-            let work = Work::Read(query, Consistency::Linearizable);
+            let work = CallWork::Read(query, Consistency::Linearizable);
             let call = self.ask(at, Asked::AwaitEnd(session, claims), work);
             self.hosts[at].guards.asked.insert(session, call);
         }
@@ -319,7 +319,7 @@ impl World {
                 host.guards.works.remove(&claim);
                 let asked = Asked::Release { right: right.clone(), claim };
                 let operation = Operation::Right(RightOperation::Release { right, session, claim });
-                self.ask(at, asked, Work::Write(operation));
+                self.ask(at, asked, CallWork::Write(operation));
                 false
             }
             8..16 if is_exclusive => {
@@ -331,7 +331,7 @@ impl World {
         }
     }
 
-    fn ask(&mut self, at: usize, asked: Asked, work: Work) -> u64 {
+    fn ask(&mut self, at: usize, asked: Asked, work: CallWork) -> u64 {
         let call = self.history.number();
         self.history.expect_answer(call, (at, self.time), Kind::Right(asked));
         self.call(at, call, work, Duration::from_secs(10));
@@ -341,7 +341,7 @@ impl World {
 
 impl History {
     /// Creates a write that has an effect only while this grant is held.
-    fn write_under(&mut self, (at, begin): (usize, u64), right: &RightId, fence: Fence) -> (u64, Work, Duration) {
+    fn write_under(&mut self, (at, begin): (usize, u64), right: &RightId, fence: Fence) -> (u64, CallWork, Duration) {
         let call = self.number();
         let when = vec![Condition::Held { right: right.clone(), fence }];
         let token = value(call, 0);
@@ -350,7 +350,7 @@ impl History {
         let transaction = Transaction { when, then: vec![KeyOperation::Put(put)], or_else: Vec::new() };
         let kind = Kind::Transaction { tokens: [vec![call << 16], Vec::new()], after: self.frontier };
         self.expect_answer(call, (at, begin), kind);
-        (call, Work::Write(Operation::Transact(transaction)), Duration::from_secs(2))
+        (call, CallWork::Write(Operation::Transact(transaction)), Duration::from_secs(2))
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::replica::Compaction;
 use protocol::state::{
     Answer, Changes, Condition, Delete, Expect, KeyOperation, KeyPage, List, Operation, Put, Query, Refused,
@@ -33,39 +33,39 @@ pub struct Watcher {
 impl History {
     /// Draws a temporary write, a transaction or a list. They use keys of their own, because the checks of plain writes
     /// allow no other writes to their keys.
-    pub(crate) fn key_work(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
+    pub(crate) fn key_work(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, CallWork) {
         match dice.between(0, 9) {
             0..4 => self.transaction(call, options, dice),
             4 => {
                 let list = List { prefix: "m".into(), after: String::new(), limit: 1_000, keys_only: false };
                 let kind = Kind::List { prefix: list.prefix.clone(), after: self.frontier };
-                (kind, Work::Read(Query::List(list), Consistency::Linearizable))
+                (kind, CallWork::Read(Query::List(list), Consistency::Linearizable))
             }
             _ => self.temporary(call, options, dice),
         }
     }
 
-    fn temporary(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
+    fn temporary(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, CallWork) {
         let sequence = dice.happens(150);
         let key = if sequence { format!("{}-", key(options, dice)) } else { key(options, dice) };
         let owner = self.owner(dice).filter(|_| dice.happens(700));
         let ttl = dice.happens(300).then(|| Duration::from_millis(dice.pick(&[50, 1_000, 20_000])));
         let put = Put { sequence, owner, ttl, ..Put::new(key.clone(), value(call, 0)) };
-        (Kind::Temporary { key, token: call << 16 }, Work::Write(Operation::Put(put)))
+        (Kind::Temporary { key, token: call << 16 }, CallWork::Write(Operation::Put(put)))
     }
 
     /// Draws a transaction with some conditions, and with some reads and writes in either branch.
-    fn transaction(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
+    fn transaction(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, CallWork) {
         let when = (0..dice.between(0, 2)).map(|_| self.condition(options, dice)).collect();
         let then = self.branch(call, 0, options, dice);
         let or_else = self.branch(call, 1_000, options, dice);
         let tokens = [tokens(&then), tokens(&or_else)];
         let transaction = Transaction { when, then, or_else };
-        (Kind::Transaction { tokens, after: self.frontier }, Work::Write(Operation::Transact(transaction)))
+        (Kind::Transaction { tokens, after: self.frontier }, CallWork::Write(Operation::Transact(transaction)))
     }
 
     /// Returns the next call of a host's watcher, unless one is pending.
-    pub(crate) fn watch(&mut self, host: usize, dice: &mut Dice) -> Option<(Kind, Work)> {
+    pub(crate) fn watch(&mut self, host: usize, dice: &mut Dice) -> Option<(Kind, CallWork)> {
         let prefix = if host.is_multiple_of(2) { String::new() } else { dice.pick(&["m", "k1", "m1"]).into() };
         let watcher = self.watchers.entry(host).or_default();
         if std::mem::replace(&mut watcher.is_asking, true) {
@@ -73,7 +73,7 @@ impl History {
         }
         let after = watcher.after;
         let watch = Watch { prefix: prefix.clone(), after };
-        Some((Kind::Watch { host, prefix, after }, Work::Read(Query::Watch(watch), Consistency::Stale)))
+        Some((Kind::Watch { host, prefix, after }, CallWork::Read(Query::Watch(watch), Consistency::Stale)))
     }
 
     /// Creates a watch from a given revision, for the end of a run.
@@ -82,11 +82,11 @@ impl History {
         (host, begin): (usize, u64),
         prefix: &str,
         after: Revision,
-    ) -> (u64, Work, Duration) {
+    ) -> (u64, CallWork, Duration) {
         let call = self.number();
         let watch = Watch { prefix: prefix.into(), after };
         self.expect_answer(call, (host, begin), Kind::Watch { host, prefix: prefix.into(), after });
-        (call, Work::Read(Query::Watch(watch), Consistency::Stale), Duration::from_secs(20))
+        (call, CallWork::Read(Query::Watch(watch), Consistency::Stale), Duration::from_secs(20))
     }
 
     /// Checks that a watch returned exactly the changes that happened.
@@ -234,7 +234,7 @@ fn write(world: &mut World, key: &str, size: usize) {
     let (call, work) = world.history.scripted(0, world.time, |call| {
         let mut bytes = value(call, 0).to_vec();
         bytes.resize(size, 7);
-        Work::Write(Operation::Put(Put::new(key, bytes)))
+        CallWork::Write(Operation::Put(Put::new(key, bytes)))
     });
     world.call(0, call, work, Duration::from_secs(2));
     let until = world.time + 2 * SECOND;

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{
     Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, MasterCommand, Operation,
     PauseOperation, Rate, TaskLimits, TaskPlan, TaskSpec, TaskState,
@@ -27,7 +27,7 @@ use crate::host::KINDS;
 use crate::world::World;
 
 /// A call with its number and its time limit.
-type Call = (u64, Work, Duration);
+type Call = (u64, CallWork, Duration);
 
 /// The orders in force, and the permits of tasks.
 #[derive(Default)]

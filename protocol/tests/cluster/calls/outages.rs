@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Command, Operation, TaskDefinition, TaskSpec};
 use protocol::{Fence, TaskId};
 
@@ -15,14 +15,14 @@ use crate::world::World;
 
 impl History {
     /// Draws a long task that survives short outages, or all of them.
-    pub fn survivor(&mut self, who: (usize, u64), dice: &mut Dice) -> (u64, Work, Duration) {
+    pub fn survivor(&mut self, who: (usize, u64), dice: &mut Dice) -> (u64, CallWork, Duration) {
         let call = self.number();
         let spec = TaskSpec::new(dice.pick(&[KINDS[2], KINDS[3]]), value(call, 0));
         let (tokens, deliveries) = (vec![token(&spec.payload)], vec![spec.delivery]);
         self.expect_answer(call, who, Kind::Submit { tokens, deliveries, is_once: false });
         let mut task = TaskDefinition::from(TaskSpec { retries: 0, timeout: Duration::from_secs(5), ..spec });
         task.options.survive_outage = Duration::from_millis(dice.pick(&[300, 1_500, 60_000]));
-        (call, Work::Write(Operation::submit(vec![task])), Duration::from_secs(5))
+        (call, CallWork::Write(Operation::submit(vec![task])), Duration::from_secs(5))
     }
 }
 

@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{
     Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, ScheduleDefinition, ScheduleOperation, State,
     TaskDefinition, TaskLimits, TaskPlan, TaskSpec, Timing, When,
@@ -31,7 +31,7 @@ use crate::options::{Options, SECOND};
 use crate::world::World;
 
 /// A call with its number and its time limit.
-type Call = (u64, Work, Duration);
+type Call = (u64, CallWork, Duration);
 
 /// The plan of a task, as far as the log promises something about it.
 pub struct Planned {
@@ -179,7 +179,7 @@ impl History {
         self.expect_answer(call, who, Kind::Submit { tokens, deliveries, is_once: false });
         let tasks =
             (0_u32..).zip(tasks).map(|(at, spec)| TaskDefinition::new(spec, plans.remove(&at).unwrap_or_default()));
-        (call, Work::Write(Operation::submit(tasks.collect())), Duration::from_secs(5))
+        (call, CallWork::Write(Operation::submit(tasks.collect())), Duration::from_secs(5))
     }
 
     /// Draws a proposal of ticks, a new one or an old one, or a schedule: a new one or a change.
@@ -240,7 +240,7 @@ impl History {
     pub(crate) fn order(&mut self, who: (usize, u64), operation: Operation) -> Call {
         let call = self.number();
         self.expect_answer(call, who, Kind::Order);
-        (call, Work::Write(operation), Duration::from_nanos(5 * SECOND))
+        (call, CallWork::Write(operation), Duration::from_nanos(5 * SECOND))
     }
 }
 

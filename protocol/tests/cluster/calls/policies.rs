@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{
     Answer, AttemptReport, ClusterChange, Command, Jitter, LiveTask, MasterCommand, Operation, Outcome, PolicyChoices,
@@ -54,7 +54,7 @@ impl Options {
 
 impl World {
     /// Draws a task or the defaults of a node, if the seed has policies. If `is_full` is true, the call adds no task.
-    pub fn draw_policy_call(&mut self, at: usize, is_full: bool) -> Option<(u64, Work, Duration)> {
+    pub fn draw_policy_call(&mut self, at: usize, is_full: bool) -> Option<(u64, CallWork, Duration)> {
         if !self.options.has_policies || self.check.oracle.version() < Version::V8 || !self.dice.happens(500) {
             return None;
         }
@@ -78,7 +78,7 @@ impl World {
                 Some(TaskDefinition::from(TaskSpec { retries: 0, ..TaskSpec::new(KIND, "") }).into());
         }
         oracle.policies.chosen.insert(token(&task.spec.payload), choices);
-        Some((call, Work::Write(Operation::submit(vec![task])), timeout))
+        Some((call, CallWork::Write(Operation::submit(vec![task])), timeout))
     }
 
     /// Lets some attempts report a delay. The report may reach the log after the outcome.

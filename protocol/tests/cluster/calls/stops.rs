@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Answer, AttemptReport, Command, Operation, TaskLimits, TaskPlan, TaskSpec, When};
 use protocol::version::Version;
 use protocol::{Fence, TaskId};
@@ -19,7 +19,7 @@ use crate::world::World;
 
 impl History {
     /// Draws a task that runs until its time limit or its deadline ends it, and another one with the same key.
-    pub fn cut_off(&mut self, who: (usize, u64), dice: &mut Dice) -> (u64, Work, Duration) {
+    pub fn cut_off(&mut self, who: (usize, u64), dice: &mut Dice) -> (u64, CallWork, Duration) {
         let call = self.number();
         let span = Duration::from_millis(dice.between(200, 1_500));
         let limits = TaskLimits { one_per: Some(format!("key of {call}")), ..TaskLimits::default() };

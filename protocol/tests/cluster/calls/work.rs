@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{CallError, Consistency, Work};
+use protocol::client::{CallError, CallWork, Consistency};
 use protocol::state::{
     self, About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Purge, Put, Query, RefusalCode,
     Refused, RosterChange, ScheduleOperation, TaskFilter, TaskRange, TaskSpec,
@@ -156,7 +156,7 @@ impl History {
         options: &Options,
         dice: &mut Dice,
         is_full: bool,
-    ) -> (u64, Work, Duration) {
+    ) -> (u64, CallWork, Duration) {
         let call = self.number();
         if options.roster > 0 && dice.happens(options.roster) {
             let node = identity(dice.between(0, options.nodes as u64 - 1) as usize, dice.pick(&[0, 0, 0, 1]));
@@ -166,7 +166,7 @@ impl History {
             let fewer = dice.pick(&[RosterChange::Demote(node), RosterChange::Remove(node)]);
             let change = if may_shrink && dice.happens(650) { fewer } else { RosterChange::Promote(node) };
             self.pending.insert(call, Pending { host, begin, kind: Kind::Roster });
-            return (call, Work::Write(Operation::Roster(change)), Duration::from_secs(2));
+            return (call, CallWork::Write(Operation::Roster(change)), Duration::from_secs(2));
         }
         let drawn = match dice.between(0, 9) {
             0 => Some(self.key_work(call, options, dice)),
@@ -181,13 +181,13 @@ impl History {
             0..30 if !is_full => self.submit(call, options, dice),
             30..36 if !self.acknowledged.is_empty() => {
                 let task = self.recent(dice);
-                (Kind::Cancel(task), Work::Write(Operation::Cancel { task, reason: "no use".into() }))
+                (Kind::Cancel(task), CallWork::Write(Operation::Cancel { task, reason: "no use".into() }))
             }
             36..46 if !self.acknowledged.is_empty() => {
                 let task = self.recent(dice);
                 let is_awaited = call.is_multiple_of(2);
                 let query = if is_awaited { Query::Await(task) } else { Query::Task(task) };
-                (Kind::Look { task, is_awaited }, Work::Read(query, Consistency::Linearizable))
+                (Kind::Look { task, is_awaited }, CallWork::Read(query, Consistency::Linearizable))
             }
             46..68 => self.put(call, options, dice),
             68..72 => {
@@ -196,7 +196,7 @@ impl History {
                 let expect = self.expectation(&key, dice);
                 (
                     Kind::Delete { key: key.clone(), expect, floor },
-                    Work::Write(Operation::Delete(Delete { key, expect })),
+                    CallWork::Write(Operation::Delete(Delete { key, expect })),
                 )
             }
             _ => {
@@ -205,7 +205,7 @@ impl History {
                 let consistency = if is_stale { Consistency::Stale } else { Consistency::Linearizable };
                 let floor = self.floor(&key);
                 let after = self.frontier;
-                (Kind::Get { key: key.clone(), floor, is_stale, after }, Work::Read(Query::Get(key), consistency))
+                (Kind::Get { key: key.clone(), floor, is_stale, after }, CallWork::Read(Query::Get(key), consistency))
             }
         };
         self.pending.insert(call, Pending { host, begin, kind });
@@ -213,7 +213,12 @@ impl History {
     }
 
     /// Draws a call about sessions. It opens one if the application has few, and otherwise ends one of any application.
-    pub fn draw_session(&mut self, (at, begin): (usize, u64), host: &Host, dice: &mut Dice) -> (u64, Work, Duration) {
+    pub fn draw_session(
+        &mut self,
+        (at, begin): (usize, u64),
+        host: &Host,
+        dice: &mut Dice,
+    ) -> (u64, CallWork, Duration) {
         let call = self.number();
         let timeout = Duration::from_millis(dice.pick(&[300, 2_000, 10_000]));
         let last = self.sessions.len() as u64;
@@ -221,7 +226,7 @@ impl History {
             let session = self.sessions[dice.between(last.saturating_sub(6), last - 1) as usize];
             self.witness.locks.may_be_over(session, begin);
             self.pending.insert(call, Pending { host: at, begin, kind: Kind::EndSession });
-            return (call, Work::Write(Operation::EndSession { session, cause: ClientEnd::Killed }), timeout);
+            return (call, CallWork::Write(Operation::EndSession { session, cause: ClientEnd::Killed }), timeout);
         }
         let run = state::Host { node: host.id, incarnation: Incarnation(host.run) };
         let about = About {
@@ -232,7 +237,7 @@ impl History {
         let ttl = Duration::from_millis(dice.pick(&[800, 3_000, 12_000]));
         let kind = Kind::OpenSession { fast_release: about.fast_release };
         self.pending.insert(call, Pending { host: at, begin, kind });
-        (call, Work::Keep(OpenSession { ttl, about }), timeout)
+        (call, CallWork::Keep(OpenSession { ttl, about }), timeout)
     }
 
     /// Draws a call about rights or counters.
@@ -242,7 +247,7 @@ impl History {
         host: &Host,
         oracle: &Oracle,
         dice: &mut Dice,
-    ) -> (u64, Work, Duration) {
+    ) -> (u64, CallWork, Duration) {
         let call = self.number();
         let own = host.kept.keys().copied().collect();
         let (asked, work) = self.claims.draw(call, &own, oracle, dice);
@@ -251,21 +256,21 @@ impl History {
     }
 
     /// Creates a write to the key `fresh`, which only these calls use.
-    pub fn fresh_write(&mut self, host: usize, begin: u64) -> (u64, Work, Duration) {
+    pub fn fresh_write(&mut self, host: usize, begin: u64) -> (u64, CallWork, Duration) {
         let (call, key) = (self.number(), String::from("fresh"));
         let expect = Expect::Any;
         let operation = Operation::Put(Put::new(key.clone(), value(call, 0)));
         let floor = self.floor(&key);
         self.pending.insert(call, Pending { host, begin, kind: Kind::Put { key, token: call << 16, expect, floor } });
-        (call, Work::Write(operation), Duration::from_secs(5))
+        (call, CallWork::Write(operation), Duration::from_secs(5))
     }
 
     /// Registers a call of a script, so that its answer can be checked. Returns its number and the work.
-    pub fn scripted(&mut self, host: usize, begin: u64, work: impl FnOnce(u64) -> Work) -> (u64, Work) {
+    pub fn scripted(&mut self, host: usize, begin: u64, work: impl FnOnce(u64) -> CallWork) -> (u64, CallWork) {
         let call = self.number();
         let work = work(call);
         let kind = match &work {
-            Work::Write(
+            CallWork::Write(
                 Operation::Submit(specs)
                 | Operation::SubmitPlanned { tasks: specs, .. }
                 | Operation::SubmitWith { tasks: specs, .. },
@@ -274,29 +279,31 @@ impl History {
                 let tokens = specs.iter().map(|spec| token(&spec.payload)).collect();
                 Kind::Submit { tokens, deliveries: specs.iter().map(|spec| spec.delivery).collect(), is_once }
             }
-            Work::Write(Operation::Cancel { task, .. }) => Kind::Cancel(*task),
-            Work::Write(Operation::Put(Put { key, value, expect, .. })) => {
+            CallWork::Write(Operation::Cancel { task, .. }) => Kind::Cancel(*task),
+            CallWork::Write(Operation::Put(Put { key, value, expect, .. })) => {
                 Kind::Put { key: key.clone(), token: token(value), expect: *expect, floor: self.floor(key) }
             }
-            Work::Write(Operation::Delete(Delete { key, expect })) => {
+            CallWork::Write(Operation::Delete(Delete { key, expect })) => {
                 Kind::Delete { key: key.clone(), expect: *expect, floor: self.floor(key) }
             }
-            Work::Read(Query::Get(key), consistency) => {
+            CallWork::Read(Query::Get(key), consistency) => {
                 let is_stale = *consistency == Consistency::Stale;
                 Kind::Get { key: key.clone(), floor: self.floor(key), is_stale, after: self.frontier }
             }
-            Work::Write(Operation::SetQuota(_)) => Kind::Quota,
-            Work::Write(Operation::Acknowledge(_) | Operation::Erase(_) | Operation::Limit(_)) => Kind::Order,
-            Work::Write(Operation::Job(..)) | Work::Read(Query::Jobs(_) | Query::Task(_), _) => Kind::Order,
-            Work::Read(Query::Await(_), _) => Kind::Order,
-            Work::Read(Query::Watch(watch), _) => {
+            CallWork::Write(Operation::SetQuota(_)) => Kind::Quota,
+            CallWork::Write(Operation::Acknowledge(_) | Operation::Erase(_) | Operation::Limit(_)) => Kind::Order,
+            CallWork::Write(Operation::Job(..)) | CallWork::Read(Query::Jobs(_) | Query::Task(_), _) => Kind::Order,
+            CallWork::Read(Query::Await(_), _) => Kind::Order,
+            CallWork::Read(Query::Watch(watch), _) => {
                 Kind::Watch { host, prefix: watch.prefix.clone(), after: watch.after }
             }
-            Work::Write(Operation::Pause(_)) => Kind::Order,
-            Work::Write(Operation::Roster(_)) => Kind::Roster,
-            Work::Write(Operation::Report { .. } | Operation::DecideHeld(..) | Operation::Step { .. }) => Kind::Order,
-            Work::Keep(opening) => Kind::OpenSession { fast_release: opening.about.fast_release },
-            Work::Write(Operation::EndSession { .. }) => Kind::EndSession,
+            CallWork::Write(Operation::Pause(_)) => Kind::Order,
+            CallWork::Write(Operation::Roster(_)) => Kind::Roster,
+            CallWork::Write(Operation::Report { .. } | Operation::DecideHeld(..) | Operation::Step { .. }) => {
+                Kind::Order
+            }
+            CallWork::Keep(opening) => Kind::OpenSession { fast_release: opening.about.fast_release },
+            CallWork::Write(Operation::EndSession { .. }) => Kind::EndSession,
             other => panic!("no script says {other:?}"),
         };
         self.pending.insert(call, Pending { host, begin, kind });
@@ -493,7 +500,7 @@ impl History {
         }
     }
 
-    fn submit(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
+    fn submit(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, CallWork) {
         let count = dice.between(1, options.batch);
         let is_once = dice.happens(150);
         let (mut tokens, mut deliveries) = (Vec::new(), Vec::new());
@@ -517,15 +524,15 @@ impl History {
             deliveries.push(spec.delivery);
             specs.push(spec);
         }
-        (Kind::Submit { tokens, deliveries, is_once }, Work::Write(Operation::Submit(specs)))
+        (Kind::Submit { tokens, deliveries, is_once }, CallWork::Write(Operation::Submit(specs)))
     }
 
-    fn put(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, Work) {
+    fn put(&mut self, call: u64, options: &Options, dice: &mut Dice) -> (Kind, CallWork) {
         let key = key(options, dice);
         let expect = self.expectation(&key, dice);
         let operation = Operation::Put(Put { expect, ..Put::new(key.clone(), value(call, 0)) });
         let floor = self.floor(&key);
-        (Kind::Put { key, token: call << 16, expect, floor }, Work::Write(operation))
+        (Kind::Put { key, token: call << 16, expect, floor }, CallWork::Write(operation))
     }
 
     pub(crate) fn expectation(&self, key: &str, dice: &mut Dice) -> Expect {

@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::linearizability::{History, Lock, LockAct, Timed};
+use protocol::linearizability::{Lock, LockAct, ObservedHistory, Timed};
 use protocol::state::{Answer, Claim, ClaimState, Mode, Refused, RightId, RightKind};
 use protocol::{ClaimId, Fence, SessionId};
 
@@ -20,7 +20,7 @@ use crate::calls::claims::Asked;
 /// The record of a run.
 #[derive(Default)]
 pub struct Locks {
-    acts: History<String, LockAct>,
+    acts: ObservedHistory<String, LockAct>,
     claims: BTreeMap<ClaimId, Seen>,
     /// Claims whose id no client was told.
     unnamed: Vec<Seen>,

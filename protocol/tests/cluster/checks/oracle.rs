@@ -15,8 +15,8 @@ use std::time::Duration;
 use protocol::durable::{ConfState, Entry, Genesis, Payload, Snapshot};
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    Answer, ClientEnd, ClusterChange, Command, Condition, CounterOperation, Delivery, MasterCommand, Operation,
-    Outcome, Query, Refused, ReleaseCause, Restore, Room, State, Summary, TaskEffect, TaskSpec, TaskState,
+    Answer, ClientEnd, ClusterChange, Command, Condition, CounterOperation, Delivery, ImageRestorer, MasterCommand,
+    Operation, Outcome, Query, Refused, ReleaseCause, Room, State, Summary, TaskEffect, TaskSpec, TaskState,
 };
 use protocol::version::Version as ClusterVersion;
 use protocol::{Attempt, ClusterTime, Fence, Revision, SessionId, TaskId, wire};
@@ -169,7 +169,7 @@ impl Oracle {
 
     /// Continues with the state of a recovered node. Only the numbers and the voters may have changed.
     pub fn succeed(&mut self, snapshot: &Snapshot) -> Result<(), String> {
-        let mut restore = Restore::default();
+        let mut restore = ImageRestorer::default();
         snapshot.chunks.iter().try_for_each(|chunk| restore.take(chunk)).map_err(|error| error.to_string())?;
         let state = restore.finish().map_err(|error| error.to_string())?;
         let Summary { keys, rights, sessions, pending, assigned, done, failed, .. } = summary(&self.state);

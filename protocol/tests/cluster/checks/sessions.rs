@@ -7,7 +7,7 @@
 
 use std::collections::BTreeMap;
 
-use protocol::client::{Loss, Validity};
+use protocol::client::{SessionLoss, Validity};
 use protocol::state::{About, Answer, ClientEnd, ClusterChange, Command, Operation};
 use protocol::{Nanos, SessionId};
 
@@ -113,14 +113,14 @@ impl World {
 
     /// Records that an application was told the end of its session. If the cluster is the source, the session must have
     /// ended.
-    pub(crate) fn note_ended(&mut self, at: usize, session: SessionId, why: Loss) -> Verdict {
+    pub(crate) fn note_ended(&mut self, at: usize, session: SessionId, why: SessionLoss) -> Verdict {
         if let Some(until) = self.hosts[at].kept.remove(&session) {
             self.history.witness.locks.may_be_over(session, until.min(self.time));
         }
         self.hosts[at].guards.note(session, Validity::Ended(why));
         self.wake_works(at, session);
         self.lose_member(session);
-        if why == Loss::Gone && self.check.oracle.state.has_session(session) {
+        if why == SessionLoss::Gone && self.check.oracle.state.has_session(session) {
             return Err(format!("I6 {session} lives, and n{} was told that it ended", at + 1));
         }
         Ok(())

@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::TaskId;
 use protocol::linearizability::{
-    CancelAnswer, Ending, History, Register, RegisterAct, Standing, Task, TaskAct, Timed, WriteAnswer,
+    CancelAnswer, ModelEnd, ObservedHistory, ObservedStage, RegisterAct, RegisterModel, TaskAct, TaskModel, Timed,
+    WriteAnswer,
 };
 use protocol::state::{Answer, Delivery, Expect, Refused, TaskState, TaskView};
 use protocol::types::Fence;
@@ -25,8 +26,8 @@ use crate::checks::oracle::token;
 /// The record of a run.
 #[derive(Default)]
 pub struct Witness {
-    registers: History<String, RegisterAct>,
-    tasks: History<TaskId, TaskAct>,
+    registers: ObservedHistory<String, RegisterAct>,
+    tasks: ObservedHistory<TaskId, TaskAct>,
     /// Locks and the sessions that hold them.
     pub locks: Locks,
     /// Submissions of unknown outcome by their tokens.
@@ -132,8 +133,8 @@ impl Witness {
     pub fn unjudged(&mut self, is_clock_bound_kept: bool) -> Result<usize, String> {
         self.settle_doubtful_submissions();
         let registers =
-            self.registers.check(Register::of).map_err(|why| format!("I3 no register answers so: {why}"))?;
-        let tasks = self.tasks.check(|_| Task).map_err(|why| format!("I3 no task answers so: {why}"))?;
+            self.registers.check(RegisterModel::of).map_err(|why| format!("I3 no register answers so: {why}"))?;
+        let tasks = self.tasks.check(|_| TaskModel).map_err(|why| format!("I3 no task answers so: {why}"))?;
         Ok(registers + tasks + self.locks.unjudged(is_clock_bound_kept)?)
     }
 
@@ -172,12 +173,12 @@ impl Witness {
 }
 
 /// Converts the state of a task. The output of a simulated handler is the fence of its attempt.
-fn standing(view: &TaskView) -> Standing {
-    Standing::Ended(match &view.state {
-        TaskState::Pending { .. } | TaskState::Assigned { .. } => return Standing::Live(view.attempts),
-        TaskState::Done { output, .. } => Ending::Done(Fence(token(output))),
-        TaskState::Failed { .. } => Ending::Failed,
-        TaskState::Cancelled { .. } => Ending::Cancelled,
-        TaskState::Lost { .. } => Ending::Lost,
+fn standing(view: &TaskView) -> ObservedStage {
+    ObservedStage::Ended(match &view.state {
+        TaskState::Pending { .. } | TaskState::Assigned { .. } => return ObservedStage::Live(view.attempts),
+        TaskState::Done { output, .. } => ModelEnd::Done(Fence(token(output))),
+        TaskState::Failed { .. } => ModelEnd::Failed,
+        TaskState::Cancelled { .. } => ModelEnd::Cancelled,
+        TaskState::Lost { .. } => ModelEnd::Lost,
     })
 }

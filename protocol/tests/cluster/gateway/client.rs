@@ -13,7 +13,7 @@ use protocol::state::ClientEnd;
 use protocol::version::Version;
 use protocol::{Revision, SessionId};
 use zookeeper::ConnectionId;
-use zookeeper::wire::{AUTH_XID, FRAME_MAX, Hello, PING_XID, Password, Request, Watches, Welcome, take_frame};
+use zookeeper::wire::{AUTH_XID, ConnectRequest, FRAME_MAX, PING_XID, Password, Request, Watches, Welcome, take_frame};
 
 use super::ToServer;
 use crate::checks::check::Verdict;
@@ -193,7 +193,11 @@ impl World {
             up: time,
             down: time,
         });
-        let mut hello = Hello { timeout_ms: (own.timeout / MS) as i32, read_only: Some(false), ..Hello::default() };
+        let mut hello = ConnectRequest {
+            timeout_ms: (own.timeout / MS) as i32,
+            read_only: Some(false),
+            ..ConnectRequest::default()
+        };
         if let Some(session) = &own.session {
             (hello.session, hello.password) = (session.id.0 as i64, session.password);
             hello.last_zxid = session.seen.0 as i64;

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{Delete, Expect, Operation, Put, Query};
 use zookeeper::acl::digest_of;
 use zookeeper::wire::{Acl, Create, Request, op};
@@ -158,9 +158,9 @@ impl World {
     fn call_plainly(&mut self) {
         let key = self.dice.pick(&[SECRET, SHARED]);
         let work = match self.dice.between(0, 3) {
-            0 => Work::Read(Query::Get(SECRET.into()), Consistency::Linearizable),
-            1 => Work::Write(Operation::Delete(Delete { key: key.into(), expect: Expect::Any })),
-            _ => Work::Write(Operation::Put(Put::new(key, self.draw_data()))),
+            0 => CallWork::Read(Query::Get(SECRET.into()), Consistency::Linearizable),
+            1 => CallWork::Write(Operation::Delete(Delete { key: key.into(), expect: Expect::Any })),
+            _ => CallWork::Write(Operation::Put(Put::new(key, self.draw_data()))),
         };
         let at = self.dice.between(0, self.hosts.len() as u64 - 1) as usize;
         self.zookeeper.last_number += 1;

@@ -23,7 +23,7 @@ use protocol::replica::TreeNews;
 use protocol::state::Answer;
 use protocol::version::Version;
 use protocol::{Nanos, UnixTime};
-use zookeeper::{Config, ConnectionId, Effect, Ensemble, Gateway, Input, Service};
+use zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
 
 pub use self::client::{Clients, ToClient};
 pub use self::record::{PREFIX, TreeRecord};
@@ -139,7 +139,7 @@ impl World {
             ToServer::Wake(_) => {}
             ToServer::Look => {
                 let service = self.service(at);
-                self.step_gateway(at, Input::Ensemble(Ensemble { service, ..Ensemble::default() }));
+                self.step_gateway(at, Input::Ensemble(EnsembleView { service, ..EnsembleView::default() }));
                 self.send_to_server(at, self.time + LOOK, ToServer::Look);
             }
         }

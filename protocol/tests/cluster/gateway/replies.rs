@@ -10,7 +10,7 @@
 use protocol::Revision;
 use protocol::state::{Caller, Life, Permissions, Stepped, TreeResult};
 use zookeeper::acl::digest_of;
-use zookeeper::wire::{Code, EVENT_XID, Event, EventKind, Header, PING_XID, Reply, Request, Stat};
+use zookeeper::wire::{Code, EVENT_XID, EventKind, Header, PING_XID, Reply, Request, Stat, WatchNotification};
 
 use super::client::{Client, Link, Session, USER, Watch};
 use super::ideas::{BOX, LOCK};
@@ -29,7 +29,8 @@ impl World {
             unreachable!("a client that was welcomed has both")
         };
         if xid == EVENT_XID {
-            let Event { kind, path } = Event::decode(body).map_err(|error| error.to_string())?;
+            let WatchNotification { kind, path } =
+                WatchNotification::decode(body).map_err(|error| error.to_string())?;
             judge_event(record, (link, session), &path[1..], kind)?;
             self.say(client, || format!("event {kind:?} of {path}"));
             if path[1..] == *LOCK && !self.is_idle {

@@ -4,7 +4,7 @@
 //! request. Several requests with commas between them are a `multi`.
 
 use zookeeper::acl::digest_of;
-use zookeeper::wire::{Acl, Code, Part, Reply, Request};
+use zookeeper::wire::{Acl, Code, MultiResult, Reply, Request};
 
 use super::client::USER;
 use super::ideas::create;
@@ -62,7 +62,8 @@ pub(super) fn in_words(request: &Request, reply: &Result<Reply, Code>) -> String
         }
         (_, Ok(Reply::Names(names, _))) => format!("{path} has the children {names:?}"),
         (Request::Multi(requests), Ok(Reply::Multi(parts))) => {
-            let part = |(request, part): (&Request, &Part)| in_words(request, &part.clone().map(|(_, reply)| reply));
+            let part =
+                |(request, part): (&Request, &MultiResult)| in_words(request, &part.clone().map(|(_, reply)| reply));
             requests.iter().zip(parts).map(part).collect::<Vec<_>>().join("; ")
         }
         (Request::Delete { .. }, _) => format!("{path} is removed"),

@@ -19,8 +19,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::hosting::{Handled, Run};
-use protocol::state::{ActorFailure, ActorId, ActorRetry, Answered, MessageOrigin, SetPurpose, TaskSpec, TurnEffect};
+use protocol::hosting::{BatchRun, Handled};
+use protocol::state::{
+    ActorFailure, ActorId, ActorRetry, AwaitedOutcome, MessageOrigin, SetPurpose, TaskSpec, TurnEffect,
+};
 
 use super::set_of;
 use crate::host::KINDS;
@@ -52,7 +54,7 @@ pub fn retry_of(version: u32) -> ActorRetry {
 }
 
 /// Handles the next message of a run.
-pub fn take_turn(run: &mut Run) {
+pub fn take_turn(run: &mut BatchRun) {
     let next = run.message().expect("the run is not complete");
     run.record(run.state().and_then(|state| handle(state.map(|(value, _)| value), &next.body, &next.origin)));
 }
@@ -97,8 +99,8 @@ pub fn origin_in_words(origin: &MessageOrigin) -> String {
         MessageOrigin::Client => "a client".into(),
         MessageOrigin::Actor => "an actor".into(),
         MessageOrigin::Answer(answered) => match &**answered {
-            Answered::Value(value) => format!("the answer `{}`", value.escape_ascii()),
-            Answered::ActorFailed(ActorFailure::Rejected { .. }) => "a rejection".into(),
+            AwaitedOutcome::Value(value) => format!("the answer `{}`", value.escape_ascii()),
+            AwaitedOutcome::ActorFailed(ActorFailure::Rejected { .. }) => "a rejection".into(),
             _ => "a failure".into(),
         },
     }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use protocol::MessageId;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, Answer, NewMessage, Operation, Query, ReplyState,
     Sent, SetPurpose,
@@ -82,7 +82,7 @@ impl World {
         let messages = lines.iter().enumerate().map(message).collect();
         let received = self.hosting.received.remove(&actor.kind).unwrap_or_default();
         let action = ActorAction::Send { key: actor.key.clone(), messages, received };
-        let work = Work::Write(Operation::Actors(ActorOperation { kind: actor.kind.clone(), action }));
+        let work = CallWork::Write(Operation::Actors(ActorOperation { kind: actor.kind.clone(), action }));
         self.request(at, Purpose::Send { actor, is_call, has_once_key: once.is_some() }, work);
     }
 
@@ -92,7 +92,7 @@ impl World {
         };
         for id in ids.into_iter().filter(|_| is_call) {
             let query = Query::Actors(ActorQuery::Reply(actor.clone(), id));
-            self.request(at, Purpose::Reply(actor.clone(), id), Work::Read(query, Consistency::Linearizable));
+            self.request(at, Purpose::Reply(actor.clone(), id), CallWork::Read(query, Consistency::Linearizable));
         }
     }
 

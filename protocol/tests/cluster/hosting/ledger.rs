@@ -8,8 +8,8 @@ use bytes::Bytes;
 use protocol::state::bounds::{MAX_MAILBOX, MAX_TAKEOVERS};
 use protocol::state::{
     ActorAction, ActorAnswer, ActorFailure, ActorId, ActorOperation, ActorQuery, ActorRetry, ActorView, Answer,
-    Answered, ClusterChange, Command, DeadLetter, HostReport, HostWork, MessageOrigin, NewMessage, Operation, Query,
-    Refused, ReplyState, Room, Sent, SetPurpose, ShardAction, ShardOperation, State, StateChange, TaskState,
+    AwaitedOutcome, ClusterChange, Command, DeadLetter, HostReport, HostWork, MessageOrigin, NewMessage, Operation,
+    Query, Refused, ReplyState, Room, Sent, SetPurpose, ShardAction, ShardOperation, State, StateChange, TaskState,
     TurnEffect, TurnResult, Turns,
 };
 use protocol::version::Version;
@@ -213,15 +213,15 @@ impl Ledger {
                 && let Some(wait) = self.awaited.remove(task)
             {
                 match state.task_state(*task) {
-                    Some(TaskState::Done { output, .. }) => self.deliver(wait, Answered::Value(output)),
-                    _ => self.deliver(wait, Answered::TaskLost),
+                    Some(TaskState::Done { output, .. }) => self.deliver(wait, AwaitedOutcome::Value(output)),
+                    _ => self.deliver(wait, AwaitedOutcome::TaskLost),
                 }
             }
         }
         self.awaited.len() < awaited
     }
 
-    fn deliver(&mut self, wait: usize, answered: Answered) {
+    fn deliver(&mut self, wait: usize, answered: AwaitedOutcome) {
         if let Some((actor, body)) = self.waits[wait].take() {
             self.mailbox(&actor).receive(body).origin = MessageOrigin::Answer(answered.into());
         }

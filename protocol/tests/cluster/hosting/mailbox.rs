@@ -7,8 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::state::bounds::MAX_TRIES;
 use protocol::state::{
-    ActorFailure, ActorRetry, ActorView, Answered, DeadLetter, MessageOrigin, NewMessage, StateChange, TurnResult,
-    Turns,
+    ActorFailure, ActorRetry, ActorView, AwaitedOutcome, DeadLetter, MessageOrigin, NewMessage, StateChange,
+    TurnResult, Turns,
 };
 use protocol::{ClusterTime, Fence, MessageId, Revision, SessionId};
 
@@ -26,7 +26,7 @@ pub struct Mailbox {
     /// True if the cluster has version 8.
     pub keeps_ids: bool,
     /// The answers that are due, each with the number of its wait.
-    pub answers: Vec<(usize, Answered)>,
+    pub answers: Vec<(usize, AwaitedOutcome)>,
     pub letters: VecDeque<Letter>,
     /// The time and the message of the timer, until it fires.
     pub timer: Option<(ClusterTime, Bytes)>,
@@ -163,7 +163,7 @@ impl Mailbox {
         let letter = self.take(time);
         self.results.extend(letter.id.map(|id| (id, result.clone())));
         if let Some(wait) = letter.wait {
-            self.answers.push((wait, result.map_or_else(Answered::ActorFailed, Answered::Value)));
+            self.answers.push((wait, result.map_or_else(AwaitedOutcome::ActorFailed, AwaitedOutcome::Value)));
         } else if !letter.message.is_call && result.is_err_and(|failure| failure != ActorFailure::Removed) {
             if let Some((until, _)) = letter.id.and_then(|id| self.stored.get_mut(&id)).filter(|_| self.keeps_ids) {
                 *until = ClusterTime::NEVER;

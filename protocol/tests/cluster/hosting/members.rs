@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::hosting::{ActorHost, GrantEvent, Grants, HostInput, HostOrder};
 use protocol::state::{
     self, About, ActorOperation, ActorQuery, Answer, ClientEnd, Holding, OpenSession, Operation, Query, SetPurpose,
@@ -106,13 +106,13 @@ impl World {
         let (busy_until, running) = (0, BTreeSet::new());
         let member = Member { at, purpose, session, working, stop_takes, busy_until, version, running, stage };
         self.hosting.members.insert(id, member);
-        self.request(at, Purpose::Member(id), Work::Keep(OpenSession { ttl, about }));
+        self.request(at, Purpose::Member(id), CallWork::Keep(OpenSession { ttl, about }));
     }
 
     pub(super) fn change_membership(&mut self, id: MemberId, action: ShardAction) {
         let Member { at, purpose, session, .. } = *self.member(id);
         let operation = ShardOperation { set: set_of(purpose), session, action };
-        self.request(at, Purpose::Member(id), Work::Write(Operation::Shards(operation)));
+        self.request(at, Purpose::Member(id), CallWork::Write(Operation::Shards(operation)));
     }
 
     /// Drops a member with all its work, and then closes its session.
@@ -175,7 +175,7 @@ impl World {
         };
         let events = grants.update(holding);
         let query = ShardQuery::Holding { set: set_of(purpose), session, known: grants.revision() };
-        self.request(at, Purpose::Member(id), Work::Read(Query::Shards(query), Consistency::Linearizable));
+        self.request(at, Purpose::Member(id), CallWork::Read(Query::Shards(query), Consistency::Linearizable));
         for event in events {
             match event {
                 GrantEvent::Granted(grant) => self.begin_shard(id, grant.shard, grant.fence),
@@ -196,7 +196,7 @@ impl World {
             match order {
                 HostOrder::Fetch(fetch) => {
                     let query = Query::Actors(ActorQuery::Mail(fetch));
-                    self.request(at, Purpose::Member(id), Work::Read(query, Consistency::Linearizable));
+                    self.request(at, Purpose::Member(id), CallWork::Read(query, Consistency::Linearizable));
                 }
                 HostOrder::Start(fence) => self.start_singleton(id, fence),
                 HostOrder::Run(batch) if purpose == SetPurpose::Singleton => self.pass_to_singleton(id, &batch),
@@ -210,7 +210,7 @@ impl World {
 
     fn send_reports(&mut self, at: usize, purpose: Purpose, operation: ActorOperation) {
         self.hosting.last_report = Some(operation.clone());
-        let work = Work::Write(Operation::Actors(operation));
+        let work = CallWork::Write(Operation::Actors(operation));
         if self.by_chance(100) {
             let wait = self.dice.pick(&[1, 20, 300, 3_000]) * MS;
             self.after(wait, at, ToHosting::Request(Purpose::Unheeded, Box::new(work.clone())));

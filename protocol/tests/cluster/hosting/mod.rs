@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::MessageId;
-use protocol::client::{CallError, Work};
+use protocol::client::{CallError, CallWork};
 use protocol::state::{ActorId, ActorOperation, Answer, Operation, Refused, SetId, SetPurpose};
 use protocol::version::Version;
 
@@ -61,7 +61,7 @@ pub enum ToHosting {
     /// The process draws its next actions.
     Tick,
     /// A request is sent late, or again.
-    Request(Purpose, Box<Work>),
+    Request(Purpose, Box<CallWork>),
     /// Some work of a member has ended.
     Progress(MemberId, Box<Progress>),
 }
@@ -69,7 +69,7 @@ pub enum ToHosting {
 struct Request {
     at: usize,
     purpose: Purpose,
-    work: Work,
+    work: CallWork,
 }
 
 /// The receiver of an answer.
@@ -153,7 +153,7 @@ impl World {
         }
         match (purpose, answer) {
             (Purpose::Member(id) | Purpose::Report(id, _), _) if !self.hosting.members.contains_key(&id) => {}
-            (Purpose::Member(id), None) if matches!(work, Work::Keep(_)) => self.end_member(id),
+            (Purpose::Member(id), None) if matches!(work, CallWork::Keep(_)) => self.end_member(id),
             (Purpose::Send { has_once_key: false, .. }, None) | (Purpose::Unheeded, Some(_)) => {}
             (purpose, None) => self.after(RETRY_PAUSE, at, ToHosting::Request(purpose, Box::new(work))),
             (Purpose::Member(id), Some(answer)) => self.on_answer(id, answer),
@@ -165,14 +165,14 @@ impl World {
     }
 
     /// Makes a call. Some have a short timeout, so that they are repeated although they were executed.
-    fn request(&mut self, at: usize, purpose: Purpose, work: Work) {
+    fn request(&mut self, at: usize, purpose: Purpose, work: CallWork) {
         let (call, timeout_ms) = (self.history.number(), if self.by_chance(100) { 100 } else { 10_000 });
         self.hosting.requests.insert(call, Request { at, purpose, work: work.clone() });
         self.call(at, call, work, Duration::from_millis(timeout_ms));
     }
 
     fn write_unheeded(&mut self, at: usize, operation: Operation) {
-        self.request(at, Purpose::Unheeded, Work::Write(operation));
+        self.request(at, Purpose::Unheeded, CallWork::Write(operation));
     }
 
     fn after(&mut self, wait: u64, at: usize, what: ToHosting) {

@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::hosting::{ActorHost, HostInput, HostOrder, Run};
+use protocol::hosting::{ActorHost, BatchRun, HostInput, HostOrder};
 use protocol::state::bounds::{MAX_BATCH_MESSAGES, Quota};
 use protocol::state::{
     ActorAction, ActorOperation, ActorQuery, Answer, ClientEnd, Command, Mail, NewMessage, Operation, Put, Query,
@@ -164,7 +164,7 @@ impl Bank {
             HostOrder::Run(batch) => {
                 let Some(&(_, version)) = self.hosts.get(&session) else { return };
                 let (fence, stamp) = (batch.fence, batch.stamp);
-                let mut run = Run::new(batch, version, bank::retry_of(version), Version::NEWEST);
+                let mut run = BatchRun::new(batch, version, bank::retry_of(version), Version::NEWEST);
                 while run.message().is_some() {
                     bank::take_turn(&mut run);
                 }

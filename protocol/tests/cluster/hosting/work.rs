@@ -6,7 +6,7 @@
 //! * The singleton gets a message at most once, after the log has taken it for this instance (H10).
 //! * An account has one turn at a time among the hosts with live sessions (H11).
 
-use protocol::hosting::{HostInput, Run};
+use protocol::hosting::{BatchRun, HostInput};
 use protocol::state::{
     ActorAction, ActorOperation, HostReport, MessageBatch, MessageOrigin, Operation, SetPurpose, ShardAction,
 };
@@ -129,7 +129,8 @@ impl World {
             self.judge(Err(format!("H11 n{} begins a turn of {key}, and an earlier one has not ended", at + 1)));
         }
         self.member(id).running.insert(key.clone());
-        let (mut run, mut takes) = (Run::new(batch, version, bank::retry_of(version), self.check.oracle.version()), 0);
+        let (mut run, mut takes) =
+            (BatchRun::new(batch, version, bank::retry_of(version), self.check.oracle.version()), 0);
         while let Some(message) = run.message().filter(|_| takes < 10 * MS) {
             let words = bank::words(&message.body);
             self.show(at, || format!("runs `{}` for {key}", words.join(" ")));

@@ -1,7 +1,7 @@
 //! The commands about jobs in scripts with a bare state. The script plays the master and the worker.
 
 use bytes::Bytes;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{
     Command, HeldVerdict, JobQuery, JobRef, JobView, MasterCommand, MemberFilter, MemberRange, MemberView, Operation,
     Outcome, Purge, Query, ReleaseCause, StoppingAttempt, TaskFilter, TaskState, TaskView,
@@ -17,8 +17,8 @@ impl BareState {
     /// Runs `job VERB NAME ...`, and returns its output.
     pub fn job(&mut self, words: &Words) -> String {
         let answer = match request(words) {
-            Work::Write(operation) => self.execute(operation),
-            Work::Read(query, _) => self.state.query(&query),
+            CallWork::Write(operation) => self.execute(operation),
+            CallWork::Read(query, _) => self.state.query(&query),
             other => panic!("{other:?} is about no job"),
         };
         format!("{}: {}", words.plain[1], in_words(&answer))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{
     Delivery, JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, NewJob, Operation, Query,
     TaskDefinition, TaskSpec,
@@ -26,7 +26,7 @@ impl Options {
 
 impl World {
     /// Draws a call about a job, if the seed has jobs. If `is_full` is true, the call adds no tasks.
-    pub fn draw_job_call(&mut self, at: usize, is_full: bool) -> Option<(u64, Work, Duration)> {
+    pub fn draw_job_call(&mut self, at: usize, is_full: bool) -> Option<(u64, CallWork, Duration)> {
         if !self.options.has_jobs || !self.dice.happens(600) {
             return None;
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{
     Answer, Delivery, JobAction, JobAnswer, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, MemberFilter,
     MemberRange, NewJob, Operation, Query, Refusal, RefusalCode, Refused, Resources, TaskDefinition, TaskSpec,
@@ -13,7 +13,7 @@ use super::calls::hook;
 use crate::script::{Words, span};
 
 /// Returns the request of a command. After its first word come a verb, the name of a job, and inputs or numbers.
-pub fn request(words: &Words) -> Work {
+pub fn request(words: &Words) -> CallWork {
     let job = JobRef::new(words.plain.get(2).copied().unwrap_or_default(), value(words, "id").map(JobId));
     let range = |filter| MemberRange::new(words.number("from", 1), 100, filter);
     let query = match words.plain[1] {
@@ -22,9 +22,9 @@ pub fn request(words: &Words) -> Work {
         "members" => JobQuery::Members(job, range(MemberFilter::All)),
         "dead" => JobQuery::Members(job, range(MemberFilter::Dead)),
         "results" => JobQuery::AwaitMembers(job, range(MemberFilter::Ended)),
-        _ => return Work::Write(Operation::Job(job, action(words))),
+        _ => return CallWork::Write(Operation::Job(job, action(words))),
     };
-    Work::Read(Query::Jobs(query), Consistency::Linearizable)
+    CallWork::Read(Query::Jobs(query), Consistency::Linearizable)
 }
 
 /// Returns an answer as one line.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::TaskId;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::bounds::MIN_KEEP;
 use protocol::state::{Operation, Remedy, Replay, ReplayChoice, SignalWithStart, StepAction, TaskStage, When};
 use protocol::version::Version;
@@ -32,7 +32,7 @@ impl World {
             _ => self.draw_signal(),
         };
         if let Some(operation) = operation {
-            self.call_for_workflow(at, None, Work::Write(operation));
+            self.call_for_workflow(at, None, CallWork::Write(operation));
         }
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{
     Answer, JobTask, NewChildren, Operation, Outcome, Query, RefusalCode, Refused, StepAction, StepKind, StepOutcome,
     StepQuery, StepRecord, Suspension, TaskDefinition, When,
@@ -91,7 +91,7 @@ impl World {
             .handlers
             .insert(fence, Handler { at, task, program, known: BTreeMap::new(), parked: Vec::new() });
         if run.options.has_steps {
-            let read = Work::Read(Query::Steps(StepQuery::new(task)), Consistency::Linearizable);
+            let read = CallWork::Read(Query::Steps(StepQuery::new(task)), Consistency::Linearizable);
             self.call_for_workflow(at, Some(fence), read);
         } else {
             self.go_on(fence, None);
@@ -137,7 +137,7 @@ impl World {
         if self.is_unlucky(80) {
             let blame =
                 Operation::Step { task: position.task, name: position.step.name, action: StepAction::Blame { fence } };
-            self.call_for_workflow(position.at, None, Work::Write(blame));
+            self.call_for_workflow(position.at, None, CallWork::Write(blame));
             return self.end_handler(fence, failure(true));
         }
         let action = if self.is_unlucky(80) {
@@ -163,7 +163,11 @@ impl World {
     fn mistake_kind(&mut self, fence: Fence, name: &str) {
         let Handler { at, task, .. } = self.workflows.handlers[&fence];
         let action = StepAction::Sleep { fence, until: When::In(Duration::ZERO) };
-        self.call_for_workflow(at, Some(fence), Work::Write(Operation::Step { task, name: name.to_owned(), action }));
+        self.call_for_workflow(
+            at,
+            Some(fence),
+            CallWork::Write(Operation::Step { task, name: name.to_owned(), action }),
+        );
     }
 
     /// Plays code that cancels a wait, or new code that lacks it. The next attempt has the wait again.
@@ -172,7 +176,11 @@ impl World {
         let handler = self.workflows.handlers.get_mut(&fence).expect("the handler runs");
         handler.program.steps.retain(|step| step.name != name);
         let Handler { at, task, .. } = *handler;
-        self.call_for_workflow(at, Some(fence), Work::Write(Operation::Step { task, name: name.to_owned(), action }));
+        self.call_for_workflow(
+            at,
+            Some(fence),
+            CallWork::Write(Operation::Step { task, name: name.to_owned(), action }),
+        );
     }
 
     /// Takes the next action of a handler. `answered` is the name of the step about which it has just got an answer.
@@ -241,7 +249,7 @@ impl World {
 
     /// Sends the request of a handler. Some come again much later, like one that a node had given up.
     fn send_step(&mut self, position: &Position, action: StepAction) {
-        let work = Work::Write(Operation::Step { task: position.task, name: position.step.name.clone(), action });
+        let work = CallWork::Write(Operation::Step { task: position.task, name: position.step.name.clone(), action });
         if self.is_unlucky(100) {
             let longest = self.dice.pick(&[20 * MS, 2 * SECOND]);
             let wait = self.dice.between(0, longest);

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::Fence;
-use protocol::client::{CallError, Work};
+use protocol::client::{CallError, CallWork};
 use protocol::state::{Answer, Refused};
 use protocol::version::Version;
 
@@ -45,14 +45,14 @@ pub enum ToWorkflows {
     /// The code of a step returns.
     Returns(Fence),
     /// A request is sent late, or again. The handler with the fence waits for the answer.
-    Request(Option<Fence>, Box<Work>),
+    Request(Option<Fence>, Box<CallWork>),
 }
 
 struct Request {
     at: usize,
     /// The handler that waits for the answer. Without one, only the laws check it.
     fence: Option<Fence>,
-    work: Work,
+    work: CallWork,
 }
 
 impl Options {
@@ -138,7 +138,7 @@ impl World {
     }
 
     /// Makes a call. Some have a short timeout, so that they are repeated although they were executed.
-    fn call_for_workflow(&mut self, at: usize, fence: Option<Fence>, work: Work) {
+    fn call_for_workflow(&mut self, at: usize, fence: Option<Fence>, work: CallWork) {
         let (call, timeout_ms) = (self.history.number(), if self.is_unlucky(100) { 20 } else { 5_000 });
         self.workflows.requests.insert(call, Request { at, fence, work: work.clone() });
         self.call(at, call, work, Duration::from_millis(timeout_ms));

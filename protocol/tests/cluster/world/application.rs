@@ -41,7 +41,7 @@ impl World {
                     self.heed(at, call, asked, &result);
                 }
             }
-            Event::Authority(Some(Authority { epoch, until })) => {
+            Event::Authority(Some(MasterAuthority { epoch, until })) => {
                 let until = self.hosts[at].global(until);
                 let verdict = self.check.one_valid_lease(at, self.time, Some((epoch, until)));
                 self.judge(verdict);
@@ -171,15 +171,15 @@ impl World {
     }
 
     /// Makes a call through a host's client.
-    pub fn call(&mut self, at: usize, call: u64, work: client::Work, timeout: std::time::Duration) {
+    pub fn call(&mut self, at: usize, call: u64, work: client::CallWork, timeout: std::time::Duration) {
         // Like the client library, this sends an old cluster the form that it reads.
         let version = self.check.oracle.version();
         let work = match work {
-            client::Work::Write(operation) if operation.since() > version => {
-                client::Work::Write(operation.clone().downgraded(version).unwrap_or(operation))
+            client::CallWork::Write(operation) if operation.since() > version => {
+                client::CallWork::Write(operation.clone().downgraded(version).unwrap_or(operation))
             }
             work => work,
         };
-        self.hand_on(at, Part::Application, Local::Client(client::Input::Call { call, work, timeout }));
+        self.hand_on(at, Part::Application, LocalInput::Client(client::Input::Call { call, work, timeout }));
     }
 }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::archive::{
-    ArchiveDisk, ArchiveMode, ArchiveSettings, Archiver, Bundle, Contents, Demand, FileName, MemoryDisk, ReadError,
-    Space, Work,
+    ArchiveDisk, ArchiveMode, ArchiveSettings, ArchiveSpace, ArchiveWork, Archiver, Bundle, BundleContents, DiskDemand,
+    FileName, MemoryDisk, ReadError,
 };
 use protocol::state::{Answer, Query, RefusalCode, Refused, TaskState};
 
@@ -22,7 +22,7 @@ pub struct SharedDisk(pub Rc<RefCell<MemoryDisk>>);
 /// The archiver of a process, with the work that waits for it.
 pub struct ArchiverThread {
     archiver: Archiver<SharedDisk>,
-    inbox: Vec<Work>,
+    inbox: Vec<ArchiveWork>,
     /// The time of its next step.
     due: u64,
 }
@@ -120,7 +120,7 @@ impl World {
         let Some((name, content)) = disk.files.iter_mut().nth(choice) else { return };
         let damaged = flipped(content, self.dice.between(0, content.len() as u64) as usize);
         // Damage to the table would cost the whole file.
-        if let Ok(contents) = Contents::decode(*name, &damaged) {
+        if let Ok(contents) = BundleContents::decode(*name, &damaged) {
             self.check.oracle.damaged.extend(contents.damaged_tasks());
             *content = damaged;
         }
@@ -239,7 +239,7 @@ impl World {
         let mut disk = disk.archive.0.borrow_mut();
         let content = disk.files.get_mut(&name).expect("it was just found");
         let hits =
-            |it: &Bytes| Contents::decode(name, it).is_ok_and(|it| it.damaged_tasks().any(|other| other == task));
+            |it: &Bytes| BundleContents::decode(name, it).is_ok_and(|it| it.damaged_tasks().any(|other| other == task));
         *content = (0..content.len()).map(|place| flipped(content, place)).find(hits).expect("the file has the task");
         self.check.oracle.damaged.insert(task);
     }
@@ -281,7 +281,8 @@ impl Disk {
     }
 
     fn can_read(&self, file: FileName, task: TaskId) -> bool {
-        let contents = self.copy_of(file).map(|name| Contents::decode(name, &self.archive.0.borrow().files[&name]));
+        let contents =
+            self.copy_of(file).map(|name| BundleContents::decode(name, &self.archive.0.borrow().files[&name]));
         matches!(contents, Some(Ok(contents)) if contents.damaged_tasks().all(|other| other != task))
     }
 
@@ -309,7 +310,7 @@ impl ArchiveDisk for SharedDisk {
         self.0.borrow_mut().remove(file)
     }
 
-    fn space(&mut self, demand: Demand) -> Space {
+    fn space(&mut self, demand: DiskDemand) -> ArchiveSpace {
         self.0.borrow_mut().space(demand)
     }
 }

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::archive::{BackupCheck, BackupCursor, Bundle, Contents, FileName, FilePart};
+use protocol::archive::{BackupCheck, BackupCursor, Bundle, BundleContents, FileName, FilePart};
 use protocol::client::{CallError, Consistency};
 use protocol::state::{Answer, State};
 
@@ -94,7 +94,7 @@ impl World {
             backup.call = self.backups.next_call();
             let call = backup.call;
             self.backups.in_progress = Some(backup);
-            return self.call(at, call, client::Work::Read(query, Consistency::Linearizable), TIMEOUT);
+            return self.call(at, call, client::CallWork::Read(query, Consistency::Linearizable), TIMEOUT);
         }
         self.backups.in_progress = None;
         match backup.finish(&self.check.oracle.state) {
@@ -148,7 +148,7 @@ impl Backup {
     }
 
     fn can_read(&self, bundle: u64, task: TaskId) -> bool {
-        let contents = self.files.get(&bundle).and_then(|(name, content)| Contents::decode(*name, content).ok());
+        let contents = self.files.get(&bundle).and_then(|(name, content)| BundleContents::decode(*name, content).ok());
         contents
             .is_some_and(|it| it.tasks().any(|other| other == task) && it.damaged_tasks().all(|other| other != task))
     }

@@ -1,6 +1,6 @@
 //! Crowds: further nodes that only have links to the masters, so that sessions are stretched and shortened again (F10).
 
-use protocol::effects::Local;
+use protocol::effects::LocalInput;
 use protocol::{Incarnation, master};
 
 use super::World;
@@ -49,7 +49,7 @@ impl World {
                 } else {
                     master::Input::LinkDown { node, incarnation }
                 };
-                self.hand_on(at, Part::Application, Local::Master(input));
+                self.hand_on(at, Part::Application, LocalInput::Master(input));
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use protocol::TaskId;
 use protocol::replica::{Replica, TaskNews};
-use protocol::task_history::{Ending, PastTask};
+use protocol::task_history::{EndedTask, PastTask};
 
 /// The ends that the replicas have told.
 #[derive(Default)]
@@ -28,7 +28,7 @@ impl Endings {
         let reached = self.reached.entry(at).or_default();
         for news in replica.take_task_news() {
             match news {
-                TaskNews::Ended(Ending { mut task, .. }) => {
+                TaskNews::Ended(EndedTask { mut task, .. }) => {
                     *reached += 1;
                     // The whole inputs of a long run would take much memory.
                     task.input = task.input.len().to_string().into();

@@ -31,7 +31,7 @@ impl World {
         while let Some(errand) = self.hosts[at].replica_mut().and_then(replica::Replica::take_errand) {
             let Some(applied) = errand.run() else { continue };
             let span = self.next_errands.remove(&at).unwrap_or_else(|| self.draw_errand());
-            let (run, local) = (self.hosts[at].run, Local::Replica(replica::Input::Applied(applied)));
+            let (run, local) = (self.hosts[at].run, LocalInput::Replica(replica::Input::Applied(applied)));
             self.queue.add(self.time + span, Happening::Input { at, run, local });
         }
     }

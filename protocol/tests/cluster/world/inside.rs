@@ -4,7 +4,7 @@ use super::*;
 
 impl World {
     /// Sends an input from one part of a host to the state machine that it is for.
-    pub fn hand_on(&mut self, at: usize, from: Part, local: Local) {
+    pub fn hand_on(&mut self, at: usize, from: Part, local: LocalInput) {
         let delay = self.slow_hop(at, from).unwrap_or_else(|| self.dice.between(1_000, 200_000));
         self.hop(at, from, delay, local);
     }
@@ -18,7 +18,7 @@ impl World {
         is_slow.then(|| self.dice.between(0, self.options.slow_hop_delay))
     }
 
-    pub(super) fn hop(&mut self, at: usize, from: Part, delay: u64, local: Local) {
+    pub(super) fn hop(&mut self, at: usize, from: Part, delay: u64, local: LocalInput) {
         let due = self.hosts[at].hop(self.time, from, target(&local), delay);
         let run = self.hosts[at].run;
         self.queue.add(due, Happening::Input { at, run, local });
@@ -69,7 +69,7 @@ impl World {
         self.judge(verdict);
         self.note_genesis(at);
         if let Some(seq) = seq {
-            self.hand_on(at, Part::Store, Local::Replica(replica::Input::Persisted { seq }));
+            self.hand_on(at, Part::Store, LocalInput::Replica(replica::Input::Persisted { seq }));
         }
         self.begin_sync(at);
         self.begin_image(at);
@@ -97,7 +97,7 @@ impl World {
         }
         let Some((_, work)) = disk.images.pop_front() else { return }; // The process has ended.
         if let Some(done) = disk.perform(work) {
-            self.hand_on(at, Part::Store, Local::Replica(replica::Input::ImageDone(done)));
+            self.hand_on(at, Part::Store, LocalInput::Replica(replica::Input::ImageDone(done)));
         }
         self.begin_image(at);
     }

@@ -1,7 +1,7 @@
 //! Offers that change: handlers that lend their slots, and programs that poll too late (D17, D21).
 
-use protocol::client::Work;
-use protocol::effects::Local;
+use protocol::client::CallWork;
+use protocol::effects::LocalInput;
 use protocol::master::ToWorker;
 use protocol::state::{Operation, Parent, TaskDefinition, TaskSpec};
 use protocol::version::Version;
@@ -52,21 +52,22 @@ impl World {
     }
 
     /// Makes every second task of a submission the child of a running attempt.
-    fn with_parents(&self, work: Work) -> Work {
-        let Work::Write(Operation::Submit(specs)) = work else { return work };
+    fn with_parents(&self, work: CallWork) -> CallWork {
+        let CallWork::Write(Operation::Submit(specs)) = work else { return work };
         let view = self.check.oracle.state.master_view(Epoch(0));
         let running = view.tasks.iter().rev().filter(|_| view.waiting.has_depths());
         let mut tasks: Vec<TaskDefinition> = specs.into_iter().map(TaskDefinition::from).collect();
         for (child, parent) in tasks.iter_mut().step_by(2).zip(running) {
             child.options.parent = parent.assigned.map(|grant| Parent { task: parent.id, fence: grant.fence });
         }
-        Work::Write(Operation::submit(tasks))
+        CallWork::Write(Operation::submit(tasks))
     }
 
     /// Lets a handler begin or cease to wait just before a `Welcome`, which thus answers an older offer.
-    pub(super) fn draw_lending(&mut self, at: usize, next: &Local) {
-        let Local::Worker(Input::Message { message, .. } | Input::Outside(_, OutsideInput::Message { message, .. })) =
-            next
+    pub(super) fn draw_lending(&mut self, at: usize, next: &LocalInput) {
+        let LocalInput::Worker(
+            Input::Message { message, .. } | Input::Outside(_, OutsideInput::Message { message, .. }),
+        ) = next
         else {
             return;
         };
@@ -89,7 +90,7 @@ impl World {
         outside.chain(self.hosts[at].holders.get_mut(&fence)).for_each(|holder| holder.has_lent = true);
         let lenders = &mut self.hosts[at].lenders;
         let loan = if lenders.remove(&fence).is_some() { Loan::None } else { *lenders.entry(fence).or_insert(loan) };
-        self.step(at, Local::Worker(Input::Lend { fence, loan }));
+        self.step(at, LocalInput::Worker(Input::Lend { fence, loan }));
     }
 
     /// Ends the wait of a handler that must stop.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Delivery, TaskSpec};
 use protocol::version::Version;
 use protocol::worker::{Address, HandoutInput, PREFETCH_WAIT};
@@ -25,7 +25,7 @@ impl Options {
 
 impl World {
     /// Draws a burst of short tasks for the programs. Slow ones or at-most-once ones may be among them.
-    pub(super) fn draw_short_tasks(&mut self, at: usize, is_full: bool) -> Option<(u64, Work, Duration)> {
+    pub(super) fn draw_short_tasks(&mut self, at: usize, is_full: bool) -> Option<(u64, CallWork, Duration)> {
         if !self.options.has_prefetch || is_full || self.check.oracle.version() < Version::V8 || !self.dice.happens(100)
         {
             return None;

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::effects::Local;
+use protocol::effects::LocalInput;
 use protocol::master::Grant;
 use protocol::profile::shortened;
 use protocol::state::{self, Answer, Offer, Outcome, Query};
 use protocol::version::Version;
 use protocol::worker::{
-    AbortCause, Address, Handout, HandoutInput, Input, Intake, Moved, News, OutsideInput, Registration, Run,
+    AbortCause, Address, ExternalWorkerEvent, Handout, HandoutInput, Input, Moved, OutsideInput, PollFacts, Run,
+    WorkerRegistration,
 };
 use protocol::{Fence, Incarnation, NodeId, TaskId};
 
@@ -41,7 +42,7 @@ pub struct Program {
     pub cut_until: u64,
     /// The time by which its poll for the next attempt is too late, if it is.
     pub late_by: Option<u64>,
-    intake: Intake,
+    intake: PollFacts,
     held: BTreeMap<Fence, Held>,
     last_fence: Fence,
 }
@@ -119,7 +120,7 @@ impl Program {
             has_arrived: false,
             cut_until,
             late_by: None,
-            intake: Intake::new(SLOTS, false),
+            intake: PollFacts::new(SLOTS, false),
             held,
             last_fence: Fence(0),
         }
@@ -172,11 +173,11 @@ impl World {
     }
 
     /// Handles news of an outside worker at a node.
-    pub(super) fn hear_news(&mut self, at: usize, address: Address, news: News) {
+    pub(super) fn hear_news(&mut self, at: usize, address: Address, news: ExternalWorkerEvent) {
         let program = self.programs.iter().position(|program| program.address == address && program.at == at);
         let reached = program.filter(|&program| self.programs[program].cut_until <= self.time);
         match news {
-            News::Start(run) => {
+            ExternalWorkerEvent::Start(run) => {
                 let fence = run.grant.fence;
                 let is_brought = run.grant.payload == BROUGHT;
                 let queued_at = (!is_brought && self.lacks_slot(at, address)).then_some(self.time);
@@ -189,8 +190,8 @@ impl World {
                     self.tell_worker(at, Input::Began { fence, ran: Duration::from_nanos(self.time - held.since) });
                 }
             }
-            News::Recall(through) => self.recall(at, address, through),
-            News::Renewed(sent) => {
+            ExternalWorkerEvent::Recall(through) => self.recall(at, address, through),
+            ExternalWorkerEvent::Renewed(sent) => {
                 if let Some(program) = reached.map(|program| &mut self.programs[program])
                     && (std::mem::take(&mut program.has_lapsed) || program.lease.is_none_or(|until| self.time < until))
                 {
@@ -198,13 +199,15 @@ impl World {
                     (program.patience, program.has_arrived) = (self.time + PATIENCE, true);
                 }
             }
-            News::Silent => {
+            ExternalWorkerEvent::Silent => {
                 let own = self.hosts[at].relayed.iter().filter(|(_, relayed)| relayed.address == address);
                 for fence in own.map(|(&fence, _)| fence).collect::<Vec<_>>() {
                     self.step_handout(at, fence, HandoutInput::Abandoned);
                 }
             }
-            News::Ended(_) => reached.into_iter().for_each(|program| self.programs[program].patience = 0),
+            ExternalWorkerEvent::Ended(_) => {
+                reached.into_iter().for_each(|program| self.programs[program].patience = 0)
+            }
         }
         program.into_iter().for_each(|program| self.exchange(program));
     }
@@ -289,7 +292,7 @@ impl World {
         let program = state::Program { ttl: TTL, can_move, ..state::Program::default() };
         let (resources, gpu_ids) = offered(self.options.has_resources, address.moves.0);
         let offer = state::WorkerOffer { resources, ..offer.into() };
-        let registration = Box::new(Registration { program, offer, gpu_ids, moved });
+        let registration = Box::new(WorkerRegistration { program, offer, gpu_ids, moved });
         self.tell_worker(at, Input::Outside(address, OutsideInput::Register(registration)));
     }
 
@@ -382,7 +385,7 @@ impl World {
     }
 
     pub(super) fn tell_worker(&mut self, at: usize, input: Input) {
-        self.hand_on(at, Part::Application, Local::Worker(input));
+        self.hand_on(at, Part::Application, LocalInput::Worker(input));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::Epoch;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::{Operation, Resources, TaskDefinition, TaskSpec};
 use protocol::version::Version;
 
@@ -24,7 +24,7 @@ impl Options {
 
 impl World {
     /// Draws some tasks of one size. Those that hang are stopped at their time limit.
-    pub(super) fn draw_sized_tasks(&mut self, at: usize, is_full: bool) -> Option<(u64, Work, Duration)> {
+    pub(super) fn draw_sized_tasks(&mut self, at: usize, is_full: bool) -> Option<(u64, CallWork, Duration)> {
         if !self.has_resources() || is_full || !self.dice.happens(300) {
             return None;
         }
@@ -62,7 +62,7 @@ impl World {
         self.options.has_resources && self.check.oracle.version() >= Version::V8
     }
 
-    fn sized_tasks(&mut self, at: usize, count: u64, kind: &str, asked: &Resources) -> (u64, Work, Duration) {
+    fn sized_tasks(&mut self, at: usize, count: u64, kind: &str, asked: &Resources) -> (u64, CallWork, Duration) {
         let timeout = Duration::from_secs((kind == KINDS[3]).into());
         let specs = |call| {
             (0..count).map(|n| TaskSpec { retries: 0, timeout, ..TaskSpec::new(kind, value(call, n)) }).collect()
@@ -70,7 +70,7 @@ impl World {
         let (call, _, timeout) = self.history.submission((at, self.time), specs);
         let mut tasks: Vec<TaskDefinition> = specs(call).into_iter().map(TaskDefinition::from).collect();
         tasks.iter_mut().for_each(|task| task.options.resources.clone_from(asked));
-        (call, Work::Write(Operation::submit(tasks)), timeout)
+        (call, CallWork::Write(Operation::submit(tasks)), timeout)
     }
 }
 

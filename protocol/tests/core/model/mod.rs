@@ -27,7 +27,7 @@ mod state;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Instant;
 
-use protocol::consensus::Target;
+use protocol::consensus::TargetConfig;
 use protocol::consensus::mutants::{Bug, set};
 use protocol::{NodeId, Profile};
 use stateright::{Checker, HasDiscoveries, Model, Property};
@@ -51,7 +51,7 @@ pub struct Bounds {
     transfers: u8,
     snapshots: u8,
     /// Changes of the configuration, in this order.
-    targets: Vec<Target>,
+    targets: Vec<TargetConfig>,
     /// If true, the first node is already the leader at the start.
     is_led: bool,
     /// If true, a sync may end at any time, otherwise at once.
@@ -172,9 +172,9 @@ fn asked() -> Option<usize> {
     Some(number.parse().expect("TENURE_STATES is a number"))
 }
 
-fn conf(voters: &[u64], learners: &[u64]) -> Target {
+fn conf(voters: &[u64], learners: &[u64]) -> TargetConfig {
     let nodes = |list: &[u64]| list.iter().map(|node| NodeId(*node)).collect();
-    Target { voters: nodes(voters), learners: nodes(learners) }
+    TargetConfig { voters: nodes(voters), learners: nodes(learners) }
 }
 
 /// Returns a world of three nodes whose clock rates differ as much as allowed. The clock of the first leader is the

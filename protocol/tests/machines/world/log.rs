@@ -10,7 +10,7 @@ impl World {
                     || self.log.epoch != epoch
                     || (self.has_faults() && self.dice.one_in(50))
                 {
-                    self.hand_over(name, Local::Master(master::Input::Dropped { epoch }));
+                    self.hand_over(name, LocalInput::Master(master::Input::Dropped { epoch }));
                     return;
                 }
                 self.log.batch.extend(commands.into_iter().map(|command| (command, None)));
@@ -38,7 +38,7 @@ impl World {
             self.log.state.apply(time, &Command::Renew { sessions }, &mut Vec::new());
             leases.push((renewal, lease));
         }
-        self.hand_over(name, Local::Master(master::Input::Renewed { epoch, leases }));
+        self.hand_over(name, LocalInput::Master(master::Input::Renewed { epoch, leases }));
     }
 
     pub(super) fn request(&mut self, name: NodeId, request: Request) {
@@ -90,7 +90,7 @@ impl World {
             priority: task.priority,
         });
         let (epoch, tasks) = (self.log.epoch, incoming.collect());
-        self.hand_over(name, Local::Master(master::Input::Submitting { epoch, tasks }));
+        self.hand_over(name, LocalInput::Master(master::Input::Submitting { epoch, tasks }));
     }
 
     pub(super) fn respond(&mut self, name: NodeId, origin: Origin, result: Result<Answer, Denied>) {
@@ -135,7 +135,7 @@ impl World {
         let waiting = self.log.state.waiting_tasks();
         self.hand_over(
             leader,
-            Local::Master(master::Input::Applied { epoch, time, waiting: Box::new(waiting), changes }),
+            LocalInput::Master(master::Input::Applied { epoch, time, waiting: Box::new(waiting), changes }),
         );
     }
 
@@ -190,7 +190,7 @@ impl World {
         let mut changes = Vec::new();
         self.log.state.begin_epoch(self.log_time(), &mut changes);
         let view = self.log.state.master_view(self.log.epoch);
-        self.hand_over(leader, Local::Master(master::Input::Begin(Box::new(view))));
+        self.hand_over(leader, LocalInput::Master(master::Input::Begin(Box::new(view))));
     }
 
     pub(super) fn depose(&mut self) {
@@ -214,7 +214,7 @@ impl World {
         // The old master may learn later that it was replaced.
         let epoch = self.log.epoch;
         let incarnation = self.nodes[&leader].incarnation;
-        let local = Local::Master(master::Input::End { epoch });
+        let local = LocalInput::Master(master::Input::End { epoch });
         let span = Duration::from_millis(self.dice.below(600));
         self.at(span, Happening::Local { node: leader, incarnation, local });
     }

@@ -21,25 +21,25 @@ impl World {
         let (record, work) = match self.dice.below(6) {
             0 | 1 => {
                 let specs: Vec<TaskSpec> = (0..=self.dice.below(4)).map(|_| self.spec()).collect();
-                (Call::Submit(specs.clone()), Work::Write(Operation::Submit(specs)))
+                (Call::Submit(specs.clone()), CallWork::Write(Operation::Submit(specs)))
             }
             2 | 3 => {
                 let key = format!("key{call}");
                 let put = Operation::Put(Put::new(key.clone(), "v"));
-                (Call::Put(key), Work::Write(put))
+                (Call::Put(key), CallWork::Write(put))
             }
             4 => {
                 let task = TaskId(1 + self.dice.below(call));
-                (Call::Other, Work::Write(Operation::Cancel { task, reason: "chance".into() }))
+                (Call::Other, CallWork::Write(Operation::Cancel { task, reason: "chance".into() }))
             }
             _ => {
                 let task = TaskId(1 + self.dice.below(call));
-                (Call::Other, Work::Read(Query::Await(task), Consistency::Linearizable))
+                (Call::Other, CallWork::Read(Query::Await(task), Consistency::Linearizable))
             }
         };
         self.calls.insert((name, call), record);
         let timeout = Duration::from_millis(if self.dice.one_in(4) { self.dice.below(500) } else { 20_000 });
-        self.step(name, Local::Client(client::Input::Call { call, work, timeout }));
+        self.step(name, LocalInput::Client(client::Input::Call { call, work, timeout }));
     }
 
     pub(super) fn spec(&mut self) -> TaskSpec {

@@ -42,7 +42,7 @@ fn a_job_waits_only_for_jobs_of_its_team() {
     for (other, is_allowed) in [("a/first", true), ("b/first", false)] {
         let new = state::with_fields!(NewJob { after: [other.to_owned()].into(), ..NewJob::new() });
         let operation = on("a/job", JobAction::Open(Box::new(new)));
-        assert_eq!(judge(&team("a/"), Request::Write(&operation)).is_ok(), is_allowed, "{other}");
+        assert_eq!(judge(&team("a/"), AccessRequest::Write(&operation)).is_ok(), is_allowed, "{other}");
     }
 }
 
@@ -56,7 +56,7 @@ fn a_job_submits_only_what_its_client_may_submit() {
         (submitter, "job", EXEC, false),
     ] {
         for operation in submitting(kind).map(|action| on(job, action)) {
-            assert_eq!(judge(&access, Request::Write(&operation)).is_ok(), is_allowed, "{operation:?}");
+            assert_eq!(judge(&access, AccessRequest::Write(&operation)).is_ok(), is_allowed, "{operation:?}");
         }
     }
 }
@@ -110,7 +110,7 @@ fn a_step_submits_and_writes_only_what_its_client_may() {
     for (name, expected) in [("a/x", Some(vec![Unnamed::Task(task)])), ("b/x", None)] {
         for action in step_actions(name) {
             let operation = Operation::Step { task, name: "any".into(), action };
-            assert_eq!(judge(&team("a/"), Request::Write(&operation)).ok(), expected, "{operation:?}");
+            assert_eq!(judge(&team("a/"), AccessRequest::Write(&operation)).ok(), expected, "{operation:?}");
         }
     }
 }
@@ -123,10 +123,10 @@ fn a_team_signals_and_reads_the_steps_of_its_own_tasks_only() {
         [StepAction::Signal("yes".into()), StepAction::Skip, StepAction::Send { id: "1".into(), value: "yes".into() }]
     {
         let operation = Operation::Step { task, name: "any".into(), action };
-        assert_eq!(judge(&team("a/"), Request::Write(&operation)), looked_up);
+        assert_eq!(judge(&team("a/"), AccessRequest::Write(&operation)), looked_up);
     }
-    assert_eq!(judge(&team("a/"), Request::Write(&Operation::Remedy { task, remedy: Remedy::Retry })), looked_up);
-    assert_eq!(judge(&team("a/"), Request::Read(&Query::Steps(StepQuery::new(task)))), looked_up);
+    assert_eq!(judge(&team("a/"), AccessRequest::Write(&Operation::Remedy { task, remedy: Remedy::Retry })), looked_up);
+    assert_eq!(judge(&team("a/"), AccessRequest::Read(&Query::Steps(StepQuery::new(task)))), looked_up);
 }
 
 #[test]

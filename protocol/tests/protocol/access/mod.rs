@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::access::*;
-use protocol::client::{RequestBody, Work};
+use protocol::client::{CallWork, RequestBody};
 use protocol::forms::samples;
 use protocol::state::{
     About, AccessList, Caller, Claim, Condition, CounterOperation, Delete, Expect, KeyOperation, Life, List, Mode,
@@ -236,8 +236,8 @@ fn every_request_needs_the_role_in_the_table() {
 #[test]
 fn a_node_is_asked_by_observers_and_creates_a_cluster_only_for_admins() {
     for role in ClientRole::ALL {
-        assert!(judge(&access(role, "photos/"), Request::Node(NodeRequest::Status)).is_ok());
-        assert_eq!(judge(&access(role, ""), Request::Node(NodeRequest::Found)).is_ok(), role == Admin);
+        assert!(judge(&access(role, "photos/"), AccessRequest::Node(NodeRequest::Status)).is_ok());
+        assert_eq!(judge(&access(role, ""), AccessRequest::Node(NodeRequest::Found)).is_ok(), role == Admin);
     }
 }
 
@@ -246,11 +246,11 @@ fn the_library_and_the_links_are_judged_alike() {
     let opening = OpenSession { ttl: Duration::from_secs(1), about: About::default() };
     let (to, epoch, consistency) = (None, protocol::types::Epoch(1), protocol::client::Consistency::Stale);
     for (work, needed) in [
-        (Work::Write(Operation::Close), Submitter),
-        (Work::Read(Query::Nodes, consistency), Observer),
-        (Work::HandOver { to, epoch }, Operator),
-        (Work::Keep(opening), Submitter),
-        (Work::Renew(SessionId(1)), Submitter),
+        (CallWork::Write(Operation::Close), Submitter),
+        (CallWork::Read(Query::Nodes, consistency), Observer),
+        (CallWork::HandOver { to, epoch }, Operator),
+        (CallWork::Keep(opening), Submitter),
+        (CallWork::Renew(SessionId(1)), Submitter),
     ] {
         for role in ClientRole::ALL {
             assert_eq!(judge(&access(role, ""), (&work).into()).is_ok(), role >= needed, "{work:?} as {role}");
@@ -261,7 +261,7 @@ fn the_library_and_the_links_are_judged_alike() {
 #[test]
 fn commands_need_an_operator_also_within_a_batch() {
     let batch = Operation::Submit(vec![TaskSpec::new("resize", ""), TaskSpec::new(EXEC, "")]);
-    let judged = |role| judge(&access(role, ""), Request::Write(&batch));
+    let judged = |role| judge(&access(role, ""), AccessRequest::Write(&batch));
     assert_eq!(judged(Submitter), Err(Forbidden::Role { needed: Operator, found: Submitter }));
     assert_eq!(judged(Operator), Ok(Vec::new()));
 }
@@ -269,8 +269,8 @@ fn commands_need_an_operator_also_within_a_batch() {
 #[test]
 fn a_prefix_holds_for_every_name_of_a_request() {
     let access = access(Admin, "photos/");
-    let writes = |operation: Operation| judge(&access, Request::Write(&operation)).is_ok();
-    let reads = |query: Query| judge(&access, Request::Read(&query)).is_ok();
+    let writes = |operation: Operation| judge(&access, AccessRequest::Write(&operation)).is_ok();
+    let reads = |query: Query| judge(&access, AccessRequest::Read(&query)).is_ok();
     let right = |name: &str| RightId::new(RightKind::Lock, name);
     let task = |kind: &str, key: &str| TaskSpec { once_key: Some(key.into()), ..TaskSpec::new(kind, "") };
     for (name, is_covered) in [("photos/a", true), ("photos/", true), ("photos", false), ("videos/photos/", false)] {
@@ -321,7 +321,7 @@ fn a_prefix_also_holds_for_limits() {
         let limits = TaskLimits { names, one_per: one_per.map(str::to_owned) };
         let plans = [(0, TaskPlan { limits, ..TaskPlan::default() })].into();
         let operation = Operation::SubmitPlanned { tasks: vec![TaskSpec::new("photos/a", "")], plans };
-        judge(&access(Submitter, "photos/"), Request::Write(&operation)).is_ok()
+        judge(&access(Submitter, "photos/"), AccessRequest::Write(&operation)).is_ok()
     };
     assert!(judged(&["photos/gpu"], Some("photos/7")));
     assert!(!judged(&["photos/gpu", "ceph"], None));
@@ -331,7 +331,7 @@ fn a_prefix_also_holds_for_limits() {
 #[test]
 fn a_prefix_also_holds_for_the_sessions_to_which_a_client_attaches_something() {
     let access = access(Submitter, "photos/");
-    let judged = |operation: Operation| judge(&access, Request::Write(&operation));
+    let judged = |operation: Operation| judge(&access, AccessRequest::Write(&operation));
     let task = |key: String| TaskSpec { once_key: Some(key), ..TaskSpec::new("photos/a", "") };
     let key = |number: u32| format!("while-s42-{number:032x}");
     let (session, put) = (SessionId(42), Put { owner: Some(SessionId(42)), ..Put::new("photos/a", "v") });
@@ -356,7 +356,7 @@ fn a_prefix_holds_for_every_step_in_the_tree_and_for_the_owner_of_a_new_key() {
     let judged = |step: TreeStep| {
         let inside = TreeStep::Check { key: "photos/a".into(), version: None };
         let operation = tree_batch(Caller::ANYONE, vec![vec![inside.clone()], vec![inside, step]]);
-        judge(&access(Submitter, "photos/"), Request::Write(&operation))
+        judge(&access(Submitter, "photos/"), AccessRequest::Write(&operation))
     };
     let create = |key: &str, life| TreeStep::Create {
         key: key.into(),
@@ -375,7 +375,7 @@ fn a_prefix_holds_for_every_step_in_the_tree_and_for_the_owner_of_a_new_key() {
         ];
         assert_eq!(steps.map(|step| judged(step).is_ok()), [is_covered; 5], "{key}");
         let read = Query::Path(ReadPath { key: key.into(), caller: Caller::ANYONE, after: String::new() });
-        assert_eq!(judge(&access(Observer, "photos/"), Request::Read(&read)).is_ok(), is_covered, "{key}");
+        assert_eq!(judge(&access(Observer, "photos/"), AccessRequest::Read(&read)).is_ok(), is_covered, "{key}");
     }
     assert_eq!(judged(create("photos/a", Life::Session(SessionId(42)))), Ok(vec![Unnamed::Session(SessionId(42))]));
 }
@@ -389,9 +389,9 @@ fn only_an_admin_without_a_prefix_claims_an_identity_in_the_tree() {
         let write = tree_batch(caller, vec![vec![TreeStep::Delete { key: "photos/a".into(), version: None }]]);
         for (role, prefix) in ClientRole::ALL.into_iter().flat_map(|role| [(role, ""), (role, "photos/")]) {
             let (access, passes) = (access(role, prefix), is_anyone || (role == Admin && prefix.is_empty()));
-            assert_eq!(judge(&access, Request::Read(&read)).is_ok(), passes, "{read:?} as {access:?}");
+            assert_eq!(judge(&access, AccessRequest::Read(&read)).is_ok(), passes, "{read:?} as {access:?}");
             let may_write = passes && role >= Submitter;
-            assert_eq!(judge(&access, Request::Write(&write)).is_ok(), may_write, "{write:?} as {access:?}");
+            assert_eq!(judge(&access, AccessRequest::Write(&write)).is_ok(), may_write, "{write:?} as {access:?}");
         }
     }
 }
@@ -402,7 +402,7 @@ fn tree_batch(caller: Caller, transactions: Vec<Vec<TreeStep>>) -> Operation {
 
 #[test]
 fn a_refusal_names_the_role_or_the_prefix() {
-    let why = |access: Access, query: Query| judge(&access, Request::Read(&query)).unwrap_err().to_string();
+    let why = |access: Access, query: Query| judge(&access, AccessRequest::Read(&query)).unwrap_err().to_string();
     let role = why(access(Observer, ""), Query::Tokens { with: None });
     assert_eq!(role, "this needs the role admin, and the token has the role observer");
     let name = why(access(Admin, "photos/"), Query::Get("a\n".into()));

@@ -44,7 +44,7 @@ pub(super) fn state_after(operations: impl IntoIterator<Item = Operation>) -> St
 
 /// Returns the answer for a client, and the number of queries that it took.
 pub(super) fn read(state: &State, access: &Access, query: Query) -> (Answer, usize) {
-    let (mut reading, _) = Reading::begin(access, query).unwrap();
+    let (mut reading, _) = CheckedRead::begin(access, query).unwrap();
     (1..=20).find_map(|count| Some((reading.take(state.query(reading.query()))?, count))).expect("it ends")
 }
 
@@ -63,7 +63,7 @@ fn a_prefix_does_not_reach_the_keys_of_tenure_by_chance() {
     let keys = ["tenure.checkpoints/t1", "tenure.progress/t1", "tenure/output/t1", "test"];
     let state = state_after(keys.map(|key| Operation::Put(Put::new(key, "v"))));
     for key in &keys[..3] {
-        assert!(judge(&team("t"), Request::Read(&Query::Get((*key).into()))).is_err(), "{key}");
+        assert!(judge(&team("t"), AccessRequest::Read(&Query::Get((*key).into()))).is_err(), "{key}");
         assert!(judge_effects(&team("t"), &[TaskEffect::Delete((*key).into())]).is_err(), "{key}");
     }
     let first_key = |prefix| {
@@ -86,7 +86,8 @@ fn the_once_keys_of_others_are_neither_shown_nor_taken() {
     });
     assert_eq!(shown, [keys[0], keys[1], "(hidden)", "(hidden)"]);
 
-    let submit = |key| judge(&team("schedule/"), Request::Write(&Operation::Submit(vec![task("schedule/job", key)])));
+    let submit =
+        |key| judge(&team("schedule/"), AccessRequest::Write(&Operation::Submit(vec![task("schedule/job", key)])));
     assert!(submit("schedule/order").is_ok() && submit(keys[3]).is_err());
 }
 
@@ -100,10 +101,10 @@ fn a_once_key_finds_only_a_task_of_the_team() {
         other => panic!("{other:?}"),
     };
     assert_eq!(["a/order", "schedule/a/nightly/7", "a/foreign", "a/ord"].map(find), [Some(1), Some(2), None, None]);
-    assert!(Reading::begin(&team("schedule/"), Query::TaskWithKey("schedule/a/nightly/7".into())).is_err());
+    assert!(CheckedRead::begin(&team("schedule/"), Query::TaskWithKey("schedule/a/nightly/7".into())).is_err());
 
     let own = team("a/");
-    let (mut reading, _) = Reading::begin(&own, Query::NewestWithKey("a/foreign".into())).unwrap();
+    let (mut reading, _) = CheckedRead::begin(&own, Query::NewestWithKey("a/foreign".into())).unwrap();
     let expired = Answer::Found { tasks: Vec::new(), tenants: [].into(), next: Some(TaskId(4)) };
     assert!(matches!(reading.take(expired), Some(Answer::Found { next: None, .. })));
 }
@@ -139,13 +140,14 @@ fn a_schedule_is_started_only_by_a_client_that_may_submit_its_task() {
 fn a_team_cannot_pass_a_task_off_as_a_run_of_a_schedule() {
     let mut task = TaskDefinition::from(TaskSpec::new("a/x", ""));
     task.options.schedule = Some("a/nightly".into());
-    assert!(judge(&team("a/"), Request::Write(&Operation::submit(vec![task]))).is_err());
+    assert!(judge(&team("a/"), AccessRequest::Write(&Operation::submit(vec![task]))).is_err());
 }
 
 #[test]
 fn no_prefix_allows_commands_by_chance() {
     let command = Operation::Submit(vec![TaskSpec::new(EXEC, "")]);
-    let allowed = ["", "e", "exe", EXEC, "a/"].map(|prefix| judge(&team(prefix), Request::Write(&command)).is_ok());
+    let allowed =
+        ["", "e", "exe", EXEC, "a/"].map(|prefix| judge(&team(prefix), AccessRequest::Write(&command)).is_ok());
     assert_eq!(allowed, [true, false, false, true, false]);
 }
 
@@ -203,7 +205,7 @@ fn conditions_reveal_neither_other_names_nor_inputs() {
     assert!(matches!(&own, Answer::Found { tasks, next: None, .. } if tasks[0].kind == "a/x"), "{own:?}");
     for (job, schedule) in [(Some("b/frames".to_owned()), None), (None, Some("b/nightly".to_owned()))] {
         assert!(
-            Reading::begin(
+            CheckedRead::begin(
                 &team("a/"),
                 query(state::with_fields!(TaskSearch { job, schedule, ..TaskSearch::default() }))
             )
@@ -213,7 +215,7 @@ fn conditions_reveal_neither_other_names_nor_inputs() {
     for (role, is_allowed) in [(ClientRole::Observer, false), (ClientRole::Submitter, true)] {
         let search = state::with_fields!(HistorySearch { command: Some("in".into()), ..HistorySearch::new(1) });
         let access = Access { role, prefix: String::new() };
-        assert_eq!(Reading::begin(&access, Query::TaskHistory(Box::new(search))).is_ok(), is_allowed);
+        assert_eq!(CheckedRead::begin(&access, Query::TaskHistory(Box::new(search))).is_ok(), is_allowed);
     }
 }
 
@@ -246,7 +248,8 @@ fn a_wait_for_the_nodes_outlasts_the_changes_of_other_kinds() {
         vec![WorkerView { node, incarnation, session, offer: offer.into(), ttl: HOUR, assigned: 0 }]
     };
     let access = team("a/");
-    let (mut reading, _) = Reading::begin(&access, Query::AwaitNodes { known: WorkerView::sum(&nodes(&[])) }).unwrap();
+    let (mut reading, _) =
+        CheckedRead::begin(&access, Query::AwaitNodes { known: WorkerView::sum(&nodes(&[])) }).unwrap();
     assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x"]))), None);
     assert_eq!(*reading.query(), Query::AwaitNodes { known: WorkerView::sum(&nodes(&["b/x"])) });
     assert_eq!(reading.take(Answer::Nodes(nodes(&["b/x", "a/x"]))), Some(Answer::Nodes(nodes(&["a/x"]))));
@@ -274,7 +277,8 @@ fn the_task_history_shows_own_kinds_and_no_inputs_to_observers() {
         })
     };
     let seen_by = |access: Access| {
-        let (mut reading, _) = Reading::begin(&access, Query::TaskHistory(Box::new(HistorySearch::new(9)))).unwrap();
+        let (mut reading, _) =
+            CheckedRead::begin(&access, Query::TaskHistory(Box::new(HistorySearch::new(9)))).unwrap();
         assert!(matches!(reading.query(), Query::TaskHistory(search) if search.prefix == access.prefix));
         let page = HistoryPage::new(vec![task("a/job"), task("b/job")], Vec::new(), None);
         HistoryPage::try_from(reading.take(Answer::TaskHistory(Box::new(page))).unwrap()).unwrap().tasks

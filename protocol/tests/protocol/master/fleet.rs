@@ -2,7 +2,7 @@
 
 use protocol::master::inspection::node_ttl;
 use protocol::state::bounds::{MAX_NODES, MAX_TTL};
-use protocol::state::{NodeSession, NodeView, Query, Restore, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
+use protocol::state::{ImageRestorer, NodeSession, NodeView, Query, TaskLimits, TaskPlan, WorkerOffer, WorkerView};
 use protocol::version::{Build, Version};
 use protocol::wire;
 
@@ -27,7 +27,7 @@ fn all_nodes_with_twenty_kinds_are_listed_and_outlast_a_snapshot_and_a_slow_fail
         assert_eq!(bench.state.query(&Query::Offering(kind.into())), Answer::Nodes(views[..1].to_vec()));
     }
 
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     for chunk in bench.state.image() {
         restore.take(&chunk).unwrap();
     }

@@ -22,7 +22,7 @@ mod steps;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::effects::{Effects, Local, Outgoing};
+use protocol::effects::{Effects, LocalInput, Outgoing};
 use protocol::master::inspection::UNDER_WAY_MAX;
 use protocol::master::*;
 use protocol::master::{Lease, WorkerRenewal};
@@ -150,13 +150,13 @@ impl Bench {
         std::mem::take(&mut self.effects.local)
             .into_iter()
             .flat_map(|local| match local {
-                Local::Replica(
+                LocalInput::Replica(
                     replica::Input::Propose { epoch, commands } | replica::Input::Placed { epoch, commands },
                 ) => {
                     assert_eq!(epoch, self.epoch);
                     commands
                 }
-                Local::Replica(replica::Input::Renew { renewals, .. }) => {
+                LocalInput::Replica(replica::Input::Renew { renewals, .. }) => {
                     self.renewals.extend(&renewals);
                     vec![Command::Renew { sessions: renewals.iter().map(|renewal| renewal.session).collect() }]
                 }

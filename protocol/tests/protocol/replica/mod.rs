@@ -13,15 +13,15 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::Durable;
-use protocol::effects::{Effects, Local};
+use protocol::effects::{Effects, LocalInput};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::profile::Profile;
 use protocol::replica::inspection::{self, HOLD, WATCH_TIMEOUT};
 use protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica};
 use protocol::state::{
-    Answer, Claim, ClaimState, Command, Join, KeyOperation, MasterCommand, Mode, NewJoinToken, Operation, Outcome,
-    PauseOperation, Put, Query, Refused, ReleaseCause, Restore, RightId, RightKind, RightOperation, TaskSpec,
-    TaskState, TokenHash, Transaction, Watch, WorkerKey, WorkerView,
+    Answer, Claim, ClaimState, Command, ImageRestorer, Join, KeyOperation, MasterCommand, Mode, NewJoinToken,
+    Operation, Outcome, PauseOperation, Put, Query, Refused, ReleaseCause, RightId, RightKind, RightOperation,
+    TaskSpec, TaskState, TokenHash, Transaction, Watch, WorkerKey, WorkerView,
 };
 use protocol::types::{Attempt, ClusterId, Incarnation, Nanos, NodeId, Revision, Seq, SessionId, TaskId};
 use protocol::version::Version;
@@ -73,11 +73,11 @@ impl Alone {
             self.replica.step(self.now, input, &mut effects);
             inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
             inputs.extend(effects.local.iter().filter_map(|local| match local {
-                Local::Master(master::Input::Explain { context, .. }) => {
+                LocalInput::Master(master::Input::Explain { context, .. }) => {
                     Some(Input::Explained { context: *context, waits: Some(vec![of_master()]) })
                 }
                 // No worker has room.
-                Local::Master(master::Input::Submitting { epoch, .. }) => {
+                LocalInput::Master(master::Input::Submitting { epoch, .. }) => {
                     Some(Input::Placed { epoch: *epoch, commands: Vec::new() })
                 }
                 _ => None,
@@ -128,7 +128,9 @@ fn a_task_is_granted_in_the_entry_that_records_it() {
     let mut effects = Effects::new();
     alone.replica.step(alone.now, Input::Request { from: NodeId(9), request }, &mut effects);
     assert!(effects.persist.is_empty(), "the entry waits for the master's word");
-    let [Local::Master(master::Input::Submitting { tasks, .. })] = &effects.local[..] else { panic!("{effects:?}") };
+    let [LocalInput::Master(master::Input::Submitting { tasks, .. })] = &effects.local[..] else {
+        panic!("{effects:?}")
+    };
     let grant = MasterCommand::AssignSubmitted { ticket: tasks[0].ticket, session };
 
     let before = alone.replica.consensus().last().index;
@@ -286,7 +288,7 @@ fn what_stands_behind_a_decision_without_room_does_not_overtake_it() {
     commands.push(Command::Master(release));
     let mut effects = Effects::new();
     alone.replica.step(alone.now, Input::Propose { epoch, commands }, &mut effects);
-    assert!(effects.local.contains(&Local::Master(master::Input::Dropped { epoch })), "the master decides again");
+    assert!(effects.local.contains(&LocalInput::Master(master::Input::Dropped { epoch })), "the master decides again");
     alone.replica.step(alone.now, Input::Tick, &mut Effects::new());
     for batch in effects.persist {
         alone.step(Input::Persisted { seq: batch.seq });
@@ -329,7 +331,7 @@ fn a_client_reads_the_state_of_one_moment_in_chunks() {
     let before = alone.replica.state().clone();
     alone.write(session, 4, Operation::Put(Put::new("a", "after")));
 
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     for place in 0.. {
         let query = Query::FrozenChunk { of: frozen.id, place };
         match alone.ask(5 + u64::from(place), RequestBody::Read { query, consistency: Consistency::Stale }) {

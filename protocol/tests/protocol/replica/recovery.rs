@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Origin, Request, RequestBody, Response};
 use protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist, SnapMeta};
-use protocol::effects::{Effects, Local};
-use protocol::image::{CHUNK_BYTES, Work};
+use protocol::effects::{Effects, LocalInput};
+use protocol::image::{CHUNK_BYTES, ImageWork};
 use protocol::message::Body;
 use protocol::profile::Profile;
-use protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Remembered, Replica, Successor, Unrecoverable};
+use protocol::replica::{
+    Compaction, Config, Input, REPLACE_AFTER, RecoveredIdentity, Remembered, Replica, Unrecoverable,
+};
 use protocol::state::{
     Add, Answer, Claim, ClaimState, Command, Connect, Connection, CounterOperation, Delivery, LEAP, MasterCommand,
     Mode, Offer, Operation, Put, Query, Refused, RightId, RightKind, RightOperation, TaskSpec, TaskState, TokenHash,
@@ -22,7 +24,7 @@ use protocol::wire;
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const OLD: NodeId = NodeId(1);
-const NEW: Successor = Successor { cluster: ClusterId(9), node: NodeId(9) };
+const NEW: RecoveredIdentity = RecoveredIdentity { cluster: ClusterId(9), node: NodeId(9) };
 
 /// The disk of a node, and the client and the worker that fill its log.
 struct Survivor {
@@ -128,7 +130,7 @@ impl Recovered {
             self.replica.step(self.now, input, &mut effects);
             inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
             inputs.extend(effects.local.into_iter().filter_map(|local| match local {
-                Local::Replica(input) => Some(input),
+                LocalInput::Replica(input) => Some(input),
                 _ => None,
             }));
             responses.extend(effects.send.into_iter().filter_map(|outgoing| match outgoing.body {
@@ -249,7 +251,7 @@ fn a_snapshot_and_what_follows_it_are_the_same_as_the_whole_log() {
     let whole = survivor.remembered();
     let conf = ConfState { voters: half.voters.clone(), ..ConfState::default() };
     let meta = SnapMeta { last: half.last, time: half.state.time(), conf };
-    survivor.durable.perform(Work::Save { meta, state: Box::new(half.state) });
+    survivor.durable.perform(ImageWork::Save { meta, state: Box::new(half.state) });
     for base in [survivor.durable.base, half.last] {
         survivor.durable.apply(&Persist { compact_to: Some(base), ..Persist::default() });
         let mut found = survivor.remembered();
@@ -269,7 +271,7 @@ fn a_recovered_node_can_be_recovered_again() {
     let used = Durable { hard_state: HardState { epoch: again.epoch.next(), vote: Some(NEW.node) }, ..first };
     assert!(!Remembered::of(&used).unwrap().is_unused(), "it has elected itself");
     assert!(!used.is_new_successor());
-    let other = Successor { cluster: ClusterId(10), node: NodeId(10) };
+    let other = RecoveredIdentity { cluster: ClusterId(10), node: NodeId(10) };
     let second = Remembered::of(&again.succeeded_by(other, NOW_MS + 1)).unwrap();
     assert!(second.state.revision() > again.state.revision());
     assert!(second.last > again.last, "{}", second.last);

@@ -89,7 +89,7 @@ fn a_worker_is_promised_only_the_time_to_live_that_an_earlier_entry_leaves() {
     let renewal = WorkerRenewal { worker, session, sent: node.alone.now };
     let leases = vec![(renewal, Some(master::Lease { ttl, deadline: node.time() + ttl }))];
     let effects = node.step(Input::Renew { epoch, renewals: vec![renewal] });
-    assert_eq!(effects.local, [Local::Master(master::Input::Renewed { epoch, leases })]);
+    assert_eq!(effects.local, [LocalInput::Master(master::Input::Renewed { epoch, leases })]);
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! Tests of clusters that are restored from a backup.
 
 use protocol::durable::{ConfState, GENESIS, SnapMeta};
-use protocol::replica::{Remembered, SavedState, Successor, is_clock_unfit};
+use protocol::replica::{RecoveredIdentity, Remembered, SavedState, is_clock_unfit};
 use protocol::state::{Add, Answer, Command, CounterOperation, LEAP, Operation, State};
 use protocol::types::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId, Seq};
 
@@ -26,7 +26,7 @@ fn filled() -> State {
 
 /// Restores a backup, and returns what the new node knows.
 fn restored(saved: &SavedState, number: u64, unix_ms: u64) -> Remembered {
-    let new = Successor { cluster: ClusterId(number.into()), node: NodeId(number) };
+    let new = RecoveredIdentity { cluster: ClusterId(number.into()), node: NodeId(number) };
     Remembered::of(&saved.succeeded_by(new, unix_ms)).unwrap()
 }
 
@@ -56,7 +56,7 @@ fn numbers_grow_across_every_sequence_of_restorations_and_recoveries() {
             let new = if choice % 2 == 0 {
                 restored(&saved(begun + 1, old.state.clone()), number, now)
             } else {
-                let new = Successor { cluster: ClusterId(number.into()), node: NodeId(number) };
+                let new = RecoveredIdentity { cluster: ClusterId(number.into()), node: NodeId(number) };
                 Remembered::of(&old.succeeded_by(new, now)).unwrap()
             };
             // The latest cluster was very busy for its second.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use protocol::client::{Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::{Ballot, Durable, Genesis, Persist};
-use protocol::effects::{Effects, Event, Local, Outgoing};
-use protocol::image::Work;
+use protocol::effects::{Effects, Event, LocalInput, Outgoing};
+use protocol::image::ImageWork;
 use protocol::message::Body;
 use protocol::profile::Profile;
 use protocol::replica::inspection::needed_version;
@@ -192,16 +192,16 @@ impl Fleet {
                 inputs.push_back(Input::Persisted { seq: batch.seq });
             }
             for work in effects.images {
-                if let Work::Version(version) = work {
+                if let ImageWork::Version(version) = work {
                     self.stored.insert(node, version);
                 }
                 inputs.extend(disk.perform(work).map(Input::ImageDone));
             }
             inputs.extend(effects.local.into_iter().filter_map(|local| match local {
-                Local::Replica(input) => Some(input),
-                Local::Master(master::Input::Surrender { epoch }) => Some(Input::Surrendered { epoch }),
+                LocalInput::Replica(input) => Some(input),
+                LocalInput::Master(master::Input::Surrender { epoch }) => Some(Input::Surrendered { epoch }),
                 // No worker has room.
-                Local::Master(master::Input::Submitting { epoch, .. }) => {
+                LocalInput::Master(master::Input::Submitting { epoch, .. }) => {
                     Some(Input::Placed { epoch, commands: Vec::new() })
                 }
                 _ => None,

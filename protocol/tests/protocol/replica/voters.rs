@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::Durable;
-use protocol::effects::{Effects, Event, Local, Outgoing, Part};
+use protocol::effects::{Effects, Event, LocalInput, Outgoing, Part};
 use protocol::message::Body;
 use protocol::profile::Profile;
 use protocol::replica::{Compaction, Config, Input, Replica, inspection};
@@ -185,8 +185,10 @@ impl Town {
             }
             for local in effects.local {
                 match local {
-                    Local::Replica(input) => inputs.push_back(input),
-                    Local::Master(master::Input::Surrender { epoch }) => inputs.push_back(Input::Surrendered { epoch }),
+                    LocalInput::Replica(input) => inputs.push_back(input),
+                    LocalInput::Master(master::Input::Surrender { epoch }) => {
+                        inputs.push_back(Input::Surrendered { epoch })
+                    }
                     _ => {}
                 }
             }

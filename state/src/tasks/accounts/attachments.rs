@@ -16,7 +16,7 @@ use crate::version::Version;
 
 /// The size of the attachments of one task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(in crate::tasks) struct Attachments {
+pub(in crate::tasks) struct AttachmentSize {
     kind: Arc<str>,
     pub(super) bytes: u64,
 }
@@ -29,7 +29,7 @@ impl Tasks {
         }
         let bytes = self.workflows.attached_bytes(id) + self.reports.attached_bytes(id) + self.undo.attached_bytes(id);
         match (bytes > 0).then(|| self.records.charged_kind(id)).flatten() {
-            Some(kind) => _ = self.attachments.insert(&id, Attachments { kind, bytes }),
+            Some(kind) => _ = self.attachments.insert(&id, AttachmentSize { kind, bytes }),
             None => self.forget_attachments(id),
         }
     }
@@ -53,7 +53,7 @@ impl Tasks {
     /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore_attachments(&mut self, id: TaskId, bytes: u64) -> bool {
         let kind = self.kind_of(id).filter(|_| self.version >= Version::V10 && u32::try_from(bytes).is_ok());
-        kind.is_some_and(|kind| self.attachments.insert(&id, Attachments { kind: kind.into(), bytes }).is_none())
+        kind.is_some_and(|kind| self.attachments.insert(&id, AttachmentSize { kind: kind.into(), bytes }).is_none())
     }
 
     fn counts_attachments(&self) -> bool {
@@ -61,7 +61,7 @@ impl Tasks {
     }
 }
 
-impl Row for Attachments {
+impl Row for AttachmentSize {
     type Key = TaskId;
 
     const TAG: Tag = Tag::Attachments;

@@ -1,6 +1,6 @@
 //! The check of tests that no sum or index has drifted from the records.
 
-use crate::image::Entry;
+use crate::image::ImageEntry;
 use crate::prefix_quotas::Charged as _;
 use crate::tasks::{Records, Tasks};
 
@@ -19,7 +19,7 @@ impl Tasks {
             assert!(fresh.enter(stored.record().rehashed().sealed(0)), "two tasks have one key");
         }
         for entry in (Self { records: Records::default(), ..self.clone() }).into_entries() {
-            let Entry::Item(item) = entry else { unreachable!("the records are left out") };
+            let ImageEntry::Item(item) = entry else { unreachable!("the records are left out") };
             assert!(fresh.restore_row(item.clone()), "{item:?} could not be restored");
         }
         assert_eq!(&fresh, self, "an index, count or hash of the tasks drifted");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::bounds::MAX_KEY;
-use crate::image::{Entry, Item};
+use crate::image::{ImageEntry, Item};
 use crate::tasks::{Record, StoredTask, Tasks, Totals};
 use crate::{PackedOptions, TaskDefinition};
 
@@ -16,7 +16,7 @@ impl Tasks {
     }
 
     /// Returns all tasks as records of a snapshot image, then their plans and undo records, and then the limits.
-    pub(crate) fn into_entries(self) -> impl Iterator<Item = Entry> {
+    pub(crate) fn into_entries(self) -> impl Iterator<Item = ImageEntry> {
         let tasks = self.records.into_stored().flat_map(StoredTask::into_entries);
         let plans = self.stopping.into_items().chain(self.workflows.into_items());
         let plans = plans.chain(self.jobs.into_items()).chain(self.plans.into_items());
@@ -31,7 +31,7 @@ impl Tasks {
             .chain(self.pins.into_items())
             .chain(self.attachments.into_rows().map(|(task, row)| Item::Attachments(task, row.bytes)))
             .chain(self.archive.into_items());
-        tasks.chain(plans.chain(self.permits.into_items()).map(Entry::Item))
+        tasks.chain(plans.chain(self.permits.into_items()).map(ImageEntry::Item))
     }
 
     /// Takes over the numbers that cannot be computed from the records, from a snapshot image.
@@ -86,18 +86,18 @@ impl Tasks {
 
 impl StoredTask {
     /// Returns the records of a snapshot image for this task: its input if that is large, and then the task.
-    pub(in crate::tasks) fn into_entries(self) -> impl Iterator<Item = Entry> {
+    pub(in crate::tasks) fn into_entries(self) -> impl Iterator<Item = ImageEntry> {
         let (payload, task) = match self {
-            Self::Packed(task) => (None, Entry::PackedTask(task)),
+            Self::Packed(task) => (None, ImageEntry::PackedTask(task)),
             Self::Whole(record) => {
                 let (payload, record) = record.parts();
                 let item = match record.options.clone() {
                     options if options.is_empty() => Item::Task(record),
                     options => Item::TaskWith(record, options),
                 };
-                (payload, Entry::Item(item))
+                (payload, ImageEntry::Item(item))
             }
         };
-        payload.map(|payload| Entry::Item(Item::Payload(payload))).into_iter().chain([task])
+        payload.map(|payload| ImageEntry::Item(Item::Payload(payload))).into_iter().chain([task])
     }
 }

@@ -16,7 +16,7 @@ use crate::{TaskSearch, TaskStage, key_hash};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bundle {
     pub(super) number: u64,
-    pub(super) phase: Phase,
+    pub(super) phase: BundlePhase,
     pub(super) term: Term,
     /// True until the `keep` times of all its tasks have passed. No limit removes the bundle before that.
     pub(super) is_guaranteed: bool,
@@ -36,7 +36,7 @@ pub struct Bundle {
 
 /// The way of a bundle to the disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Phase {
+pub(super) enum BundlePhase {
     /// It takes further tasks.
     Open { since: ClusterTime },
     /// The nodes write it.
@@ -81,7 +81,7 @@ impl Bundle {
     pub(super) fn open(number: u64, first: &Entrant, now: ClusterTime) -> Self {
         Self {
             number,
-            phase: Phase::Open { since: now },
+            phase: BundlePhase::Open { since: now },
             term: first.term,
             is_guaranteed: false,
             last_end: first.ended,
@@ -103,21 +103,21 @@ impl Bundle {
     /// Returns the name of its file, unless it is still open.
     #[must_use]
     pub fn file(&self) -> Option<FileName> {
-        let (Phase::Sealed { digest, .. } | Phase::Stored { digest, .. }) = self.phase else { return None };
+        let (BundlePhase::Sealed { digest, .. } | BundlePhase::Stored { digest, .. }) = self.phase else { return None };
         Some(FileName { bundle: self.number, digest, tasks: self.tasks })
     }
 
     /// Returns its position in the order in which bundles were sealed, counted from one, unless it is still open.
     #[must_use]
     pub fn serial(&self) -> Option<u64> {
-        let (Phase::Sealed { serial, .. } | Phase::Stored { serial, .. }) = self.phase else { return None };
+        let (BundlePhase::Sealed { serial, .. } | BundlePhase::Stored { serial, .. }) = self.phase else { return None };
         Some(serial)
     }
 
     /// Returns true if its tasks have left the state, and exist only in files.
     #[must_use]
     pub fn is_stored(&self) -> bool {
-        matches!(self.phase, Phase::Stored { .. })
+        matches!(self.phase, BundlePhase::Stored { .. })
     }
 
     /// Returns true if one of its tasks is within its `keep` time, or is needed by a task that depends on it.

@@ -11,9 +11,9 @@ use std::time::Duration;
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
-use super::bundle::{Bundle, Entrant, Frames, Phase};
-use super::eviction::Sweep;
-use super::index::{Index, Place, Run};
+use super::bundle::{Bundle, BundlePhase, Entrant, Frames};
+use super::eviction::EvictionSweep;
+use super::index::{ArchiveIndex, Place, Run};
 use super::{ArchiveMode, ArchiveSettings, ArchiveStats, FileName, Frame};
 use crate::bounds::Quota;
 use crate::digest::{Sum, Tag, fingerprint};
@@ -30,7 +30,7 @@ pub struct Catalog {
     head_digest: u64,
     pub(super) bundles: Table<Bundle>,
     pub(super) frames: Table<Frames>,
-    pub(super) index: Index,
+    pub(super) index: ArchiveIndex,
     /// The open bundles, by the time at which they were opened.
     open: OrdSet<(ClusterTime, u64)>,
     /// The sealed bundles, by their serial numbers.
@@ -59,7 +59,7 @@ pub(crate) struct Head {
     pub(super) sealed: u64,
     stored: u64,
     pub(super) trimmed_until: Option<ClusterTime>,
-    pub(super) sweep: Sweep,
+    pub(super) sweep: EvictionSweep,
 }
 
 impl Catalog {
@@ -143,7 +143,7 @@ impl Catalog {
 
     /// Returns the time for which the first sealed bundle has waited for the disks, if that is too long.
     pub(super) fn stalled_for(&self, now: ClusterTime) -> Option<Duration> {
-        let Phase::Sealed { since, .. } = self.bundles[&self.sealed.get_min()?.1].phase else { return None };
+        let BundlePhase::Sealed { since, .. } = self.bundles[&self.sealed.get_min()?.1].phase else { return None };
         Some(now.since(since)).filter(|waited| *waited > STALL)
     }
 
@@ -258,7 +258,7 @@ impl Catalog {
     }
 
     /// Changes the runs of one bundle of the catalog.
-    pub(super) fn edit_runs(&mut self, number: u64, change: impl FnOnce(&mut Index)) {
+    pub(super) fn edit_runs(&mut self, number: u64, change: impl FnOnce(&mut ArchiveIndex)) {
         let before = self.index.bytes_of(number);
         change(&mut self.index);
         if let Some(bundle) = self.bundles.get(&number).filter(|bundle| bundle.is_guaranteed) {
@@ -285,7 +285,7 @@ impl Catalog {
     pub(super) fn seal(&mut self, number: u64, now: ClusterTime) {
         self.edit_head(|head| head.sealed += 1);
         let (serial, digest) = (self.head.sealed, self.frames.get(&number).map_or(0, |frames| frames.digest));
-        self.edit(number, |bundle| bundle.phase = Phase::Sealed { serial, digest, since: now });
+        self.edit(number, |bundle| bundle.phase = BundlePhase::Sealed { serial, digest, since: now });
     }
 
     /// Lets the frames of the bundles up to this serial number leave memory.
@@ -293,7 +293,7 @@ impl Catalog {
         self.edit_head(|head| head.stored = head.stored.max(through.min(head.sealed)));
         while let Some(&(serial, number)) = self.sealed.get_min().filter(|(serial, _)| *serial <= through) {
             let digest = self.bundles[&number].file().expect("it is sealed").digest;
-            self.edit(number, |bundle| bundle.phase = Phase::Stored { serial, digest });
+            self.edit(number, |bundle| bundle.phase = BundlePhase::Stored { serial, digest });
             self.frames.remove(&number);
         }
     }
@@ -340,12 +340,12 @@ impl Catalog {
         let number = bundle.number;
         self.bytes += bundle.bytes;
         match bundle.phase {
-            Phase::Open { since } => drop(self.open.insert((since, number))),
-            Phase::Sealed { serial, .. } => {
+            BundlePhase::Open { since } => drop(self.open.insert((since, number))),
+            BundlePhase::Sealed { serial, .. } => {
                 self.sealed.insert((serial, number));
                 self.sealed_bytes += bundle.bytes;
             }
-            Phase::Stored { .. } => {}
+            BundlePhase::Stored { .. } => {}
         }
         if bundle.is_guaranteed {
             self.guaranteed.insert((bundle.term.keep_until, number));
@@ -362,12 +362,12 @@ impl Catalog {
         let bundle = self.bundles.remove(&number).expect("the caller has found it");
         self.bytes -= bundle.bytes;
         match bundle.phase {
-            Phase::Open { since } => drop(self.open.remove(&(since, number))),
-            Phase::Sealed { serial, .. } => {
+            BundlePhase::Open { since } => drop(self.open.remove(&(since, number))),
+            BundlePhase::Sealed { serial, .. } => {
                 self.sealed.remove(&(serial, number));
                 self.sealed_bytes -= bundle.bytes;
             }
-            Phase::Stored { .. } => {}
+            BundlePhase::Stored { .. } => {}
         }
         if bundle.is_guaranteed {
             self.guaranteed.remove(&(bundle.term.keep_until, number));

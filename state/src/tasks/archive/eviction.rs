@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::bundle::{Entrant, Term};
 use super::{ArchiveItem, ArchiveMode, Frame};
 use crate::bounds::{MAX_EXPIRED_AT_ONCE, MIN_KEEP, Quota};
-use crate::image::{Entry, Item, encode};
+use crate::image::{ImageEntry, Item, encode};
 use crate::prefix_quotas::PrefixBytes;
 use crate::tasks::features::reports::Notes;
 use crate::tasks::{Record, Removal, Tasks};
@@ -38,7 +38,7 @@ pub(crate) struct Pressure {
 
 /// The progress of the sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Sweep {
+pub(super) enum EvictionSweep {
     /// The next one begins as soon as it is needed.
     #[default]
     Idle,
@@ -49,7 +49,7 @@ pub(super) enum Sweep {
 }
 
 /// The memory that finished tasks take, and that they may take, in bytes.
-struct Usage {
+struct MemoryUsage {
     finished: u64,
     share: u64,
     /// The least that a sweep frees. Without it, each further task would cause an `Expire`.
@@ -63,12 +63,12 @@ impl Tasks {
         if !catalog.is_on() || catalog.is_backed_up(pressure.quota) {
             return None;
         }
-        let Usage { finished, share, margin } = self.usage(pressure);
+        let MemoryUsage { finished, share, margin } = self.usage(pressure);
         match catalog.head.sweep {
-            Sweep::After(..) => Some(ClusterTime(0)),
+            EvictionSweep::After(..) => Some(ClusterTime(0)),
             _ if finished <= share => None,
-            Sweep::Resting { bytes, until } if finished <= bytes.saturating_add(margin) => Some(until),
-            Sweep::Idle | Sweep::Resting { .. } => Some(ClusterTime(0)),
+            EvictionSweep::Resting { bytes, until } if finished <= bytes.saturating_add(margin) => Some(until),
+            EvictionSweep::Idle | EvictionSweep::Resting { .. } => Some(ClusterTime(0)),
         }
     }
 
@@ -76,8 +76,8 @@ impl Tasks {
     pub(crate) fn sweep(&mut self, pressure: Pressure) {
         let sweep = match self.archive.catalog.head.sweep {
             _ if self.next_sweep(pressure).is_some_and(|due| due <= pressure.now) => self.sweep_portion(pressure),
-            Sweep::Resting { bytes, until } => {
-                Sweep::Resting { bytes: bytes.min(self.usage(pressure).finished), until }
+            EvictionSweep::Resting { bytes, until } => {
+                EvictionSweep::Resting { bytes: bytes.min(self.usage(pressure).finished), until }
             }
             sweep => sweep,
         };
@@ -87,13 +87,13 @@ impl Tasks {
         self.archive.catalog.admit(std::mem::take(&mut self.archive.leaving), room, teams, pressure.now);
     }
 
-    fn sweep_portion(&mut self, pressure: Pressure) -> Sweep {
-        let Usage { finished, share, margin } = self.usage(pressure);
+    fn sweep_portion(&mut self, pressure: Pressure) -> EvictionSweep {
+        let MemoryUsage { finished, share, margin } = self.usage(pressure);
         let excess = (finished + margin).saturating_sub(share);
         // A record that expires soon is not worth a file.
         let soon = (pressure.now + MIN_KEEP, TaskId(u64::MAX));
         let mut last = match self.archive.catalog.head.sweep {
-            Sweep::After(end, task) => soon.max((end, task)),
+            EvictionSweep::After(end, task) => soon.max((end, task)),
             _ => soon,
         };
         let later = self.queues.expiring().range((Bound::Excluded(last), Bound::Unbounded));
@@ -101,10 +101,10 @@ impl Tasks {
         let mut freed = 0;
         for &(end, task) in &portion {
             if freed >= excess {
-                return Sweep::Idle;
+                return EvictionSweep::Idle;
             }
             if freed >= PORTION_BYTES {
-                return Sweep::After(last.0, last.1);
+                return EvictionSweep::After(last.0, last.1);
             }
             if self.may_archive(task) {
                 freed += self.archive_record(task, pressure);
@@ -112,9 +112,9 @@ impl Tasks {
             last = (end, task);
         }
         if portion.len() == MAX_EXPIRED_AT_ONCE {
-            return Sweep::After(last.0, last.1);
+            return EvictionSweep::After(last.0, last.1);
         }
-        Sweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + REST }
+        EvictionSweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + REST }
     }
 
     /// Moves a record to the archive before its `keep` time ends. Returns the memory that this frees, in bytes.
@@ -124,17 +124,17 @@ impl Tasks {
         bytes
     }
 
-    fn usage(&self, pressure: Pressure) -> Usage {
+    fn usage(&self, pressure: Pressure) -> MemoryUsage {
         let Pressure { quota, others, .. } = pressure;
         let all = self.bytes();
         let finished = all.saturating_sub(self.backlog() + self.archive.bytes());
         if self.archive.catalog.settings().mode == ArchiveMode::Eager {
-            return Usage { finished, share: 0, margin: 0 };
+            return MemoryUsage { finished, share: 0, margin: 0 };
         }
         // Up to half of the quota, nothing is refused.
         let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all - finished + others));
         // In a cluster that is nearly full, finished tasks could never reach the usual margin.
-        Usage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
+        MemoryUsage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
     }
 
     fn room_for_finished(&self, Pressure { quota, others, .. }: Pressure) -> u64 {
@@ -197,7 +197,7 @@ impl Tasks {
         }
         let is_needless = is_acknowledged && self.is_half_full(pressure);
         self.keep_archived_key(&record, term.keep_until, is_needless, pressure.now);
-        let entries = stored.into_entries().chain(rows.into_iter().map(Entry::Item));
+        let entries = stored.into_entries().chain(rows.into_iter().map(ImageEntry::Item));
         self.archive.leaving.push(Entrant {
             task,
             stage,

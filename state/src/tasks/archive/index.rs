@@ -21,7 +21,7 @@ use crate::types::TaskId;
 
 /// The places of all archived tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Index {
+pub(super) struct ArchiveIndex {
     blocks: OrdMap<u64, Arc<Vec<Run>>>,
     runs: u64,
     /// The number of runs of each bundle.
@@ -71,7 +71,7 @@ impl Run {
     }
 }
 
-impl Index {
+impl ArchiveIndex {
     pub(super) fn get(&self, task: TaskId) -> Option<Place> {
         let runs = self.blocks.get(&block_of(task))?;
         runs.get(runs.partition_point(|run| run.last < task)).filter(|run| run.first <= task).map(|run| run.place)
@@ -196,7 +196,7 @@ mod tests {
     #[test]
     fn the_index_is_a_map_whose_form_depends_only_on_its_content() {
         for seed in 0..20 {
-            let (mut dice, mut index, mut model) = (Dice(seed), Index::default(), BTreeMap::new());
+            let (mut dice, mut index, mut model) = (Dice(seed), ArchiveIndex::default(), BTreeMap::new());
             for _ in 0..400 {
                 let task = TaskId(BLOCK_IDS - 20 + dice.below(40));
                 assert_eq!(index.get(task), model.get(&task).copied());
@@ -211,7 +211,7 @@ mod tests {
             }
             let ids = TaskId(BLOCK_IDS - 7)..=TaskId(BLOCK_IDS + 9);
             assert!(index.runs(ids.clone()).flat_map(Run::ids).eq(model.range(ids).map(|(task, _)| *task)));
-            let mut again = Index::default();
+            let mut again = ArchiveIndex::default();
             index.clone().into_runs().for_each(|run| again.insert(run));
             assert_eq!((again, index.count(TaskStage::Done)), (index.clone(), model.len() as u64), "seed {seed}");
         }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::index::Run;
-use super::reading::Reader;
+use super::reading::ArchiveReader;
 use super::{Catalog, Unavailable};
 use crate::bounds::page_len;
 use crate::tasks::Record;
@@ -14,7 +14,7 @@ use crate::types::TaskId;
 use crate::{Answer, Query, TaskRange, TaskSearch, TaskStage};
 
 /// A query for a page of tasks.
-pub(super) struct Listing {
+pub(super) struct ArchiveListing {
     search: TaskSearch,
     range: TaskRange,
     limit: u32,
@@ -22,7 +22,7 @@ pub(super) struct Listing {
     is_plain: bool,
 }
 
-impl Listing {
+impl ArchiveListing {
     pub(super) fn of(query: &Query) -> Option<Self> {
         let (search, range, limit, is_plain) = match *query {
             Query::Tasks { after, limit } => (TaskSearch::default(), TaskRange::After(after), limit, true),
@@ -53,7 +53,7 @@ impl Listing {
             && catalog.index.runs(ids(self.range, end)).next().is_some()
     }
 
-    pub(super) fn answer(mut self, reader: &mut Reader<'_>) -> Result<Answer, Unavailable> {
+    pub(super) fn answer(mut self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         loop {
             match (self.page(reader)?, self.is_plain) {
                 (Answer::Found { tasks, next: Some(last), .. }, true) if tasks.is_empty() => {
@@ -66,7 +66,7 @@ impl Listing {
         }
     }
 
-    fn page(&self, reader: &mut Reader<'_>) -> Result<Answer, Unavailable> {
+    fn page(&self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         let Self { search, range, limit, .. } = self;
         let Some(parent) = search.parent else {
             let catalog = reader.state.catalog().clone();
@@ -88,7 +88,7 @@ impl Listing {
     /// more.
     fn load(
         &self,
-        reader: &mut Reader<'_>,
+        reader: &mut ArchiveReader<'_>,
         mut tasks: impl DoubleEndedIterator<Item = TaskId>,
     ) -> Result<Option<TaskId>, Unavailable> {
         let (mut last, mut found) = (None, 0);

@@ -40,7 +40,7 @@ pub(crate) use self::image::ArchiveItem;
 use std::collections::BTreeSet;
 
 use self::keys::ArchivedKeys;
-pub use self::reading::{ArchiveRead, Files, Unavailable};
+pub use self::reading::{ArchiveRead, BundleFiles, Unavailable};
 pub use self::types::{ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, FileName, FilePart, Frame};
 use crate::prefix_quotas::{Charged, PrefixBytes};
 use crate::table::Table;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use super::listing::Listing;
+use super::listing::ArchiveListing;
 use super::{ArchiveItem, Catalog, FileName};
 use crate::bounds::MAX_PAGE;
 use crate::image::Item;
@@ -24,7 +24,7 @@ use crate::version::Version;
 use crate::{Answer, PackedOptions, Query, Refusal, RefusalCode, State, TaskPart, wire};
 
 /// The files of the archive.
-pub trait Files {
+pub trait BundleFiles {
     /// Returns the frames of a task in their order, or `None` if the task is lost. There are none if it was removed.
     ///
     /// # Errors
@@ -45,9 +45,9 @@ pub struct ArchiveRead {
 }
 
 /// A copy of the tasks into which archived ones are loaded.
-pub(super) struct Reader<'a> {
+pub(super) struct ArchiveReader<'a> {
     pub(super) state: State,
-    files: &'a mut dyn Files,
+    files: &'a mut dyn BundleFiles,
     /// The frames of the bundles that are not stored yet, as far as they were needed.
     unstored: BTreeMap<u64, BTreeMap<TaskId, Vec<Bytes>>>,
     /// The children of the loaded tasks.
@@ -67,7 +67,7 @@ impl State {
         if self.catalog().index.is_empty() {
             return None;
         }
-        let is_needed = match (query, Listing::of(query)) {
+        let is_needed = match (query, ArchiveListing::of(query)) {
             (Query::ArchiveFile { .. }, _) => true,
             (_, Some(listing)) => listing.needs_archive(self.catalog(), from_memory),
             _ => self.tasks.named_by(query).any(|task| self.tasks.is_archived(task)),
@@ -103,10 +103,11 @@ impl ArchiveRead {
     /// # Errors
     ///
     /// [`Unavailable`] names a file that is needed. The read can be repeated when that is there.
-    pub fn answer(&self, files: &mut dyn Files) -> Result<Answer, Unavailable> {
+    pub fn answer(&self, files: &mut dyn BundleFiles) -> Result<Answer, Unavailable> {
         let (unstored, children, past_keep, lost, bytes) = Default::default();
-        let mut reader = Reader { state: State::clone(&self.state), files, unstored, children, past_keep, lost, bytes };
-        if let Some(listing) = Listing::of(&self.query) {
+        let mut reader =
+            ArchiveReader { state: State::clone(&self.state), files, unstored, children, past_keep, lost, bytes };
+        if let Some(listing) = ArchiveListing::of(&self.query) {
             return listing.answer(&mut reader);
         }
         let mut loaded = 0;
@@ -136,7 +137,7 @@ impl ArchiveRead {
     }
 }
 
-impl Reader<'_> {
+impl ArchiveReader<'_> {
     /// Puts a task back among the records, if it is archived, visible and wanted. Returns true if it has done so.
     pub(super) fn load(&mut self, task: TaskId, is_wanted: impl Fn(&Record) -> bool) -> Result<bool, Unavailable> {
         if self.state.tasks.records.contains_key(&task) {

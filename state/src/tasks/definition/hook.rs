@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::owners::Owner;
+use super::owners::OptionOwner;
 use crate::answer::require;
 use crate::bounds::{MAX_KIND, check_size};
 use crate::numbered::{Numbered as _, numbered};
@@ -72,7 +72,7 @@ impl Hook {
         check_size(self.size(), Self::MAX_SIZE)?;
         let is_plain = spec.once_key.is_none()
             && *plan == TaskPlan { limits: plan.limits.clone(), ..TaskPlan::default() }
-            && *options == Options { trace: options.trace.clone(), ..options.clone().up_to(Owner::Template) };
+            && *options == Options { trace: options.trace.clone(), ..options.clone().up_to(OptionOwner::Template) };
         require(is_plain, RefusalCode::PLANNED_HOOK, 0)
     }
 }

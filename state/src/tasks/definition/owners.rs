@@ -4,7 +4,7 @@ use super::Options;
 
 /// The party to which an option belongs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Owner {
+pub(crate) enum OptionOwner {
     /// The template, which is the same whenever the task runs. A hook can have the option.
     Template,
     /// The work. Each task that repeats it has the option.
@@ -22,19 +22,19 @@ macro_rules! owners {
     ($($owner:ident: $($option:ident),+;)+) => {
         impl Options {
             /// Returns the options of this owner, and of those that come before it.
-            pub(crate) fn up_to(self, last: Owner) -> Self {
+            pub(crate) fn up_to(self, last: OptionOwner) -> Self {
                 let unset = Self::new();
                 Self {
-                    $($($option: if Owner::$owner <= last { self.$option } else { unset.$option },)+)+
+                    $($($option: if OptionOwner::$owner <= last { self.$option } else { unset.$option },)+)+
                     unknown: self.unknown,
                 }
             }
 
             /// Returns true if an option of this owner is set.
-            pub(crate) fn has_any_of(&self, owner: Owner) -> bool {
+            pub(crate) fn has_any_of(&self, owner: OptionOwner) -> bool {
                 let unset = Self::new();
                 match owner {
-                    $(Owner::$owner => $(self.$option != unset.$option)||+,)+
+                    $(OptionOwner::$owner => $(self.$option != unset.$option)||+,)+
                 }
             }
         }

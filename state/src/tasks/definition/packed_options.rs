@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::{MAX_KIND, MAX_TRACE_STATE, check_size};
 use crate::compat::{attached_to, replayed_task, schedule_of};
 use crate::numbered::Numbered as _;
-use crate::tasks::definition::owners::Owner;
+use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::definition::policy::PolicyChoices;
 use crate::types::{SessionId, TaskId};
 use crate::version::Version;
@@ -22,10 +22,10 @@ use crate::{
 
 /// [`Options`] as a list of those that are set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct PackedOptions(Vec<Entry>);
+pub struct PackedOptions(Vec<OptionEntry>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-enum Entry {
+enum OptionEntry {
     Tenant(String),
     Trace(String),
     AttachedTo(SessionId),
@@ -38,12 +38,12 @@ enum Entry {
 impl From<Options> for PackedOptions {
     fn from(mut options: Options) -> Self {
         let entries = [
-            options.tenant.take().map(Entry::Tenant),
-            options.trace.take().map(Entry::Trace),
-            options.attached_to.take().map(Entry::AttachedTo),
-            options.replay_of.take().map(Entry::ReplayOf),
-            options.trace_state.take().map(Entry::TraceState),
-            (!options.is_empty()).then(|| Entry::Numbered(Box::new(options))),
+            options.tenant.take().map(OptionEntry::Tenant),
+            options.trace.take().map(OptionEntry::Trace),
+            options.attached_to.take().map(OptionEntry::AttachedTo),
+            options.replay_of.take().map(OptionEntry::ReplayOf),
+            options.trace_state.take().map(OptionEntry::TraceState),
+            (!options.is_empty()).then(|| OptionEntry::Numbered(Box::new(options))),
         ];
         Self(entries.into_iter().flatten().collect())
     }
@@ -56,12 +56,12 @@ impl PackedOptions {
         let mut options = self.numbered().cloned().unwrap_or_default();
         for entry in &self.0 {
             match entry {
-                Entry::Tenant(tenant) => options.tenant = Some(tenant.clone()),
-                Entry::Trace(trace) => options.trace = Some(trace.clone()),
-                Entry::AttachedTo(session) => options.attached_to = Some(*session),
-                Entry::ReplayOf(dead) => options.replay_of = Some(*dead),
-                Entry::TraceState(state) => options.trace_state = Some(state.clone()),
-                Entry::Numbered(_) => {}
+                OptionEntry::Tenant(tenant) => options.tenant = Some(tenant.clone()),
+                OptionEntry::Trace(trace) => options.trace = Some(trace.clone()),
+                OptionEntry::AttachedTo(session) => options.attached_to = Some(*session),
+                OptionEntry::ReplayOf(dead) => options.replay_of = Some(*dead),
+                OptionEntry::TraceState(state) => options.trace_state = Some(state.clone()),
+                OptionEntry::Numbered(_) => {}
             }
         }
         options
@@ -79,7 +79,7 @@ impl PackedOptions {
     /// Returns [`Options::attached_to`] of a recorded task without unpacking the list.
     pub(crate) fn session_for(&self, once_key: Option<&str>) -> Option<SessionId> {
         let named =
-            self.0.iter().find_map(|it| if let Entry::AttachedTo(session) = it { Some(*session) } else { None });
+            self.0.iter().find_map(|it| if let OptionEntry::AttachedTo(session) = it { Some(*session) } else { None });
         named.or_else(|| attached_to(once_key?)).filter(|_| self.numbered().is_none_or(|options| !options.is_detached))
     }
 
@@ -95,7 +95,7 @@ impl PackedOptions {
 
     /// Returns the tenant without unpacking the list.
     pub fn tenant(&self) -> Option<&str> {
-        self.0.iter().find_map(|entry| if let Entry::Tenant(tenant) = entry { Some(&**tenant) } else { None })
+        self.0.iter().find_map(|entry| if let OptionEntry::Tenant(tenant) = entry { Some(&**tenant) } else { None })
     }
 
     /// Returns [`Options::submitter`] without unpacking the list.
@@ -171,7 +171,7 @@ impl PackedOptions {
 
     /// Returns [`Options::replay_of`] without unpacking the list.
     pub(crate) fn replay_of(&self) -> Option<TaskId> {
-        self.0.iter().find_map(|entry| if let Entry::ReplayOf(dead) = entry { Some(*dead) } else { None })
+        self.0.iter().find_map(|entry| if let OptionEntry::ReplayOf(dead) = entry { Some(*dead) } else { None })
     }
 
     /// Returns the tasks of which this one is a child, a hook, the undo task of a step, or a replay.
@@ -192,7 +192,7 @@ impl PackedOptions {
 
     /// Returns true if it has an option that only the state sets.
     pub(crate) fn has_facts_of_state(&self) -> bool {
-        self.numbered().is_some_and(|options| options.has_any_of(Owner::State))
+        self.numbered().is_some_and(|options| options.has_any_of(OptionOwner::State))
     }
 
     /// Returns [`Options::survive_outage`] without unpacking the list.
@@ -229,20 +229,22 @@ impl PackedOptions {
 
     /// Returns an upper bound of the encoded size, in bytes.
     pub(crate) fn size(&self) -> usize {
-        let content = |entry: &Entry| match entry {
-            Entry::Tenant(text) | Entry::Trace(text) | Entry::TraceState(text) => text.len(),
-            Entry::AttachedTo(_) | Entry::ReplayOf(_) => 0,
-            Entry::Numbered(options) => options.fields_size(),
+        let content = |entry: &OptionEntry| match entry {
+            OptionEntry::Tenant(text) | OptionEntry::Trace(text) | OptionEntry::TraceState(text) => text.len(),
+            OptionEntry::AttachedTo(_) | OptionEntry::ReplayOf(_) => 0,
+            OptionEntry::Numbered(options) => options.fields_size(),
         };
         self.0.iter().map(|entry| ENTRY_BYTES + content(entry)).sum()
     }
 
     /// Returns the first cluster version that has all entries.
     pub(crate) fn since(&self) -> Version {
-        let since = |entry: &Entry| match entry {
-            Entry::Tenant(_) | Entry::Trace(_) | Entry::AttachedTo(_) | Entry::ReplayOf(_) => Version::V4,
-            Entry::TraceState(_) => Version::V5,
-            Entry::Numbered(options) => options.fields_since().max(Version::V8),
+        let since = |entry: &OptionEntry| match entry {
+            OptionEntry::Tenant(_) | OptionEntry::Trace(_) | OptionEntry::AttachedTo(_) | OptionEntry::ReplayOf(_) => {
+                Version::V4
+            }
+            OptionEntry::TraceState(_) => Version::V5,
+            OptionEntry::Numbered(options) => options.fields_since().max(Version::V8),
         };
         self.0.iter().map(since).max().unwrap_or_default()
     }
@@ -251,10 +253,10 @@ impl PackedOptions {
     pub(crate) fn check(&self) -> Result<(), Refused> {
         for entry in &self.0 {
             match entry {
-                Entry::Tenant(text) | Entry::Trace(text) => check_size(text.len(), MAX_KIND)?,
-                Entry::TraceState(text) => check_size(text.len(), MAX_TRACE_STATE)?,
-                Entry::AttachedTo(_) | Entry::ReplayOf(_) => {}
-                Entry::Numbered(options) => options.check()?,
+                OptionEntry::Tenant(text) | OptionEntry::Trace(text) => check_size(text.len(), MAX_KIND)?,
+                OptionEntry::TraceState(text) => check_size(text.len(), MAX_TRACE_STATE)?,
+                OptionEntry::AttachedTo(_) | OptionEntry::ReplayOf(_) => {}
+                OptionEntry::Numbered(options) => options.check()?,
             }
         }
         let is_misplaced = self.numbered().is_some_and(|rest| Self::from(rest.clone()).numbered() != Some(rest));
@@ -275,7 +277,7 @@ impl PackedOptions {
     }
 
     fn numbered(&self) -> Option<&Options> {
-        self.0.iter().find_map(|entry| if let Entry::Numbered(options) = entry { Some(&**options) } else { None })
+        self.0.iter().find_map(|entry| if let OptionEntry::Numbered(options) = entry { Some(&**options) } else { None })
     }
 }
 

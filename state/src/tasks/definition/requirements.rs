@@ -38,7 +38,7 @@ pub struct Requirements {
 }
 
 /// The first part of the requirements: the kind and the first label, if there is one.
-pub type Beginning<'a> = (&'a str, Option<(&'a str, &'a str)>);
+pub type RequirementsPrefix<'a> = (&'a str, Option<(&'a str, &'a str)>);
 
 impl Requirements {
     /// The number of queues up to which all of them are visited, whatever their tasks need.
@@ -165,7 +165,7 @@ impl Requirements {
     }
 
     /// Returns the beginnings of all requirements that workers with these offers can meet.
-    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<Beginning<'a>> {
+    pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<RequirementsPrefix<'a>> {
         let mut beginnings = BTreeSet::new();
         for offer in offers {
             let firsts: Vec<_> = Self::offered_labels(offer).map(Some).chain([None]).collect();
@@ -178,14 +178,14 @@ impl Requirements {
 
     /// Returns the least requirements with this beginning.
     #[must_use]
-    pub fn first_with((kind, label): Beginning<'_>) -> Self {
+    pub fn first_with((kind, label): RequirementsPrefix<'_>) -> Self {
         let labels = label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         Self { kind: kind.to_owned(), labels, ..Self::default() }
     }
 
     /// Returns true if these requirements have this beginning.
     #[must_use]
-    pub fn begins_with(&self, (kind, label): Beginning<'_>) -> bool {
+    pub fn begins_with(&self, (kind, label): RequirementsPrefix<'_>) -> bool {
         let first = self.labels.first_key_value().map(label_group);
         self.kind == kind && first == label
     }
@@ -197,7 +197,7 @@ impl Requirements {
     /// returned. They begin with this tenant, and continue with the first one after the last. Several entries can have
     /// equal requirements.
     pub fn visit<'a, T, I: Iterator<Item = (&'a Self, T)>>(
-        beginning: Beginning<'_>,
+        beginning: RequirementsPrefix<'_>,
         tenant: &str,
         list: impl Fn(Self) -> I,
     ) -> Vec<T> {
@@ -222,7 +222,7 @@ impl Requirements {
     /// Takes the entries with this beginning, until very many requirements are alike. Returns one of them.
     fn take_short_runs<'a, T>(
         list: impl Iterator<Item = (&'a Self, T)>,
-        beginning: Beginning<'_>,
+        beginning: RequirementsPrefix<'_>,
         taken: &mut Vec<T>,
     ) -> Option<&'a Self> {
         let (mut last, mut start) = (None, 0);

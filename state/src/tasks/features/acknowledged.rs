@@ -24,7 +24,7 @@ use crate::{Answer, Refused, TaskStage};
 /// The acknowledged tasks, and the once keys of those that have given way.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Acknowledged {
-    tasks: OrdSet<(Rank, TaskId)>,
+    tasks: OrdSet<(EvictionRank, TaskId)>,
     /// The spent keys, by the time at which they expire.
     spent: OrdMap<(ClusterTime, TaskId), Arc<str>>,
     /// Size of the spent keys, in bytes.
@@ -34,7 +34,7 @@ pub(in crate::tasks) struct Acknowledged {
 
 /// The order in which records give way.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum EvictionRank {
     /// The task is done or cancelled.
     Settled,
     /// An operator may want to inspect or replay the task.
@@ -43,7 +43,7 @@ enum Rank {
     Pinned,
 }
 
-impl Rank {
+impl EvictionRank {
     const ALL: [Self; 3] = [Self::Settled, Self::Dead, Self::Pinned];
 
     fn of(stage: TaskStage) -> Self {
@@ -64,7 +64,7 @@ impl Rank {
 impl Acknowledged {
     /// Returns true if a task is acknowledged and not pinned.
     pub(in crate::tasks) fn may_give_way(&self, id: TaskId, stage: TaskStage) -> bool {
-        self.tasks.contains(&(Rank::of(stage), id))
+        self.tasks.contains(&(EvictionRank::of(stage), id))
     }
 
     /// Notes that the record of a task was removed.
@@ -95,7 +95,7 @@ impl Acknowledged {
 
     /// Takes a task out of the order. Returns false if it is not acknowledged.
     fn unrank(&mut self, id: TaskId) -> bool {
-        Rank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
+        EvictionRank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
     }
 }
 
@@ -117,7 +117,7 @@ impl Tasks {
         let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
         if is_new {
             self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
-            self.set_yielding(id, rank != Rank::Pinned);
+            self.set_yielding(id, rank != EvictionRank::Pinned);
         }
         is_new
     }
@@ -127,7 +127,7 @@ impl Tasks {
         if self.acknowledged.unrank(id) {
             let rank = self.rank(id, self.records[&id].stage());
             self.acknowledged.tasks.insert((rank, id));
-            self.set_yielding(id, rank != Rank::Pinned);
+            self.set_yielding(id, rank != EvictionRank::Pinned);
         }
     }
 
@@ -169,8 +169,8 @@ impl Tasks {
         true
     }
 
-    fn rank(&self, id: TaskId, stage: TaskStage) -> Rank {
-        if self.pins.has(id) { Rank::Pinned } else { Rank::of(stage) }
+    fn rank(&self, id: TaskId, stage: TaskStage) -> EvictionRank {
+        if self.pins.has(id) { EvictionRank::Pinned } else { EvictionRank::of(stage) }
     }
 
     /// Keeps the once key of a record that has given way, if it still had one.

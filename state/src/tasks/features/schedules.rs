@@ -31,13 +31,13 @@ pub(crate) use self::last_skip::LastSkip;
 pub use self::last_skip::{SkipReason, SkippingSchedule};
 pub(crate) use self::returns::LeaderClock;
 pub use self::runs::{RunSummary, RunSurvey, ScheduleRuns};
-use self::ticks::Hold;
 pub(crate) use self::ticks::Tally;
+use self::ticks::TickBlocker;
 pub use self::ticks::{DueDates, NextDate, Skips};
 use super::plans::When;
 use crate::Step;
 use crate::answer::require;
-use crate::bounds::{MAX_KIND, SCHEDULE_BYTES, Share, check_size, full};
+use crate::bounds::{MAX_KIND, QuotaShare, SCHEDULE_BYTES, check_size, full};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
 use crate::mutants::{Bug, is_on};
@@ -214,7 +214,7 @@ pub(crate) struct Schedules {
     /// The next ticks of the schedules that neither are paused nor wait.
     pub(crate) ticks: OrdSet<(UnixTime, Arc<str>)>,
     /// The schedules that wait.
-    holds: OrdSet<(Hold, Arc<str>)>,
+    holds: OrdSet<(TickBlocker, Arc<str>)>,
     bytes: u64,
     by_prefix: PrefixBytes,
     digest: Sum,
@@ -240,13 +240,13 @@ numbered! {
 }
 
 /// The tasks, and the room for more of them.
-pub(crate) struct Submitter<'a, 'b> {
+pub(crate) struct TickSubmitter<'a, 'b> {
     pub(crate) tasks: &'a mut Tasks,
     pub(crate) pauses: &'a Pauses,
     /// The number of bytes that may be added.
     pub(crate) room: u64,
     /// The share of all tasks.
-    pub(crate) share: Share,
+    pub(crate) share: QuotaShare,
     pub(crate) ceilings: Ceilings<'a>,
     pub(crate) step: &'a mut Step<'b>,
 }
@@ -378,7 +378,7 @@ impl ScheduleRecord {
         name: &str,
         date: UnixTime,
         overlap: Overlap,
-        to: &mut Submitter<'_, '_>,
+        to: &mut TickSubmitter<'_, '_>,
     ) -> Result<Option<Submitted>, Refused> {
         if to.pauses.is_draining(&self.schedule.task.spec.kind) {
             return Ok(None);
@@ -397,7 +397,7 @@ impl ScheduleRecord {
     }
 }
 
-impl Submitter<'_, '_> {
+impl TickSubmitter<'_, '_> {
     fn submit(&mut self, schedule: &str, mut task: TaskDefinition) -> Result<Submitted, Refused> {
         task.options.schedule = (self.tasks.version >= Version::V8).then(|| schedule.to_owned());
         self.tasks.check_ceiling(&task, self.ceilings)?;
@@ -409,7 +409,7 @@ impl Schedules {
     pub(crate) fn execute(
         &mut self,
         operation: &ScheduleOperation,
-        to: &mut Submitter<'_, '_>,
+        to: &mut TickSubmitter<'_, '_>,
     ) -> Result<Answer, Refused> {
         match operation {
             ScheduleOperation::Define { name, schedule, next } => {

@@ -42,7 +42,7 @@ pub struct StoppingAttempt {
 
 /// All stopping attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::tasks) struct Stopping {
+pub(in crate::tasks) struct StoppingAttempts {
     attempts: OrdMap<TaskId, StoppingAttempt>,
     by_session: OrdSet<(SessionId, TaskId)>,
     digest: Sum,
@@ -50,14 +50,14 @@ pub(in crate::tasks) struct Stopping {
 
 /// The knowledge about the process of an attempt whose grant ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::tasks) enum Process {
+pub(in crate::tasks) enum ProcessStatus {
     /// Nothing has to wait for it.
     Over,
     /// It may still run.
     MayRun,
 }
 
-impl Stopping {
+impl StoppingAttempts {
     /// Returns true if an attempt of this task is stopping.
     pub(in crate::tasks) fn has(&self, task: TaskId) -> bool {
         self.attempts.contains_key(&task)
@@ -111,14 +111,14 @@ impl Tasks {
     }
 
     /// Returns what is known of the process of an attempt that the master takes back.
-    pub(in crate::tasks) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> Process {
+    pub(in crate::tasks) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> ProcessStatus {
         let is_undone = self.undo.concerns(id) || self.precedes_undo(id);
         let is_guarded = (self.resources_of(id).is_some() || self.permits.knows(id) || is_undone)
             && !is_on(Bug::EvidenceFreesPermits);
         match cause {
-            ReleaseCause::TimedOut => Process::MayRun,
-            ReleaseCause::Evidence | ReleaseCause::NotHeld if is_guarded => Process::MayRun,
-            _ => Process::Over,
+            ReleaseCause::TimedOut => ProcessStatus::MayRun,
+            ReleaseCause::Evidence | ReleaseCause::NotHeld if is_guarded => ProcessStatus::MayRun,
+            _ => ProcessStatus::Over,
         }
     }
 
@@ -126,11 +126,11 @@ impl Tasks {
     pub(in crate::tasks) fn begin_stop(
         &mut self,
         (id, grant): (TaskId, Assigned),
-        process: Process,
+        process: ProcessStatus,
         not_before: ClusterTime,
         step: &mut Step<'_>,
     ) -> bool {
-        if process == Process::Over || self.version < Version::V4 || is_on(Bug::FreesBeforeTheStop) {
+        if process == ProcessStatus::Over || self.version < Version::V4 || is_on(Bug::FreesBeforeTheStop) {
             return false;
         }
         let Assigned { number, fence, node, session, .. } = grant;

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::losses::{Loss, is_poisonous};
+use super::losses::{AttemptLoss, is_poisonous};
 use crate::bounds::{MAX_PAST, NO_ROOM_FOR_RESULT};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::features::effects::{Metadata, check_result};
-use crate::tasks::features::stopping::Process;
+use crate::tasks::features::stopping::ProcessStatus;
 use crate::tasks::features::undo::UNDO_PAUSE;
-use crate::tasks::records::record::{Fate, Record, kept_line, kept_text};
+use crate::tasks::records::record::{AttemptVerdict, Record, kept_line, kept_text};
 use crate::tasks::{InDoubtMark, Tasks};
 use crate::types::{Attempt, ClusterTime, Fence, NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
@@ -37,13 +37,13 @@ pub(super) enum Ender {
     /// The worker has reported its outcome, so the handler has returned.
     Worker,
     /// The cluster has taken the attempt from its worker.
-    Cluster(Process),
+    Cluster(ProcessStatus),
 }
 
 impl Ender {
-    fn process(self) -> Process {
+    fn process(self) -> ProcessStatus {
         match self {
-            Self::Worker => Process::Over,
+            Self::Worker => ProcessStatus::Over,
             Self::Cluster(process) => process,
         }
     }
@@ -137,7 +137,7 @@ impl Tasks {
     ) {
         for id in self.queues.granted().get(&session).cloned().unwrap_or_default() {
             let grant = self.live_record(id).ok().and_then(|record| record.grant()).expect("a held task has a grant");
-            self.take_back(id, grant, cause(grant.fence), Process::Over, step);
+            self.take_back(id, grant, cause(grant.fence), ProcessStatus::Over, step);
         }
         self.end_stops(session, step);
     }
@@ -164,23 +164,23 @@ impl Tasks {
             return Answer::Ok;
         }
         match fate {
-            Some((_, Fate::Held)) => {
+            Some((_, AttemptVerdict::Held)) => {
                 let grant = grant.filter(|grant| grant.fence == fence).expect("a held fence is that of the grant");
                 self.judge(id, grant, outcome, metadata, step);
                 return Answer::Ok;
             }
             // The outcome was recorded before, but the worker has not received the acknowledgement.
-            Some((_, Fate::Judged)) => {
+            Some((_, AttemptVerdict::Judged)) => {
                 judged(id, fence, true, step);
                 return Answer::Ok;
             }
-            Some((number, Fate::TakenBack)) => {
+            Some((number, AttemptVerdict::TakenBack)) => {
                 if let (Outcome::Done { effects, .. }, true) = (outcome, is_on(Bug::EffectsOfTheFenced)) {
                     let _ = metadata.perform(effects, step);
                 }
                 self.note_late(Attempt { task: id, number }, fence, step.time);
             }
-            Some((_, Fate::Refused)) | None => {}
+            Some((_, AttemptVerdict::Refused)) | None => {}
         }
         judged(id, fence, false, step);
         Answer::Refused(why)
@@ -191,12 +191,12 @@ impl Tasks {
         let record = self.records.open(id, None)?;
         let grant = record.grant();
         if let Some(grant) = grant {
-            record.set_fate(grant.fence, Fate::TakenBack);
+            record.set_fate(grant.fence, AttemptVerdict::TakenBack);
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Cancelled);
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
         let is_in_doubt = self.is_in_doubt(id);
-        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+        self.end(id, grant, state, Ender::Cluster(ProcessStatus::MayRun), step);
         // A retry of its job would run the task again.
         if is_in_doubt && self.jobs.has(id) {
             self.mark_in_doubt(id, InDoubtMark::Replay);
@@ -209,7 +209,7 @@ impl Tasks {
         let record = self.records.open(id, None).expect("a plan belongs to a task that has not ended");
         let grant = record.grant();
         if let Some(grant) = grant {
-            record.set_fate(grant.fence, Fate::TakenBack);
+            record.set_fate(grant.fence, AttemptVerdict::TakenBack);
         }
         record.note(step.time, grant.map_or(0, |grant| grant.number), HistoryEvent::Failed(kept_line(&message)));
         let state = if self.is_in_doubt(id) {
@@ -217,13 +217,13 @@ impl Tasks {
         } else {
             TaskState::Failed { message, output: Bytes::new(), at: step.time }
         };
-        self.end(id, grant, state, Ender::Cluster(Process::MayRun), step);
+        self.end(id, grant, state, Ender::Cluster(ProcessStatus::MayRun), step);
     }
 
     /// Ends a pending task with a result that no attempt has returned.
     pub(in crate::tasks) fn end_with_result(&mut self, id: TaskId, output: Bytes, step: &mut Step<'_>) {
         self.records.open(id, None).expect("the task is pending").note(step.time, 0, HistoryEvent::Done);
-        self.end(id, None, TaskState::Done { output, at: step.time }, Ender::Cluster(Process::Over), step);
+        self.end(id, None, TaskState::Done { output, at: step.time }, Ender::Cluster(ProcessStatus::Over), step);
     }
 
     /// Returns true if the cluster, or the prefix of the task whose attempt ends, is too full to store a result.
@@ -248,7 +248,7 @@ impl Tasks {
         let full = self.lacks_room_for_results(metadata);
         let is_overdue = self.plans.is_overdue(id, step.time);
         let record = self.records.open(id, None).expect("the caller has found it");
-        record.set_fate(grant.fence, Fate::Judged);
+        record.set_fate(grant.fence, AttemptVerdict::Judged);
         // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
         let (message, retry, output) = match outcome {
             _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
@@ -295,7 +295,7 @@ impl Tasks {
     /// Records that an outcome was refused because its attempt had been taken back. The task may have ended since then.
     fn note_late(&mut self, attempt: Attempt, fence: Fence, now: ClusterTime) {
         self.records.edit(attempt.task, |record| {
-            record.set_fate(fence, Fate::Refused);
+            record.set_fate(fence, AttemptVerdict::Refused);
             record.note(now, attempt.number, HistoryEvent::LateResultRefused(fence));
         });
         self.records.count_refused_result();
@@ -307,10 +307,17 @@ impl Tasks {
         if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
     }
 
-    fn take_back(&mut self, id: TaskId, grant: Assigned, cause: ReleaseCause, process: Process, step: &mut Step<'_>) {
+    fn take_back(
+        &mut self,
+        id: TaskId,
+        grant: Assigned,
+        cause: ReleaseCause,
+        process: ProcessStatus,
+        step: &mut Step<'_>,
+    ) {
         let is_in_doubt = self.in_doubt.has(InDoubtMark::Attempt, id);
         let record = self.records.open(id, None).expect("the caller has found it");
-        record.set_fate(grant.fence, Fate::TakenBack);
+        record.set_fate(grant.fence, AttemptVerdict::TakenBack);
         record.note(step.time, grant.number, HistoryEvent::Released(cause));
         let (at, ender) = (step.time, Ender::Cluster(process));
         match (cause, record.spec().delivery) {
@@ -326,7 +333,7 @@ impl Tasks {
             (ReleaseCause::Evidence | ReleaseCause::SessionEnded, Delivery::AtLeastOnce) => {
                 record.deaths += 1;
                 let deaths = record.deaths;
-                if (Loss::Machine { deaths }).is_free() {
+                if (AttemptLoss::Machine { deaths }).is_free() {
                     return self.wait(id, grant, at, process, step);
                 }
                 let message = format!("its worker died in {deaths} attempts");
@@ -366,7 +373,7 @@ impl Tasks {
         id: TaskId,
         grant: Assigned,
         not_before: ClusterTime,
-        process: Process,
+        process: ProcessStatus,
         step: &mut Step<'_>,
     ) {
         let is_stopping = self.begin_stop((id, grant), process, not_before, step);

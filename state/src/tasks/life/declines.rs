@@ -14,7 +14,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::tasks::Tasks;
-use crate::tasks::features::stopping::Process;
+use crate::tasks::features::stopping::ProcessStatus;
 use crate::types::{NodeId, SessionId, TaskId};
 use crate::{Assigned, HistoryEvent, Options, Outcome, ReleaseCause, State, Step};
 
@@ -74,7 +74,7 @@ impl Tasks {
         options.declines.retain(|decline| decline.session != grant.session);
         options.declines.push(Decline { worker: grant.node, session: grant.session, could_run });
         self.records.set_options(id, options.into());
-        self.wait(id, grant, step.time + pause, Process::Over, step);
+        self.wait(id, grant, step.time + pause, ProcessStatus::Over, step);
     }
 }
 

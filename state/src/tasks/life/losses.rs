@@ -19,7 +19,7 @@ use crate::{ClusterChange, HistoryEvent, ReleaseCause, Step};
 
 /// The loss of an attempt that may have begun.
 #[derive(Clone, Copy, Debug)]
-pub enum Loss {
+pub enum AttemptLoss {
     /// The session of the worker has ended without a word.
     Machine {
         /// The number of such losses, including this one.
@@ -32,7 +32,7 @@ pub enum Loss {
     },
 }
 
-impl Loss {
+impl AttemptLoss {
     /// Returns true if the loss does not count as a failure of the task.
     pub fn is_free(self) -> bool {
         let is_early = match self {
@@ -53,7 +53,7 @@ impl Tasks {
             return;
         }
         self.records.edit(id, |record| {
-            if !(Loss::Machine { deaths: record.deaths }).is_free() {
+            if !(AttemptLoss::Machine { deaths: record.deaths }).is_free() {
                 record.failures = record.failures.saturating_sub(1);
             }
             record.deaths -= 1;

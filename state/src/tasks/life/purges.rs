@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::attempts::Ender;
 use crate::bounds::{MAX_FORGOTTEN, check_size};
 use crate::mutants::{Bug, is_on};
-use crate::tasks::features::stopping::Process;
+use crate::tasks::features::stopping::ProcessStatus;
 use crate::tasks::records::record::kept_text;
 use crate::tasks::{Removal, Tasks};
 use crate::types::TaskId;
@@ -70,7 +70,7 @@ impl Tasks {
                 id,
                 None,
                 TaskState::Cancelled { reason: reason.clone(), at: step.time },
-                Ender::Cluster(Process::Over),
+                Ender::Cluster(ProcessStatus::Over),
                 step,
             );
             previous = Some(id);

@@ -10,7 +10,7 @@ use crate::answer::require;
 use crate::bounds::{MAX_FORGOTTEN, MAX_PAGE_BYTES, MAX_TASK_STEPS, NEED_BYTES, check_size};
 use crate::numbered::{Numbered as _, numbered};
 use crate::tasks::Tasks;
-use crate::tasks::definition::owners::Owner;
+use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::features::jobs::Allowance;
 use crate::types::TaskId;
 use crate::{Options, Parent, PlanView, RefusalCode, Refused, Step, Submitted, TaskChanges, TaskDefinition, TaskStage};
@@ -174,7 +174,7 @@ impl Tasks {
         if let Some(rival) = self.rival_of(dead) {
             return Err(Replayed::Rival(rival));
         }
-        let mut task = self.repetition_of(dead, Owner::Work, &request.changes).into_replay(dead);
+        let mut task = self.repetition_of(dead, OptionOwner::Work, &request.changes).into_replay(dead);
         let (after, lacks) = self.awaited_again(unmet, request)?;
         (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
         let (from_step, trace, trace_state) =

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::answer::require;
 use crate::compat::replayed_task;
 use crate::tasks::Tasks;
-use crate::tasks::definition::owners::Owner;
+use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::records::record::Record;
 use crate::types::TaskId;
 use crate::version::Version;
@@ -115,7 +115,12 @@ impl Tasks {
 
     /// Returns the definition of an ended task for the one that repeats it, with the options of these owners. It keeps the
     /// limits, and has no once key, start or deadline.
-    pub(in crate::tasks) fn repetition_of(&self, old: TaskId, kept: Owner, changes: &TaskChanges) -> TaskDefinition {
+    pub(in crate::tasks) fn repetition_of(
+        &self,
+        old: TaskId,
+        kept: OptionOwner,
+        changes: &TaskChanges,
+    ) -> TaskDefinition {
         let record = self.records[&old].record();
         let spec = TaskSpec { once_key: None, keep: self.keep_before_purge(old), ..record.spec().clone() };
         let mut task = TaskDefinition::of_record(spec, self.permits.named_by(old), &record.options);

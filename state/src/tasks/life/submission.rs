@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::bounds::{Share, check_batch, full};
+use crate::bounds::{QuotaShare, check_batch, full};
 use crate::compat;
 use crate::tasks::{Record, Tasks, definition};
 use crate::types::TaskId;
@@ -31,7 +31,7 @@ impl Tasks {
         &mut self,
         submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
         room: u64,
-        share: Share,
+        share: QuotaShare,
         step: &mut Step<'_>,
     ) -> Result<Vec<Submitted>, Refused> {
         let replayed =
@@ -50,7 +50,7 @@ impl Tasks {
         TaskDefinition { spec, plan, options }: TaskDefinition,
         replayed: Option<TaskId>,
         pauses: &Pauses,
-        (room, share): (&mut u64, &mut Share),
+        (room, share): (&mut u64, &mut QuotaShare),
         step: &mut Step<'_>,
     ) -> Result<Submitted, Refused> {
         let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
@@ -70,7 +70,7 @@ impl Tasks {
         TaskDefinition { spec, plan, options }: TaskDefinition,
         pauses: &Pauses,
         room: u64,
-        share: Share,
+        share: QuotaShare,
     ) -> Result<(), Refused> {
         let (tasks, plans, options) = (&[spec], &BTreeMap::from([(0, plan)]), &BTreeMap::from([(0, options.into())]));
         pauses.check_submission(tasks, self)?;
@@ -83,7 +83,7 @@ impl Tasks {
         submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
         replayed: &[(u32, TaskId)],
         room: u64,
-        share: Share,
+        share: QuotaShare,
     ) -> Result<(), Refused> {
         check_batch(specs)?;
         self.check_plans(specs, plans)?;

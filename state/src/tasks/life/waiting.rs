@@ -23,7 +23,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use self::blocked::BlockedTasks;
-pub use self::queue::{Place, Queue};
+pub use self::queue::{QueuePosition, TaskQueue};
 use self::slot_bound::SlotBound;
 use crate::tasks::features::limits::permits::{Contests, Permits};
 use crate::tasks::features::plans::Plans;
@@ -36,7 +36,7 @@ use crate::{Delivery, Depth, Pauses, Requirements, TaskSpec, WorkerOffer};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WaitingTasks {
     /// The requirements are shared, because each change copies a node of these maps while the master has the old one.
-    queues: OrdMap<Arc<Requirements>, Queue>,
+    queues: OrdMap<Arc<Requirements>, TaskQueue>,
     /// The numbers of tasks that are held back, by requirements. No number is zero.
     held_back: OrdMap<Arc<Requirements>, u64>,
     /// The requirements of the queues of hooks.
@@ -153,7 +153,7 @@ impl WaitingTasks {
     }
 
     /// Returns the queues of hooks.
-    pub fn hooks(&self) -> impl Iterator<Item = (&Requirements, &Queue)> {
+    pub fn hooks(&self) -> impl Iterator<Item = (&Requirements, &TaskQueue)> {
         self.hooks.iter().map(|requirements| (&**requirements, &self.queues[requirements]))
     }
 
@@ -209,7 +209,7 @@ impl WaitingTasks {
     pub(in crate::tasks) fn with_prefix<'a>(
         &'a self,
         prefix: &'a str,
-    ) -> impl Iterator<Item = (&'a Requirements, &'a OrdSet<Place>)> {
+    ) -> impl Iterator<Item = (&'a Requirements, &'a OrdSet<QueuePosition>)> {
         let later = self.queues.range::<_, Requirements>(Requirements::first_with((prefix, None))..);
         later
             .map(|(requirements, queue)| (&**requirements, &**queue))
@@ -226,7 +226,7 @@ impl WaitingTasks {
 
     /// Returns the queue of the tasks with these requirements.
     #[must_use]
-    pub fn queue(&self, requirements: &Requirements) -> Option<&Queue> {
+    pub fn queue(&self, requirements: &Requirements) -> Option<&TaskQueue> {
         self.queues.get(requirements)
     }
 
@@ -316,7 +316,7 @@ impl WaitingTasks {
         &'a self,
         offers: impl Iterator<Item = &'a WorkerOffer>,
         tenant: &str,
-    ) -> Vec<(&'a Requirements, &'a Queue)> {
+    ) -> Vec<(&'a Requirements, &'a TaskQueue)> {
         if self.queues.len() <= Requirements::VISITED_MAX {
             let mut all = Vec::with_capacity(self.queues.len());
             all.extend(self.queues.iter().map(|(requirements, queue)| (&**requirements, queue)));

@@ -24,7 +24,7 @@ use imbl::OrdMap;
 
 use self::counts::{Counts, KindCounts, LiveCounts, Totals};
 use self::prefixes::PrefixSizes;
-use self::recent::Recent;
+use self::recent::RecentRecords;
 use self::record::Record;
 use self::stored_task::{StoredTask, Weights};
 use crate::digest::Sum;
@@ -36,20 +36,20 @@ use crate::{PackedOptions, Refused, TaskState};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Records {
     all: OrdMap<TaskId, StoredTask>,
-    recent: Recent,
+    recent: RecentRecords,
     last_id: TaskId,
     /// The once keys that are taken.
     keys: OrdMap<Arc<str>, TaskId>,
     counts: Counts,
     kinds: KindCounts,
-    sizes: Sizes,
+    sizes: RecordSizes,
     prefixes: PrefixSizes,
     digest: Sum,
 }
 
 /// Sums of the sizes of records, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sizes {
+pub(super) struct RecordSizes {
     /// The rules for the size of a record, which depend on the cluster version.
     pub(super) weights: Weights,
     /// The records that count for the quota.
@@ -85,7 +85,7 @@ impl Records {
         &self.kinds.0
     }
 
-    pub(super) fn sizes(&self) -> &Sizes {
+    pub(super) fn sizes(&self) -> &RecordSizes {
         &self.sizes
     }
 
@@ -166,7 +166,7 @@ impl Records {
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);
         self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
-        let (followed, account, sum) = (follow(record, &old), Account::of(record), self.prefixes.sum_of(record));
+        let (followed, account, sum) = (follow(record, &old), SizeAccount::of(record), self.prefixes.sum_of(record));
         stored.settle();
         let after = stored.weight(self.sizes.weights);
         self.sizes.add(account, after);
@@ -226,7 +226,7 @@ impl Records {
     }
 
     fn put(&mut self, record: Record) {
-        let (id, account, sum) = (record.id(), Account::of(&record), self.prefixes.sum_of(&record));
+        let (id, account, sum) = (record.id(), SizeAccount::of(&record), self.prefixes.sum_of(&record));
         let record = Arc::new(record);
         let stored = StoredTask::from(record.clone());
         if stored.is_packed_and_pending() {
@@ -243,7 +243,7 @@ impl Records {
         let stored = self.all.remove(&id).expect("the caller has found it");
         let weight = stored.weight(self.sizes.weights);
         let record = Arc::unwrap_or_clone(stored.into_record());
-        self.sizes.change(Account::of(&record), |sum| *sum -= weight);
+        self.sizes.change(SizeAccount::of(&record), |sum| *sum -= weight);
         self.prefixes.sum_of(&record).resize(weight, 0);
         record
     }
@@ -259,13 +259,13 @@ impl Deref for Records {
 
 /// The sums in which a record counts.
 #[derive(Clone, Copy)]
-enum Account {
+enum SizeAccount {
     Backlog,
     Kept,
     Retained,
 }
 
-impl Account {
+impl SizeAccount {
     fn of(record: &Record) -> Self {
         if record.is_backlog() {
             Self::Backlog
@@ -277,23 +277,23 @@ impl Account {
     }
 }
 
-impl Sizes {
-    fn add(&mut self, account: Account, weight: u64) {
+impl RecordSizes {
+    fn add(&mut self, account: SizeAccount, weight: u64) {
         self.change(account, |sum| *sum += weight);
     }
 
     fn resize_live(&mut self, before: u64, after: u64) {
-        self.change(Account::Backlog, |sum| *sum = *sum - before + after);
+        self.change(SizeAccount::Backlog, |sum| *sum = *sum - before + after);
     }
 
-    fn change(&mut self, account: Account, change: impl Fn(&mut u64)) {
+    fn change(&mut self, account: SizeAccount, change: impl Fn(&mut u64)) {
         match account {
-            Account::Backlog => {
+            SizeAccount::Backlog => {
                 change(&mut self.backlog);
                 change(&mut self.charged);
             }
-            Account::Kept => change(&mut self.charged),
-            Account::Retained => change(&mut self.retained),
+            SizeAccount::Kept => change(&mut self.charged),
+            SizeAccount::Retained => change(&mut self.retained),
         }
     }
 }

@@ -29,12 +29,12 @@ pub(super) struct PrefixSizes {
 /// Some finished records, by the index of their prefix and in the order of their expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct RecordsByPrefix {
-    weights: OrdMap<Position, u64>,
+    weights: OrdMap<PrefixPosition, u64>,
     /// The sum of the weights for each index that has records.
     sums: OrdMap<usize, u64>,
 }
 
-type Position = (usize, ClusterTime, TaskId);
+type PrefixPosition = (usize, ClusterTime, TaskId);
 
 impl RecordsByPrefix {
     /// Returns the indexes that have records, each with the size of its records in bytes.
@@ -53,7 +53,7 @@ impl RecordsByPrefix {
     }
 
     /// Sets the weight of a record. Zero removes it.
-    fn set(&mut self, position: Position, weight: u64) {
+    fn set(&mut self, position: PrefixPosition, weight: u64) {
         let before = if weight == 0 { self.weights.remove(&position) } else { self.weights.insert(position, weight) };
         match self.bytes_of(position.0) - before.unwrap_or(0) + weight {
             0 => self.sums.remove(&position.0),
@@ -101,7 +101,7 @@ impl PrefixSizes {
 #[derive(Default)]
 pub(super) struct PrefixSum<'a> {
     sum: Option<&'a mut u64>,
-    list: Option<(&'a mut RecordsByPrefix, Position)>,
+    list: Option<(&'a mut RecordsByPrefix, PrefixPosition)>,
 }
 
 impl PrefixSum<'_> {

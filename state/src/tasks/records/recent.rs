@@ -14,9 +14,9 @@ use crate::types::TaskId;
 
 /// The copies, by the ids of their tasks.
 #[derive(Default)]
-pub(super) struct Recent(BTreeMap<TaskId, Arc<Record>>);
+pub(super) struct RecentRecords(BTreeMap<TaskId, Arc<Record>>);
 
-impl Recent {
+impl RecentRecords {
     /// Keeps a record unless it is large. The oldest task gives way if there are too many.
     pub(super) fn insert(&mut self, record: Arc<Record>) {
         if record.weight() <= MAX_WEIGHT {
@@ -36,23 +36,23 @@ impl Recent {
     }
 }
 
-impl Clone for Recent {
+impl Clone for RecentRecords {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl PartialEq for Recent {
+impl PartialEq for RecentRecords {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Recent {}
+impl Eq for RecentRecords {}
 
-impl fmt::Debug for Recent {
+impl fmt::Debug for RecentRecords {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Recent").finish_non_exhaustive()
+        f.debug_struct("RecentRecords").finish_non_exhaustive()
     }
 }
 

@@ -25,8 +25,8 @@ use crate::types::{Attempt, ClusterTime, Fence, Revision, TaskId};
 use crate::version::Version;
 use crate::wire::MAX_VALUE;
 use crate::{
-    Assigned, FailureHistory, HistoryEvent, HistoryLine, LiveTask, Options, PackedOptions, Place, Requirements, Site,
-    TaskSpec, TaskState, TaskView,
+    Assigned, FailureHistory, HistoryEvent, HistoryLine, LiveTask, Options, PackedOptions, QueuePosition, Requirements,
+    Site, TaskSpec, TaskState, TaskView,
 };
 
 /// The record of one task.
@@ -68,12 +68,12 @@ pub(crate) struct Record {
 struct Past {
     number: u32,
     fence: Fence,
-    fate: Fate,
+    fate: AttemptVerdict,
 }
 
 /// The result of judging an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::tasks) enum Fate {
+pub(in crate::tasks) enum AttemptVerdict {
     /// The attempt is live: its worker may run it and report an outcome.
     Held,
     /// Its outcome was recorded.
@@ -153,11 +153,11 @@ impl Record {
         if self.past.len() == MAX_PAST {
             self.past.pop_front();
         }
-        self.past.push_back(Past { number, fence, fate: Fate::Held });
+        self.past.push_back(Past { number, fence, fate: AttemptVerdict::Held });
     }
 
     /// Sets the fate of an attempt.
-    pub(in crate::tasks) fn set_fate(&mut self, fence: Fence, fate: Fate) {
+    pub(in crate::tasks) fn set_fate(&mut self, fence: Fence, fate: AttemptVerdict) {
         if let Some(past) = self.past.iter_mut().rev().find(|past| past.fence == fence) {
             past.fate = fate;
         }
@@ -298,7 +298,7 @@ impl Record {
     }
 
     /// Returns its place in the queue of its need.
-    pub(in crate::tasks) fn place(&self) -> Place {
+    pub(in crate::tasks) fn place(&self) -> QueuePosition {
         (Reverse(self.spec.priority), self.id)
     }
 
@@ -337,7 +337,7 @@ impl Record {
     }
 
     /// Returns the number and the fate of the attempt with this fence, if it is still stored.
-    pub(in crate::tasks) fn fate(&self, fence: Fence) -> Option<(u32, Fate)> {
+    pub(in crate::tasks) fn fate(&self, fence: Fence) -> Option<(u32, AttemptVerdict)> {
         self.past.iter().rev().find(|past| past.fence == fence).map(|past| (past.number, past.fate))
     }
 

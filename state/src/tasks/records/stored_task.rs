@@ -95,7 +95,7 @@ impl StoredTask {
             Self::Whole(record) => return record.weight(),
             Self::Packed(task) => task,
         };
-        let Head { once_key, stage, .. } = task.head();
+        let RecordHeader { once_key, stage, .. } = task.head();
         // The once key counts twice, because the index of once keys has a copy.
         let packed = task.0.len() as u64 + u64::from(once_key);
         match (stage, weights) {
@@ -133,7 +133,7 @@ impl From<Arc<Record>> for StoredTask {
 }
 
 /// The part of a packed record that is read without unpacking it.
-struct Head<'a> {
+struct RecordHeader<'a> {
     digest: u64,
     /// The length of the once key.
     once_key: u16,
@@ -160,7 +160,7 @@ impl PackedTask {
     }
 
     fn unpack(&self) -> Record {
-        let Head { digest, has_options, body, .. } = self.head();
+        let RecordHeader { digest, has_options, body, .. } = self.head();
         let decoded = if has_options {
             wire::decode(body, wire::MAX_MESSAGE)
         } else {
@@ -173,17 +173,17 @@ impl PackedTask {
 
     /// Returns the encoded record, and true if its options follow.
     pub(crate) fn encoded(&self) -> (&[u8], bool) {
-        let Head { body, has_options, .. } = self.head();
+        let RecordHeader { body, has_options, .. } = self.head();
         (body, has_options)
     }
 
-    fn head(&self) -> Head<'_> {
+    fn head(&self) -> RecordHeader<'_> {
         let (digest, rest) = self.0.split_first_chunk().expect("it was packed here");
         let (once, body) = rest.split_first_chunk().expect("it was packed here");
         let once = u16::from_le_bytes(*once);
         let (stage, has_options) =
             (TaskStage::ALL[usize::from((once & !HAS_OPTIONS) >> STAGE_SHIFT)], once & HAS_OPTIONS != 0);
-        Head {
+        RecordHeader {
             digest: u64::from_le_bytes(*digest),
             once_key: once & ((1 << STAGE_SHIFT) - 1),
             stage,

@@ -1,7 +1,7 @@
 //! Full mailboxes, a full cluster, and messages that kill their hosts.
 
 use super::*;
-use protocol::hosting::{ActorHost, Handled, HostInput, HostOrder, Run};
+use protocol::hosting::{ActorHost, BatchRun, Handled, HostInput, HostOrder};
 use state::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_MAILBOX, MAX_TIMERS, QUOTAS};
 use state::types::MessageId;
 use state::version::{Build, Version};
@@ -101,7 +101,7 @@ impl Stage {
                 let (fence, stamp, mut run) = (
                     batch.fence,
                     batch.stamp,
-                    Run::new(batch, 1, ActorRetry::tries(9).except_calls(), Version::NEWEST),
+                    BatchRun::new(batch, 1, ActorRetry::tries(9).except_calls(), Version::NEWEST),
                 );
                 while let Some(ActorMessage { body, .. }) = run.message().cloned() {
                     let effects = match &body[..] {

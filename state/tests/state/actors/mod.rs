@@ -23,7 +23,7 @@ impl World {
 
     /// Checks that an image restores the state with all its indexes.
     fn assert_restorable(&self) {
-        let mut restore = Restore::default();
+        let mut restore = ImageRestorer::default();
         self.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
         assert!(restore.finish().unwrap() == self.state);
     }

@@ -115,7 +115,7 @@ impl World {
 
     /// Continues with the state from a snapshot image, which must be the same.
     fn reload(&mut self) {
-        let mut restore = Restore::default();
+        let mut restore = ImageRestorer::default();
         self.state.image().for_each(|chunk| restore.take(&chunk).unwrap());
         let restored = restore.finish().unwrap();
         assert_eq!(restored, self.state);

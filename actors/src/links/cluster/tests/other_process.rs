@@ -57,8 +57,8 @@ async fn the_other_process() {
     platform::system().die_with_parent().expect("a process may choose how it ends");
     let words: Vec<&str> = orders.split(' ').collect();
     let incarnation = Incarnation(words[2].parse().expect("a number"));
-    let (links, mut inbox) = start(Identity { incarnation, ..identity(words[1].parse().expect("a number")) }).await;
-    links.set_targets(vec![Target { addr: words[0].parse().expect("an address"), node: None }]);
+    let (links, mut inbox) = start(LinkIdentity { incarnation, ..identity(words[1].parse().expect("a number")) }).await;
+    links.set_targets(vec![DialTarget { addr: words[0].parse().expect("an address"), node: None }]);
     // This runs as a task and not on the thread that waits for the runtime, so that a message need not wake another
     // thread.
     let echo = async move {
@@ -76,10 +76,10 @@ async fn messages_of_every_length_and_class_come_back_from_another_process() {
     let (a, mut inbox) = start(identity(1)).await;
     let _other = Other::start(&a, 2, 1);
     let peer = up(&mut inbox).await;
-    assert_eq!((peer.node, peer.incarnation, peer.role), (NodeId(2), Incarnation(1), Role::Node));
-    for class in [Class::Control, Class::Data, Class::Bulk] {
+    assert_eq!((peer.node, peer.incarnation, peer.role), (NodeId(2), Incarnation(1), LinkRole::Node));
+    for class in [MessageClass::Control, MessageClass::Data, MessageClass::Bulk] {
         for length in [0, 1, 60_000, 65_000, 70_000, 700_000, wire::MAX_MESSAGE] {
-            if class != Class::Control || length <= crate::links::MAX_CONTROL {
+            if class != MessageClass::Control || length <= crate::links::MAX_CONTROL {
                 let body = Bytes::from_iter((0..length).map(|at| (at % 251) as u8));
                 while a.send(NodeId(2), class, body.clone()) == Err(SendError::Busy) {
                     until(&mut inbox, |event| matches!(event, LinkEvent::Writable { .. }).then_some(())).await;
@@ -102,7 +102,7 @@ async fn a_killed_process_is_down_and_evidence_follows() {
     let evidence = LinkEvent::Evidence { node: NodeId(2), incarnation: Incarnation(1) };
     until(&mut inbox, |event| (event == evidence).then_some(())).await;
     println!("down after {downtime:?}, evidence after {:?}", start.elapsed());
-    assert_eq!(a.send(NodeId(2), Class::Data, Bytes::new()), Err(SendError::NoLink));
+    assert_eq!(a.send(NodeId(2), MessageClass::Data, Bytes::new()), Err(SendError::NoLink));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -112,7 +112,7 @@ async fn a_paused_process_makes_us_busy_and_goes_on_when_it_wakes() {
     up(&mut inbox).await;
     other.freeze();
     let mut sent = 0;
-    while a.send(NodeId(2), Class::Data, Bytes::from(vec![0; 10_000])).is_ok() {
+    while a.send(NodeId(2), MessageClass::Data, Bytes::from(vec![0; 10_000])).is_ok() {
         sent += 1;
     }
     assert_eq!(sent, 448 * 1024 / 10_064);
@@ -151,7 +151,7 @@ async fn a_later_run_elsewhere_gets_a_link_when_the_earlier_one_has_ended() {
     let (a, mut inbox) = start(identity(1)).await;
     let mut older = Other::start(&a, 2, 1);
     let first = up(&mut inbox).await;
-    let (newer, mut refused) = start(Identity { incarnation: Incarnation(2), ..identity(2) }).await;
+    let (newer, mut refused) = start(LinkIdentity { incarnation: Incarnation(2), ..identity(2) }).await;
     newer.set_targets(vec![target(&a)]);
     let why = Refusal::RunsElsewhere { node: NodeId(2), at: first.addr };
     assert_eq!(next(&mut refused).await, LinkEvent::Refused { addr: a.address(), why });
@@ -167,7 +167,7 @@ async fn a_frozen_process_does_not_keep_its_successor_out() {
     let older = Other::start(&a, 2, 1);
     let first = up(&mut inbox).await;
     older.freeze();
-    let (newer, _refused) = start(Identity { incarnation: Incarnation(2), ..identity(2) }).await;
+    let (newer, _refused) = start(LinkIdentity { incarnation: Incarnation(2), ..identity(2) }).await;
     newer.set_targets(vec![target(&a)]);
     assert_eq!(down(&mut inbox).await, (first, Closed::Replaced));
     assert_eq!(up(&mut inbox).await.addr, newer.address());
@@ -176,7 +176,7 @@ async fn a_frozen_process_does_not_keep_its_successor_out() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_finds_its_original_before_it_is_heard() {
     let [(a, _inbox_a), (b, _inbox_b)] = two().await;
-    let copy = Identity { incarnation: Incarnation(9), ..identity(2) };
+    let copy = LinkIdentity { incarnation: Incarnation(9), ..identity(2) };
     let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 1));
     let find = async |known: &[SocketAddr]| find_original(&copy, nowhere, None, None, known.iter().copied()).await;
     assert_eq!(find(&[a.address()]).await, Some(b.address()), "the others know");
@@ -204,7 +204,7 @@ async fn measure_as_a_task() {
     let mut trips: Vec<Duration> = Vec::new();
     for _ in 0..5000 {
         let start = Instant::now();
-        a.send(NodeId(2), Class::Data, Bytes::from_static(&[7; 64])).unwrap();
+        a.send(NodeId(2), MessageClass::Data, Bytes::from_static(&[7; 64])).unwrap();
         message(&mut inbox).await;
         trips.push(start.elapsed());
     }
@@ -215,7 +215,7 @@ async fn measure_as_a_task() {
     while received < 100_000 {
         while sent < 100_000
             && sent - received < 512
-            && a.send(NodeId(2), Class::Data, Bytes::from_static(&[7; 64])).is_ok()
+            && a.send(NodeId(2), MessageClass::Data, Bytes::from_static(&[7; 64])).is_ok()
         {
             sent += 1;
         }

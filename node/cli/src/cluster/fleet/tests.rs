@@ -27,7 +27,7 @@ fn names(members: &[&Member]) -> String {
 #[test]
 fn a_third_of_the_nodes_hides_no_voter_and_no_other_trouble() {
     let members = thousand();
-    let shown = Filter::default().select(nodes(&members), &[], true);
+    let shown = FleetFilterArgs::default().select(nodes(&members), &[], true);
     assert_eq!(names(&shown.items), "n999 n3 n6 n9 n12 n15 n700 n800 n500 n998 n1000");
     let counts = "667 alive  333 unreachable  1 drained  1 failing  1 no-session";
     assert_eq!(shown.counts.as_deref(), Some(counts));
@@ -38,7 +38,8 @@ fn a_third_of_the_nodes_hides_no_voter_and_no_other_trouble() {
 fn programs_small_clusters_and_the_flag_all_get_every_row_in_its_order() {
     let members = thousand();
     for (count, all, is_for_person) in [(1000, false, false), (1000, true, true), (SMALL_MAX, false, true)] {
-        let shown = Filter { all, ..Filter::default() }.select(nodes(&members[..count]), &[], is_for_person);
+        let shown =
+            FleetFilterArgs { all, ..FleetFilterArgs::default() }.select(nodes(&members[..count]), &[], is_for_person);
         assert_eq!(shown.counts, None);
         assert!(shown.items.into_iter().eq(&members[..count]));
     }
@@ -48,10 +49,10 @@ fn programs_small_clusters_and_the_flag_all_get_every_row_in_its_order() {
 #[test]
 fn filters_combine_and_list_every_match() {
     let (members, dead) = (thousand(), ["unreachable".to_owned()]);
-    assert_eq!(Filter::default().select(nodes(&members), &dead, true).items.len(), 333);
-    let rack = Filter { label: vec![("rack".into(), "4".into())], ..Filter::default() };
+    assert_eq!(FleetFilterArgs::default().select(nodes(&members), &dead, true).items.len(), 333);
+    let rack = FleetFilterArgs { label: vec![("rack".into(), "4".into())], ..FleetFilterArgs::default() };
     assert_eq!(names(&rack.select(nodes(&members), &dead, true).items), "n42 n45 n48");
-    let named = Filter { name: Some("100".into()), ..Filter::default() };
+    let named = FleetFilterArgs { name: Some("100".into()), ..FleetFilterArgs::default() };
     assert_eq!(names(&named.select(nodes(&members), &[], true).items), "n100 n1000");
 }
 
@@ -73,7 +74,7 @@ fn unknown_sessions_are_no_trouble() {
 fn a_thousand_outside_workers_are_counted() {
     let workers: Vec<Worker> =
         (0..1000).map(|slots| Worker { slots, is_drained: slots >= 900, ..Worker::default() }).collect();
-    let shown = Filter::default().select(workers.iter().map(worker).collect(), &[], true);
+    let shown = FleetFilterArgs::default().select(workers.iter().map(worker).collect(), &[], true);
     assert_eq!(shown.counts.as_deref(), Some("899 open  100 drained  1 closed"));
     assert_eq!(shown.items.len(), 1 + ALIKE_MAX);
 }

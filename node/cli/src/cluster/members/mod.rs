@@ -7,7 +7,7 @@ use api::diagnostic::Diagnostic;
 use api::types::{Document, Failing, Member, Part, Presence};
 use serde_json::json;
 
-use crate::cluster::fleet::{self, Filter, Selection};
+use crate::cluster::fleet::{self, FleetFilterArgs, RowSelection};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
@@ -23,11 +23,11 @@ pub struct Args {
     #[arg(long, value_delimiter = ',', value_parser = fleet::node_state())]
     state: Vec<String>,
     #[command(flatten)]
-    filter: Filter,
+    filter: FleetFilterArgs,
 }
 
 impl Args {
-    fn select<'a>(&self, members: &'a [Document<Member>], output: &Output) -> Selection<'a, Document<Member>> {
+    fn select<'a>(&self, members: &'a [Document<Member>], output: &Output) -> RowSelection<'a, Document<Member>> {
         self.filter.select(fleet::nodes(members), &self.state, fleet::is_for_person(output))
     }
 }
@@ -50,7 +50,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-fn show(selection: &Selection<'_, Document<Member>>, output: &Output) {
+fn show(selection: &RowSelection<'_, Document<Member>>, output: &Output) {
     selection.show("node", output, |members| show_rows(members, output));
 }
 

@@ -59,7 +59,7 @@ async fn list(cluster: &Cluster) -> Result<Vec<Document<Member>>, Diagnostic> {
 
 /// A change of one member, named like the library's `MemberEvent`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
-struct Change {
+struct MemberChange {
     event: &'static str,
     /// The description for people.
     #[serde(skip)]
@@ -70,7 +70,7 @@ struct Change {
 }
 
 /// Returns the changes between two lists, in the order of the lists.
-fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<Change> {
+fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<MemberChange> {
     let mut earlier: BTreeMap<&str, &Document<Member>> =
         before.iter().map(|member| (member.node.as_str(), member)).collect();
     let mut all = Vec::new();
@@ -78,7 +78,7 @@ fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<Change>
         all.extend(difference(earlier.remove(member.node.as_str()), member));
     }
     let gone = before.iter().filter(|member| earlier.contains_key(member.node.as_str()));
-    all.extend(gone.map(|member| Change {
+    all.extend(gone.map(|member| MemberChange {
         event: "forgotten",
         what: "is no longer listed".into(),
         member: member.clone(),
@@ -87,8 +87,8 @@ fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<Change>
 }
 
 /// Returns the changes of one member: first its presence, then everything else.
-fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<Change> {
-    let change = |event, what: &str| Change { event, what: what.into(), member: now.clone() };
+fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<MemberChange> {
+    let change = |event, what: &str| MemberChange { event, what: what.into(), member: now.clone() };
     let has_same_incarnation = before.is_some_and(|before| before.incarnation == now.incarnation);
     let presence = || match now.state {
         Some(Presence::Alive) if before.is_none() => change("up", "is alive"),
@@ -99,7 +99,7 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
         _ => change("down", "does not answer"),
     };
     let is_present_as_before = has_same_incarnation && before.is_some_and(|before| before.state == now.state);
-    let mut all: Vec<Change> = (!is_present_as_before).then(presence).into_iter().collect();
+    let mut all: Vec<MemberChange> = (!is_present_as_before).then(presence).into_iter().collect();
     let Some(before) = before else { return all };
     let mut told = Vec::new();
     if let Some(role) = now.role.as_ref().filter(|_| before.role != now.role) {
@@ -125,8 +125,8 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
     all
 }
 
-fn tell(change: &Change, output: &Output) {
-    let Change { event, what, member } = change;
+fn tell(change: &MemberChange, output: &Output) {
+    let MemberChange { event, what, member } = change;
     match output.format() {
         Format::Json | Format::Jsonl => output.json_line(change),
         Format::Name => output.line(&member.node),
@@ -183,7 +183,7 @@ mod tests {
         ]);
         let told: Vec<String> = changes(&before, &now)
             .into_iter()
-            .map(|Change { event, what, member }| format!("{event}: {} {what}", member.label))
+            .map(|MemberChange { event, what, member }| format!("{event}: {} {what}", member.label))
             .collect();
         assert_eq!(
             told,

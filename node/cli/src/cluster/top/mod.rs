@@ -15,24 +15,24 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::tasks::task;
 use protocol::TaskId;
-use snapshot::{Answers, Snapshot, epoch_age};
+use snapshot::{ClusterSnapshot, NodeDocuments, epoch_age};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
-use view::View;
+use view::TopView;
 
 use crate::cluster::fleet;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::live_screen;
-use crate::shell::live_screen::{Key, LiveScreen};
+use crate::shell::live_screen::{KeyPress, LiveScreen};
 use crate::shell::output::{Format, Output};
 use crate::shell::signals::{arrival, interrupted};
 use crate::tasks::explain;
 
 /// News for the view.
 #[derive(Debug)]
-enum News {
-    Snapshot(Box<Snapshot>),
+enum ViewUpdate {
+    Snapshot(Box<ClusterSnapshot>),
     /// The time since an epoch began.
     Age {
         epoch: u64,
@@ -46,19 +46,19 @@ enum News {
 
 pub(crate) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
-    let answers = Answers::read(&cluster).await?;
+    let answers = NodeDocuments::read(&cluster).await?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(answers.document()),
         Format::Table | Format::Wide if live_screen::is_possible() => {
-            return live(Snapshot::new(answers)?, cluster, output).await;
+            return live(ClusterSnapshot::new(answers)?, cluster, output).await;
         }
         format => {
-            let first = Snapshot::new(answers)?;
+            let first = ClusterSnapshot::new(answers)?;
             if format == Format::Name {
                 first.running.iter().for_each(|task| output.line(&task.id));
             } else {
                 let epoch = first.status.epoch;
-                let mut view = View::new(first);
+                let mut view = TopView::new(first);
                 view.set_age(epoch, epoch_age(&cluster, epoch).await);
                 view.lines(None, output).iter().for_each(|line| output.line(line));
             }
@@ -68,13 +68,13 @@ pub(crate) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// Shows the view until the user ends it.
-async fn live(first: Snapshot, cluster: Cluster, output: &Output) -> Result<Exit, Diagnostic> {
+async fn live(first: ClusterSnapshot, cluster: Cluster, output: &Output) -> Result<Exit, Diagnostic> {
     let broken = |error: io::Error| Diagnostic::new(Code::Internal, format!("cannot use the terminal: {error}"));
     let mut interrupted = pin!(interrupted());
     let mut resized = signal(SignalKind::window_change()).ok();
     let (sender, mut incoming) = mpsc::channel(16);
     let mut following = pin!(follow(cluster.clone().also(first.addresses()), sender.clone()));
-    let mut view = View::new(first);
+    let mut view = TopView::new(first);
     let screen = LiveScreen::open().map_err(broken)?;
     let mut keys = live_screen::keys();
     loop {
@@ -90,8 +90,8 @@ async fn live(first: Snapshot, cluster: Cluster, output: &Output) -> Result<Exit
             key = keys.recv() => key,
         };
         match key {
-            None | Some(Key::Char('q')) => return Ok(Exit::OK),
-            Some(Key::Enter) if !view.is_explaining() => {
+            None | Some(KeyPress::Char('q')) => return Ok(Exit::OK),
+            Some(KeyPress::Enter) if !view.is_explaining() => {
                 if let Some(task) = view.selected().and_then(|task| parse::task(task).ok()) {
                     let nodes = cluster.clone().also(view.snapshot().addresses());
                     tokio::spawn(explain_task(task, nodes, output.clone(), sender.clone()));
@@ -103,40 +103,40 @@ async fn live(first: Snapshot, cluster: Cluster, output: &Output) -> Result<Exit
 }
 
 /// Reads the cluster again and again.
-async fn follow(mut cluster: Cluster, news: mpsc::Sender<News>) -> Infallible {
+async fn follow(mut cluster: Cluster, news: mpsc::Sender<ViewUpdate>) -> Infallible {
     let (mut known_epoch, mut pause) = (None, PAUSE);
     loop {
-        let next = match Answers::read(&cluster).await.and_then(Snapshot::new) {
+        let next = match NodeDocuments::read(&cluster).await.and_then(ClusterSnapshot::new) {
             Ok(snapshot) => {
                 // If the named nodes end, their cluster may go on.
                 if cluster.nodes().len() < NODES_MAX {
                     cluster = cluster.also(snapshot.addresses());
                 }
                 pause = fleet::pause(PAUSE, snapshot.members.len());
-                News::Snapshot(Box::new(snapshot))
+                ViewUpdate::Snapshot(Box::new(snapshot))
             }
-            Err(error) => News::Silence(error),
+            Err(error) => ViewUpdate::Silence(error),
         };
-        let epoch = if let News::Snapshot(snapshot) = &next { Some(snapshot.status.epoch) } else { None };
+        let epoch = if let ViewUpdate::Snapshot(snapshot) = &next { Some(snapshot.status.epoch) } else { None };
         // The view has the other end as long as it polls this future.
         let _ = news.send(next).await;
         if let Some(epoch) = epoch.filter(|_| epoch != known_epoch) {
             known_epoch = Some(epoch);
             if let Some(age) = epoch_age(&cluster, epoch).await {
-                let _ = news.send(News::Age { epoch, age }).await;
+                let _ = news.send(ViewUpdate::Age { epoch, age }).await;
             }
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc::Sender<News>) {
+async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc::Sender<ViewUpdate>) {
     let lines = match cluster.fetch(task::EXPLAIN.at(&task)).await {
         Ok(explained) => explain::lines(&explained.explanation, &output),
         Err(error) => vec![error.message],
     };
     // The view may have ended.
-    let _ = news.send(News::Explained(lines)).await;
+    let _ = news.send(ViewUpdate::Explained(lines)).await;
 }
 
 /// Shortest pause between two looks at the cluster.

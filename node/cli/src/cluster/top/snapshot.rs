@@ -23,7 +23,7 @@ use crate::cluster::problems;
 
 /// The documents that the nodes have sent.
 #[derive(Clone, Debug)]
-pub(super) struct Answers {
+pub(super) struct NodeDocuments {
     /// The address of the node that sent the status.
     pub(super) node: String,
     status: Value,
@@ -37,7 +37,7 @@ pub(super) struct Answers {
 
 /// The state of a cluster at one moment.
 #[derive(Clone, Debug)]
-pub(super) struct Snapshot {
+pub(super) struct ClusterSnapshot {
     /// The time at which the answers had arrived.
     pub(super) at: Instant,
     /// The address of the node that sent the status.
@@ -51,7 +51,7 @@ pub(super) struct Snapshot {
     pub(super) problems: ClusterProblems,
 }
 
-impl Answers {
+impl NodeDocuments {
     /// Asks the cluster.
     pub(super) async fn read(cluster: &Cluster) -> Result<Self, Diagnostic> {
         let reader = &cluster.clone().stale(true).timeout(PART_TIMEOUT);
@@ -85,9 +85,9 @@ impl Answers {
     }
 }
 
-impl Snapshot {
-    pub(super) fn new(answers: Answers) -> Result<Self, Diagnostic> {
-        let Answers { node, status, members, kinds, limits, running, problems } = answers;
+impl ClusterSnapshot {
+    pub(super) fn new(answers: NodeDocuments) -> Result<Self, Diagnostic> {
+        let NodeDocuments { node, status, members, kinds, limits, running, problems } = answers;
         Ok(Self {
             at: Instant::now(),
             node,

@@ -6,17 +6,17 @@ use std::time::{Duration, Instant};
 use api::types::{Kind, KindState, Limit, Member, Part, Presence, Task};
 use protocol::sorting::OrderBy as _;
 
-use super::News;
-use super::snapshot::{RUNNING_MAX, Snapshot};
+use super::ViewUpdate;
+use super::snapshot::{ClusterSnapshot, RUNNING_MAX};
 use crate::cluster::{fleet, problems};
-use crate::shell::live_screen::Key;
+use crate::shell::live_screen::KeyPress;
 use crate::shell::output::{Output, Paint, or_dash};
 use crate::shell::times;
 
 /// The state of the view.
 #[derive(Debug)]
-pub(super) struct View {
-    snapshot: Snapshot,
+pub(super) struct TopView {
+    snapshot: ClusterSnapshot,
     /// The results per second between the last two snapshots.
     rate: Option<f64>,
     /// The epoch, and the time at which it began.
@@ -25,7 +25,7 @@ pub(super) struct View {
     moved: Option<(Instant, String)>,
     /// The reason why no node answers, if none does.
     silence: Option<String>,
-    order: Order,
+    order: SortOrder,
     /// The id of the selected task. Empty if there is none.
     selected: String,
     /// The explanation of a task, while the user reads it.
@@ -34,21 +34,21 @@ pub(super) struct View {
 
 /// The order of the running tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Order {
+enum SortOrder {
     Time,
     Kind,
     Node,
 }
 
-impl View {
-    pub(super) fn new(snapshot: Snapshot) -> Self {
+impl TopView {
+    pub(super) fn new(snapshot: ClusterSnapshot) -> Self {
         let mut view = Self {
             snapshot,
             rate: None,
             epoch: None,
             moved: None,
             silence: None,
-            order: Order::Time,
+            order: SortOrder::Time,
             selected: String::new(),
             explanation: None,
         };
@@ -56,7 +56,7 @@ impl View {
         view
     }
 
-    pub(super) fn snapshot(&self) -> &Snapshot {
+    pub(super) fn snapshot(&self) -> &ClusterSnapshot {
         &self.snapshot
     }
 
@@ -75,23 +75,23 @@ impl View {
         self.epoch = age.and_then(|age| Some((epoch, Instant::now().checked_sub(age)?)));
     }
 
-    pub(super) fn take(&mut self, news: News) {
+    pub(super) fn take(&mut self, news: ViewUpdate) {
         match news {
-            News::Snapshot(snapshot) => self.replace(*snapshot),
-            News::Age { epoch, age } => self.set_age(epoch, Some(age)),
-            News::Silence(why) => {
+            ViewUpdate::Snapshot(snapshot) => self.replace(*snapshot),
+            ViewUpdate::Age { epoch, age } => self.set_age(epoch, Some(age)),
+            ViewUpdate::Silence(why) => {
                 let causes =
                     if why.causes.is_empty() { String::new() } else { format!(" ({})", why.causes.join("; ")) };
                 self.silence = Some(format!("{}{causes}", why.message));
             }
-            News::Explained(lines) => self.explanation = Some(lines),
+            ViewUpdate::Explained(lines) => self.explanation = Some(lines),
         }
     }
 
-    fn replace(&mut self, next: Snapshot) {
+    fn replace(&mut self, next: ClusterSnapshot) {
         let before = std::mem::replace(&mut self.snapshot, next);
         let now = &self.snapshot;
-        let results = |snapshot: &Snapshot| snapshot.status.tasks.as_ref().map(|tasks| tasks.results_recorded);
+        let results = |snapshot: &ClusterSnapshot| snapshot.status.tasks.as_ref().map(|tasks| tasks.results_recorded);
         let seconds = now.at.duration_since(before.at).as_secs_f64();
         // Another node may have applied less than the one before.
         let done = results(now).zip(results(&before)).map(|(now, before)| now.saturating_sub(before));
@@ -105,20 +105,20 @@ impl View {
     }
 
     /// Reacts to a key.
-    pub(super) fn press(&mut self, key: Key) {
+    pub(super) fn press(&mut self, key: KeyPress) {
         if self.explanation.take().is_some() {
             return;
         }
         match key {
-            Key::Up | Key::Char('k') => self.step(-1),
-            Key::Down | Key::Char('j') => self.step(1),
-            Key::PageUp => self.step(-10),
-            Key::PageDown => self.step(10),
-            Key::Char('s') => {
+            KeyPress::Up | KeyPress::Char('k') => self.step(-1),
+            KeyPress::Down | KeyPress::Char('j') => self.step(1),
+            KeyPress::PageUp => self.step(-10),
+            KeyPress::PageDown => self.step(10),
+            KeyPress::Char('s') => {
                 self.order = match self.order {
-                    Order::Time => Order::Kind,
-                    Order::Kind => Order::Node,
-                    Order::Node => Order::Time,
+                    SortOrder::Time => SortOrder::Kind,
+                    SortOrder::Kind => SortOrder::Node,
+                    SortOrder::Node => SortOrder::Time,
                 };
                 self.sort();
             }
@@ -142,9 +142,9 @@ impl View {
         let running = &mut self.snapshot.running;
         running.order_by_key(|task| task.since_ms);
         match self.order {
-            Order::Time => {}
-            Order::Kind => running.order_by(|one, other| one.kind.cmp(&other.kind)),
-            Order::Node => running.order_by(|one, other| one.label.cmp(&other.label)),
+            SortOrder::Time => {}
+            SortOrder::Kind => running.order_by(|one, other| one.kind.cmp(&other.kind)),
+            SortOrder::Node => running.order_by(|one, other| one.label.cmp(&other.label)),
         }
     }
 
@@ -178,9 +178,9 @@ impl View {
         if let Some(rows) = rows {
             lines.resize(rows.saturating_sub(1).max(lines.len()), String::new());
             let next = match self.order {
-                Order::Time => "kind",
-                Order::Kind => "node",
-                Order::Node => "time",
+                SortOrder::Time => "kind",
+                SortOrder::Kind => "node",
+                SortOrder::Node => "time",
             };
             let keys = format!("q  quit   s  sort by {next}   arrows  select   Enter  explain");
             lines.truncate(rows.saturating_sub(1));
@@ -228,7 +228,7 @@ impl View {
     fn nodes(&self, output: &Output) -> Vec<Vec<String>> {
         let mut members = fleet::nodes(&self.snapshot.members);
         if members.len() > fleet::SMALL_MAX {
-            members.order_by_key(fleet::Row::rank);
+            members.order_by_key(fleet::FleetRow::rank);
         } else {
             members.order_by_key(|member| member.item.state == Some(Presence::Alive));
         }

@@ -6,7 +6,7 @@ use api::types::NewClaim;
 use protocol::state::{RightId, RightKind};
 
 use super::claim::{FOREVER, myself};
-use super::under::{Ending, Under, run_under};
+use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 
@@ -25,5 +25,6 @@ pub struct Args {
 
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let claim = NewClaim { value: args.value.unwrap_or_else(myself), ..NewClaim::default() };
-    run_under(frame, RightId::new(RightKind::Election, args.name), claim, FOREVER, args.under, &Ending::Release).await
+    run_under(frame, RightId::new(RightKind::Election, args.name), claim, FOREVER, args.under, &OnSuccess::Release)
+        .await
 }

@@ -9,11 +9,11 @@ use protocol::state::{RightId, RightKind};
 use tokio::sync::watch;
 
 use super::claim::FOREVER;
-use super::health::Health;
+use super::health::HealthCheck;
 use super::holders;
-use super::registration::Registration;
-use super::under::{Ending, GRACE, Under, run_under};
-use crate::coordination::guardian::{Ended, Guarded, Watch};
+use super::registration::GroupRegistration;
+use super::under::{GRACE, OnSuccess, Under, run_under};
+use crate::coordination::guardian::{GuardedCommand, GuardedEnd, GuardianWatch};
 use crate::coordination::held_session::signals;
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
@@ -38,7 +38,7 @@ pub enum Verb {
         #[arg(long)]
         rejoin: bool,
         #[command(flatten)]
-        health: Health,
+        health: HealthCheck,
         #[command(flatten)]
         under: Under,
     },
@@ -57,14 +57,14 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Join { name, value, rejoin, health, under } if rejoin || health.is_checked() => {
             let group = RightId::new(RightKind::Group, name);
-            let mut registration = Registration::new(frame.cluster()?, group, value, under.ttl, &frame.output);
+            let mut registration = GroupRegistration::new(frame.cluster()?, group, value, under.ttl, &frame.output);
             let result = run_registered(&mut registration, &health, &under, frame).await;
             registration.leave().await;
             result
         }
         Verb::Join { name, value, under, .. } => {
             let claim = NewClaim { value, ..NewClaim::default() };
-            run_under(frame, RightId::new(RightKind::Group, name), claim, FOREVER, under, &Ending::Release).await
+            run_under(frame, RightId::new(RightKind::Group, name), claim, FOREVER, under, &OnSuccess::Release).await
         }
         Verb::Ls { name, watch: true } => holders::watch(&RightId::new(RightKind::Group, name), frame).await,
         Verb::Ls { name, watch: false } => {
@@ -76,8 +76,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Runs a command that does not depend on its membership. It is listed while it is healthy and has not got SIGTERM.
 async fn run_registered(
-    registration: &mut Registration<'_>,
-    health: &Health,
+    registration: &mut GroupRegistration<'_>,
+    health: &HealthCheck,
     under: &Under,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
@@ -85,7 +85,7 @@ async fn run_registered(
     // The session and the fencing token can change while the command runs.
     let environment = [("TENURE_FENCE", None), ("TENURE_SESSION", None)];
     let limit = (Nanos::NEVER, under.grace.unwrap_or(GRACE));
-    let mut guarded = Guarded::start(&under.command, &environment, limit, Watch::Direct(None)).await?;
+    let mut guarded = GuardedCommand::start(&under.command, &environment, limit, GuardianWatch::Direct(None)).await?;
     let _terminal = Terminal::lend(guarded.group());
     let (is_wanted, wanted) = watch::channel(false);
     let mut membership = std::pin::pin!(registration.follow(wanted));
@@ -94,8 +94,8 @@ async fn run_registered(
     loop {
         tokio::select! {
             ended = guarded.ended() => return match ended? {
-                Ended::Guarded(code) => Ok(Exit(code)),
-                Ended::Unguarded => {
+                GuardedEnd::Guarded(code) => Ok(Exit(code)),
+                GuardedEnd::Unguarded => {
                     let why = "the command was stopped, because the process that supervises it was killed";
                     Err(Diagnostic::new(Code::Lost, why))
                 }

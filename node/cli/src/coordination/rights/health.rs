@@ -15,7 +15,7 @@ use crate::shell::output::Output;
 
 /// The health check of a member.
 #[derive(Debug, clap::Args)]
-pub struct Health {
+pub struct HealthCheck {
     /// Be a member only while this shell command exits with 0. The check runs repeatedly, and its output is discarded.
     /// Implies --rejoin
     #[arg(long, value_name = "SCRIPT")]
@@ -28,7 +28,7 @@ pub struct Health {
     health_timeout: Duration,
 }
 
-impl Health {
+impl HealthCheck {
     /// Returns true if the user has given a health check.
     pub(super) fn is_checked(&self) -> bool {
         self.health_check.is_some()

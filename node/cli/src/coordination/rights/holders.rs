@@ -17,9 +17,9 @@ use crate::shell::signals::until_stopped;
 use crate::shell::value::cell;
 
 /// A right with all its holders.
-type Holders = Right<Document<Holder>>;
+type PrimitiveWithHolders = Right<Document<Holder>>;
 
-pub(super) fn print(right: &Holders, output: &Output) {
+pub(super) fn print(right: &PrimitiveWithHolders, output: &Output) {
     match output.format() {
         Format::Json => output.json(right),
         Format::Jsonl => right.holders.iter().for_each(|holder| output.json(holder)),
@@ -54,7 +54,12 @@ async fn follow(id: &RightId, frame: &Frame) -> Result<Infallible, Diagnostic> {
 
 /// Waits until the holders or their values differ from those in `shown`. The revision does not decide this: a new
 /// waiter changes only the revision, and a rebuilt cluster may have other holders at the same revision.
-async fn next_holders(id: &RightId, shown: &Holders, cluster: &Cluster, frame: &Frame) -> Result<Holders, Diagnostic> {
+async fn next_holders(
+    id: &RightId,
+    shown: &PrimitiveWithHolders,
+    cluster: &Cluster,
+    frame: &Frame,
+) -> Result<PrimitiveWithHolders, Diagnostic> {
     let mut revision = shown.revision;
     loop {
         let right = reconnecting(frame.timeout, &frame.output, || poll(id, shown, revision, cluster)).await?;
@@ -67,13 +72,18 @@ async fn next_holders(id: &RightId, shown: &Holders, cluster: &Cluster, frame: &
 
 /// Waits for one [`LONG_POLL`] at most for a change after `revision`. The list of holders is complete if it may
 /// differ from `shown`.
-async fn poll(id: &RightId, shown: &Holders, revision: u64, cluster: &Cluster) -> Result<Holders, Diagnostic> {
+async fn poll(
+    id: &RightId,
+    shown: &PrimitiveWithHolders,
+    revision: u64,
+    cluster: &Cluster,
+) -> Result<PrimitiveWithHolders, Diagnostic> {
     let query = RightQuery { after: Some(Revision(revision)), wait: Some(LONG_POLL), ..RightQuery::default() };
     let page = cluster.poll(rights::GET.rows().request(id, &query), LONG_POLL).await?;
     let is_unchanged = page.revision == revision && holders_of(&page).eq(holders_of(shown).take(page.holders.len()));
     if page.more && !is_unchanged { cluster.holders(id).await } else { Ok(page) }
 }
 
-fn holders_of(right: &Holders) -> impl Iterator<Item = &Holder> {
+fn holders_of(right: &PrimitiveWithHolders) -> impl Iterator<Item = &Holder> {
     right.holders.iter().map(|holder| &**holder)
 }

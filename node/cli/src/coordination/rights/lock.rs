@@ -8,7 +8,7 @@ use api::types::NewClaim;
 use protocol::state::{RightId, RightKind};
 
 use super::claim::myself;
-use super::under::{Ending, Under, run_under};
+use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let wait = args.wait.unwrap_or_default();
     let claim = NewClaim { shared: args.shared, value: myself(), ..NewClaim::default() };
     let result =
-        run_under(frame, RightId::new(RightKind::Lock, args.name), claim, wait, args.under, &Ending::Release).await;
+        run_under(frame, RightId::new(RightKind::Lock, args.name), claim, wait, args.under, &OnSuccess::Release).await;
     result.map_err(|error| match error.code {
         Code::Held if wait.is_zero() => error.hint("add --wait to wait until the lock is free"),
         Code::Held => error

@@ -6,7 +6,7 @@ use api::types::NewClaim;
 use protocol::state::{RightId, RightKind};
 
 use super::claim::{FOREVER, myself};
-use super::under::{Ending, Under, run_under};
+use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 
@@ -22,7 +22,7 @@ pub struct Args {
 
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // The library records the same outcome for work that returns nothing.
-    let done = Ending::Settle("null");
+    let done = OnSuccess::Settle("null");
     let claim = NewClaim { value: myself(), ..NewClaim::default() };
     run_under(frame, RightId::new(RightKind::Once, args.key), claim, FOREVER, args.under, &done).await
 }

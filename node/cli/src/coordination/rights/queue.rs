@@ -11,11 +11,11 @@ use protocol::state::{RightId, RightKind};
 use serde_json::json;
 
 use super::claim::FOREVER;
-use super::under::{Ending, Under, run_under};
+use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::shell::value::{Short, Source, shown};
+use crate::shell::value::{ByteSource, ShortForms, shown};
 
 /// The verbs under `queue`.
 #[derive(Debug, clap::Subcommand)]
@@ -60,8 +60,8 @@ pub enum Verb {
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Push { name, value, file, priority } => {
-            let item =
-                Source::of(value.as_deref(), file.as_deref(), Short::None).map_or(Ok(Vec::new()), Source::read)?;
+            let item = ByteSource::of(value.as_deref(), file.as_deref(), ShortForms::None)
+                .map_or(Ok(Vec::new()), ByteSource::read)?;
             let request = rights::PUSH.document().request(&name, &new_item(&item, priority));
             let pushed = frame.cluster()?.fetch(request.with_random_key()).await?;
             match frame.output.format() {
@@ -79,7 +79,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
                 NewClaim::default(),
                 FOREVER,
                 under,
-                &Ending::Settle(""),
+                &OnSuccess::Settle(""),
             )
             .await
         }

@@ -21,7 +21,7 @@ use api::coordination::{rights, sessions};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{NewClaim, NewSession, Session, millis};
 use protocol::state::RightId;
-use sdk::os::process_watch::Watched;
+use sdk::os::process_watch::WatchedSession;
 use tokio::sync::watch;
 
 use crate::coordination::held_session::watched;
@@ -29,7 +29,7 @@ use crate::shell::output::Output;
 use crate::shell::retry::PAUSE;
 
 /// A member of a group, which may or may not be listed at the moment.
-pub(super) struct Registration<'a> {
+pub(super) struct GroupRegistration<'a> {
     cluster: Cluster,
     group: RightId,
     value: String,
@@ -43,10 +43,10 @@ struct OwnSession {
     id: String,
     ttl: Duration,
     /// Lets the session end immediately if this process is killed.
-    _watched: Option<Watched>,
+    _watched: Option<WatchedSession>,
 }
 
-impl<'a> Registration<'a> {
+impl<'a> GroupRegistration<'a> {
     /// Creates a member that has not joined yet.
     pub(super) fn new(
         cluster: Cluster,

@@ -6,7 +6,7 @@ use api::types::NewClaim;
 use protocol::state::{RightId, RightKind};
 
 use super::claim::{FOREVER, myself};
-use super::under::{Ending, Under, run_under};
+use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 
@@ -28,5 +28,6 @@ pub struct Args {
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (count, limit) = (Some(args.count), Some(args.limit));
     let claim = NewClaim { count, limit, value: myself(), ..NewClaim::default() };
-    run_under(frame, RightId::new(RightKind::Semaphore, args.name), claim, FOREVER, args.under, &Ending::Release).await
+    run_under(frame, RightId::new(RightKind::Semaphore, args.name), claim, FOREVER, args.under, &OnSuccess::Release)
+        .await
 }

@@ -16,7 +16,7 @@ use super::claim::{self, FOREVER, PAUSE};
 use super::naming::{named, with_holders};
 use crate::coordination::guardian::Variable;
 use crate::coordination::held_session::{HeldSession, supervise};
-use crate::coordination::item::Item;
+use crate::coordination::item::QueueItemFile;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::retry::reconnecting;
@@ -72,7 +72,7 @@ fn grace_within(asked: Option<Duration>, ttl: Duration) -> Result<Duration, Diag
 }
 
 /// The end of a right after its command has succeeded.
-pub(super) enum Ending {
+pub(super) enum OnSuccess {
     /// Release the right to the next in line.
     Release,
     /// Settle the right with this outcome: the work is done for good.
@@ -85,7 +85,7 @@ pub(super) async fn run_under(
     claim: NewClaim,
     wait: Duration,
     under: Under,
-    ending: &Ending,
+    ending: &OnSuccess,
 ) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let label = rights::GET.path(&right);
@@ -124,19 +124,19 @@ async fn run_granted(
     right: &RightId,
     grant: &Claim,
     (command, grace): (&[OsString], Duration),
-    ending: &Ending,
+    ending: &OnSuccess,
 ) -> Result<Exit, Diagnostic> {
-    let item = Item::of(grant)?;
-    if let Some(why) = item.as_ref().and_then(Item::without_file) {
+    let item = QueueItemFile::of(grant)?;
+    if let Some(why) = item.as_ref().and_then(QueueItemFile::without_file) {
         frame.output.note(format!("{why}; the command finds it in TENURE_ITEM only"));
     }
     let fence = grant.fence.map(|fence| fence.to_string().into());
     let mut environment: Vec<Variable> = vec![("TENURE_FENCE", fence), ("TENURE_SESSION", Some(session.id().into()))];
-    environment.extend(item.iter().flat_map(Item::environment));
+    environment.extend(item.iter().flat_map(QueueItemFile::environment));
     let claim = (right, grant.claim.as_str());
     let exit = supervise(session, Some(claim), command, &environment, grace).await?;
     if exit == Exit::OK
-        && let Ending::Settle(outcome) = ending
+        && let OnSuccess::Settle(outcome) = ending
     {
         settle(session, claim, outcome).await?;
     }

@@ -21,8 +21,8 @@ use nix::sys::signal::Signal;
 use protocol::client::GuardPolicy;
 use tokio::sync::watch;
 
-use super::member::{Member, Report};
-use super::runner::{Order, Runner};
+use super::runner::{RunnerCommand, ShardRunner};
+use super::shard_session::{MemberReport, ShardSession};
 use crate::coordination::held_session::signals;
 use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
@@ -34,51 +34,51 @@ pub(super) async fn run(set: &str, new: &NewShardMember, under: &Under, frame: &
     let label = shards::GET.path(set);
     let (mut session, grace) = under.open(&cluster, &label[..label.floor_char_boundary(LABEL_MAX)]).await?;
     let held = async {
-        let runner = Runner::new(set, &mut session, &under.command, new.count, grace, &frame.output)?;
-        let member = Member { cluster: runner.session.cluster(), set, session: runner.session.id() };
+        let runner = ShardRunner::new(set, &mut session, &under.command, new.count, grace, &frame.output)?;
+        let member = ShardSession { cluster: runner.session.cluster(), set, session: runner.session.id() };
         let joined = member.join(new).await?;
         frame.output.note(format!("joined `{set}` as {}", member.session));
-        Holder::new(&runner).hold(&member, joined).await
+        ShardHolder::new(&runner).hold(&member, joined).await
     };
     let result = held.await;
     session.close().await;
     result
 }
 
-struct Holder<'a> {
-    runner: &'a Runner<'a>,
+struct ShardHolder<'a> {
+    runner: &'a ShardRunner<'a>,
     /// The latest grants, by shard.
     grants: BTreeMap<u32, ShardGrant>,
     /// The commands that have not ended for good, by shard.
-    commands: BTreeMap<u32, Command>,
+    commands: BTreeMap<u32, ShardCommand>,
     /// The futures that drive these commands. Each returns its shard.
     runs: FuturesUnordered<LocalBoxFuture<'a, (u32, Result<(), Diagnostic>)>>,
-    /// The order for all commands. Any other than [`Order::Run`] means that the member leaves.
-    order: Order,
-    report: watch::Sender<Report>,
+    /// The order for all commands. Any other than [`RunnerCommand::Run`] means that the member leaves.
+    order: RunnerCommand,
+    report: watch::Sender<MemberReport>,
     result: Result<Exit, Diagnostic>,
 }
 
 /// The command of one grant.
-struct Command {
+struct ShardCommand {
     fence: u64,
-    order: watch::Sender<Order>,
+    order: watch::Sender<RunnerCommand>,
 }
 
-impl<'a> Holder<'a> {
-    fn new(runner: &'a Runner<'a>) -> Self {
+impl<'a> ShardHolder<'a> {
+    fn new(runner: &'a ShardRunner<'a>) -> Self {
         let (grants, commands, runs, report) = Default::default();
-        Self { runner, grants, commands, runs, order: Order::Run, report, result: Ok(Exit::OK) }
+        Self { runner, grants, commands, runs, order: RunnerCommand::Run, report, result: Ok(Exit::OK) }
     }
 
     /// Handles events until the member leaves and its last command has ended.
-    async fn hold(mut self, member: &Member<'_>, joined: ShardMembership) -> Result<Exit, Diagnostic> {
+    async fn hold(mut self, member: &ShardSession<'_>, joined: ShardMembership) -> Result<Exit, Diagnostic> {
         let (session, mut signals) = (self.runner.session, signals()?);
         let mut changed = pin!(member.changed(joined.revision).fuse());
         let mut reported = pin!(member.report(self.report.subscribe()).fuse());
         let mut expired = pin!(session.over(GuardPolicy::COMMAND).fuse());
         self.on_membership(joined);
-        while self.order == Order::Run || !self.commands.is_empty() {
+        while self.order == RunnerCommand::Run || !self.commands.is_empty() {
             self.reconcile();
             tokio::select! {
                 membership = &mut changed => match membership {
@@ -88,13 +88,13 @@ impl<'a> Holder<'a> {
                         }
                         self.on_membership(membership);
                     }
-                    Err(error) => self.fail(error, Order::Stop),
+                    Err(error) => self.fail(error, RunnerCommand::Stop),
                 },
                 Some((shard, result)) = self.runs.next() => self.on_end(shard, result),
                 Some(signal) = signals.recv() => self.on_signal(signal),
-                Err(error) = &mut reported => self.fail(error, Order::Stop),
+                Err(error) = &mut reported => self.fail(error, RunnerCommand::Stop),
                 // The guardians do the same. This is for one that is frozen, and for a member without commands.
-                () = &mut expired => self.fail(self.runner.lost(session.why()), Order::Kill),
+                () = &mut expired => self.fail(self.runner.lost(session.why()), RunnerCommand::Kill),
             }
         }
         self.result
@@ -105,7 +105,7 @@ impl<'a> Holder<'a> {
         if !membership.is_member {
             self.fail(
                 self.runner.lost("the session has ended, or another client has removed it from the set"),
-                Order::Kill,
+                RunnerCommand::Kill,
             );
         }
     }
@@ -113,18 +113,18 @@ impl<'a> Holder<'a> {
     fn on_end(&mut self, shard: u32, result: Result<(), Diagnostic>) {
         self.commands.remove(&shard);
         if let Err(error) = result {
-            self.fail(error, Order::Stop);
+            self.fail(error, RunnerCommand::Stop);
         }
     }
 
     fn on_signal(&mut self, signal: Signal) {
         match signal {
             Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => self.runner.pass_on(signal),
-            _ if self.order == Order::Run => self.order = Order::Stop,
+            _ if self.order == RunnerCommand::Run => self.order = RunnerCommand::Stop,
             // A terminal that closes may send it twice.
             Signal::SIGHUP => {}
             _ => {
-                self.order = Order::Kill;
+                self.order = RunnerCommand::Kill;
                 if let Ok(exit) = &mut self.result {
                     *exit = if signal == Signal::SIGTERM { Exit::TERMINATED } else { Exit::INTERRUPTED };
                 }
@@ -133,7 +133,7 @@ impl<'a> Holder<'a> {
     }
 
     /// Leaves the set because of an error. The first one counts, unless it is an internal one that a loss explains.
-    fn fail(&mut self, error: Diagnostic, order: Order) {
+    fn fail(&mut self, error: Diagnostic, order: RunnerCommand) {
         self.order = self.order.max(order);
         if self.result.as_ref().err().is_none_or(|first| (first.code, error.code) == (Code::Internal, Code::Lost)) {
             self.result = Err(error);
@@ -144,27 +144,27 @@ impl<'a> Holder<'a> {
     fn reconcile(&mut self) {
         for (shard, command) in &self.commands {
             let order = self.order.max(match self.grants.get(shard).filter(|grant| grant.fence == command.fence) {
-                Some(grant) if grant.is_revoked => Order::Stop,
-                Some(_) => Order::Run,
-                None => Order::Kill,
+                Some(grant) if grant.is_revoked => RunnerCommand::Stop,
+                Some(_) => RunnerCommand::Run,
+                None => RunnerCommand::Kill,
             });
             command.order.send_if_modified(|last| std::mem::replace(last, order) != order);
         }
         let idle = self.grants.values().filter(|grant| !self.commands.contains_key(&grant.shard));
         let (revoked, new): (Vec<_>, Vec<_>) = idle.cloned().partition(|grant| grant.is_revoked);
-        let is_draining = self.order != Order::Run;
+        let is_draining = self.order != RunnerCommand::Run;
         if !is_draining {
             new.into_iter().for_each(|grant| self.start(grant));
         }
         if self.result.is_ok() {
             let stopped = revoked.iter().map(|grant| grant.fence).collect();
-            self.report.send_replace(Report { is_draining, stopped });
+            self.report.send_replace(MemberReport { is_draining, stopped });
         }
     }
 
     fn start(&mut self, ShardGrant { shard, fence, .. }: ShardGrant) {
-        let (order, orders) = watch::channel(Order::Run);
-        self.commands.insert(shard, Command { fence, order });
+        let (order, orders) = watch::channel(RunnerCommand::Run);
+        self.commands.insert(shard, ShardCommand { fence, order });
         self.runs.push(self.runner.run(shard, fence, orders).map(move |result| (shard, result)).boxed_local());
     }
 }

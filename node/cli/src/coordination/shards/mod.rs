@@ -1,8 +1,8 @@
 //! `tenure shards`: runs a command for each shard that this client holds, and shows sets of shards.
 
 mod holder;
-mod member;
 mod runner;
+mod shard_session;
 mod view;
 
 use api::diagnostic::Diagnostic;

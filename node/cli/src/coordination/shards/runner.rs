@@ -14,13 +14,13 @@ use nix::sys::signal::Signal;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{sleep, timeout};
 
-use crate::coordination::guardian::{Ended, Guarded, Variable, Watch};
+use crate::coordination::guardian::{GuardedCommand, GuardedEnd, GuardianWatch, Variable};
 use crate::coordination::held_session::{HeldSession, LOST_HINT};
 use crate::coordination::sentinel::Sentinel;
 use crate::shell::output::Output;
 
 /// The settings and resources that the commands of all shards share.
-pub(super) struct Runner<'a> {
+pub(super) struct ShardRunner<'a> {
     set: &'a str,
     pub(super) session: &'a HeldSession,
     command: &'a [OsString],
@@ -34,7 +34,7 @@ pub(super) struct Runner<'a> {
 
 /// An order for the command of a shard. Each order is stricter than the one before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Order {
+pub(super) enum RunnerCommand {
     /// Run, and start again after an end.
     Run,
     /// End within the grace.
@@ -43,9 +43,9 @@ pub(super) enum Order {
     Kill,
 }
 
-type Orders = watch::Receiver<Order>;
+type RunnerCommands = watch::Receiver<RunnerCommand>;
 
-impl<'a> Runner<'a> {
+impl<'a> ShardRunner<'a> {
     /// Prepares to run a command for shards of a set that has `count` of them.
     pub(super) fn new(
         set: &'a str,
@@ -74,20 +74,20 @@ impl<'a> Runner<'a> {
     }
 
     /// Keeps the command of a grant running until another order comes. Returns when all its processes have ended.
-    pub(super) async fn run(&self, shard: u32, fence: u64, mut orders: Orders) -> Result<(), Diagnostic> {
+    pub(super) async fn run(&self, shard: u32, fence: u64, mut orders: RunnerCommands) -> Result<(), Diagnostic> {
         let note = |text: &str| self.output.note(format!("shard {shard}: {text}"));
         note(&format!("granted with fencing token {fence}"));
         let (environment, mut pause) = (self.environment(shard, fence), Duration::ZERO);
         while let Some(guarded) = self.start(&environment, &mut orders).await? {
             let began = Instant::now();
             let code = self.supervise(guarded, &mut orders).await?;
-            if *orders.borrow() != Order::Run {
+            if *orders.borrow() != RunnerCommand::Run {
                 break;
             }
             self.check_restart(code, began.elapsed())?;
             pause = next_pause(pause, began.elapsed());
             note(&format!("the command ended with exit code {code}; it starts again in {pause:?}"));
-            let _ = timeout(pause, ordered(&mut orders, Order::Stop)).await;
+            let _ = timeout(pause, ordered(&mut orders, RunnerCommand::Stop)).await;
         }
         note("stopped");
         Ok(())
@@ -103,18 +103,22 @@ impl<'a> Runner<'a> {
     }
 
     /// Starts the command, unless the order to stop comes first.
-    async fn start(&self, environment: &[Variable], orders: &mut Orders) -> Result<Option<Guarded>, Diagnostic> {
+    async fn start(
+        &self,
+        environment: &[Variable],
+        orders: &mut RunnerCommands,
+    ) -> Result<Option<GuardedCommand>, Diagnostic> {
         let _permit = tokio::select! {
             biased;
-            () = ordered(orders, Order::Stop) => return Ok(None),
+            () = ordered(orders, RunnerCommand::Stop) => return Ok(None),
             permit = self.starts.acquire() => permit,
         };
         let right = (*self.session.until().borrow(), self.grace);
-        Guarded::start(self.command, environment, right, Watch::Through(&self.sentinel)).await.map(Some)
+        GuardedCommand::start(self.command, environment, right, GuardianWatch::Through(&self.sentinel)).await.map(Some)
     }
 
     /// Passes renewals, signals and orders on to a command until it has ended. Returns its exit code.
-    async fn supervise(&self, mut guarded: Guarded, orders: &mut Orders) -> Result<u8, Diagnostic> {
+    async fn supervise(&self, mut guarded: GuardedCommand, orders: &mut RunnerCommands) -> Result<u8, Diagnostic> {
         let (mut until, mut signals) = (self.session.until(), self.signals.subscribe());
         // The session may have been renewed during the start.
         until.mark_changed();
@@ -124,8 +128,8 @@ impl<'a> Runner<'a> {
                 ended = guarded.ended() => break ended?,
                 Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
                 Ok(signal) = signals.recv() => guarded.signal(signal),
-                () = ordered(orders, if is_stopping { Order::Kill } else { Order::Stop }) => {
-                    if *orders.borrow() == Order::Kill {
+                () = ordered(orders, if is_stopping { RunnerCommand::Kill } else { RunnerCommand::Stop }) => {
+                    if *orders.borrow() == RunnerCommand::Kill {
                         break guarded.kill().await?;
                     }
                     guarded.signal(Signal::SIGTERM);
@@ -136,8 +140,8 @@ impl<'a> Runner<'a> {
             }
         };
         match ended {
-            Ended::Guarded(code) => Ok(code),
-            Ended::Unguarded => Err(self.lost("a process that supervises a command was killed")),
+            GuardedEnd::Guarded(code) => Ok(code),
+            GuardedEnd::Unguarded => Err(self.lost("a process that supervises a command was killed")),
         }
     }
 
@@ -155,7 +159,7 @@ impl<'a> Runner<'a> {
 }
 
 /// Waits for this order or a stricter one.
-async fn ordered(orders: &mut Orders, least: Order) {
+async fn ordered(orders: &mut RunnerCommands, least: RunnerCommand) {
     let _ = orders.wait_for(|order| *order >= least).await; // Without a holder, the command must end, too.
 }
 

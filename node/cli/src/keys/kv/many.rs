@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, or_dash};
-use crate::shell::value::{Short, Source, cell};
+use crate::shell::value::{ByteSource, ShortForms, cell};
 
 /// Flags of `kv ls`.
 #[derive(Debug, clap::Args)]
@@ -69,7 +69,7 @@ fn level_row(entry: &LevelEntry) -> Vec<String> {
 
 /// Carries out a transaction from a file. Exits with 6 if the conditions did not hold.
 pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let source = Source::of(None, Some(file), Short::None).expect("a file was named");
+    let source = ByteSource::of(None, Some(file), ShortForms::None).expect("a file was named");
     let body = source.read_within(api::types::BODY_MAX)?;
     let request =
         kv::TRANSACT.at(()).bytes(parse::text_of_file(&body).into_owned()).header("content-type", "application/json");

@@ -16,7 +16,7 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::shell::value::{Short, Source};
+use crate::shell::value::{ByteSource, ShortForms};
 
 /// The verbs under `kv`.
 #[derive(Debug, clap::Subcommand)]
@@ -78,7 +78,7 @@ pub enum Verb {
     /// List keys
     Ls(many::Ls),
     /// Print changes to keys as they happen
-    Watch(watch::Watch),
+    Watch(watch::WatchArgs),
     /// Read and write several keys in one atomic transaction; exits with 6 if a condition does not hold
     Txn {
         /// File with the transaction as JSON, or `-` for stdin. For example: {"when": [{"key": "a", "revision": 7}],
@@ -91,7 +91,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { key } => get(&key, frame).await,
         Verb::Put { key, value, file, if_version, if_absent, session, ttl, seq } => {
-            let expect = if if_absent { Expect::Revision(0) } else { if_version.map_or(Expect::Any, Expect::Revision) };
+            let expect =
+                if if_absent { ExpectArg::Revision(0) } else { if_version.map_or(ExpectArg::Any, ExpectArg::Revision) };
             let ttl =
                 ttl.as_deref().map(parse::duration).transpose().map_err(|why| Diagnostic::new(Code::Usage, why))?;
             let request = kv::PUT.request(&key, &(PutQuery { session, ttl, seq }, given(value, file, frame)?.into()));
@@ -102,17 +103,17 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
         Verb::Txn { file } => many::transact(&file, frame).await,
         Verb::Cas { key, revision, value, file } => {
             let request = kv::PUT.at(&key).bytes(given(value, file, frame)?);
-            write(&key, Expect::Revision(revision), request, frame).await
+            write(&key, ExpectArg::Revision(revision), request, frame).await
         }
         Verb::Del { key, if_version } => {
-            let expect = if_version.map_or(Expect::Any, Expect::Revision);
+            let expect = if_version.map_or(ExpectArg::Any, ExpectArg::Revision);
             write(&key, expect, kv::DELETE.at(&key), frame).await
         }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Expect {
+enum ExpectArg {
     Any,
     /// The expected revision. Zero: the key must not exist.
     Revision(u64),
@@ -139,14 +140,14 @@ async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn write(key: &str, expect: Expect, request: Request<WrittenKey>, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn write(key: &str, expect: ExpectArg, request: Request<WrittenKey>, frame: &Frame) -> Result<Exit, Diagnostic> {
     if key.is_empty() {
         return Err(Diagnostic::new(Code::Usage, "a key must not be empty"));
     }
     let request = match expect {
-        Expect::Any => request,
-        Expect::Revision(0) => request.header("if-none-match", "*"),
-        Expect::Revision(revision) => request.header("if-match", &revision.to_string()),
+        ExpectArg::Any => request,
+        ExpectArg::Revision(0) => request.header("if-none-match", "*"),
+        ExpectArg::Revision(revision) => request.header("if-match", &revision.to_string()),
     };
     let answer: Document<WrittenKey> = frame.cluster()?.send(request.with_random_key()).await?.json()?;
     match frame.output.format() {
@@ -160,6 +161,6 @@ async fn write(key: &str, expect: Expect, request: Request<WrittenKey>, frame: &
 
 /// Returns the value for a key from the argument, the file or stdin.
 fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &Frame) -> Result<Vec<u8>, Diagnostic> {
-    let short = if frame.is_last_literal { Short::None } else { Short::Stdin };
-    Source::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), Source::read)
+    let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::Stdin };
+    ByteSource::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), ByteSource::read)
 }

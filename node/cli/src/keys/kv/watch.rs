@@ -20,7 +20,7 @@ use crate::shell::value::cell;
 
 /// Flags of `kv watch`.
 #[derive(Debug, clap::Args)]
-pub struct Watch {
+pub struct WatchArgs {
     /// Watch only the keys that begin with this prefix
     #[arg(default_value = "", hide_default_value = true)]
     prefix: String,
@@ -37,23 +37,23 @@ pub struct Watch {
 }
 
 /// Prints changes until as many are shown as the user asked for, or the reader closes the pipe.
-pub(super) async fn watch(args: Watch, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let watcher = Watcher { args, cluster: frame.cluster()?, output: &frame.output };
+pub(super) async fn watch(args: WatchArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let watcher = WatchPrinter { args, cluster: frame.cluster()?, output: &frame.output };
     tokio::select! {
         result = watcher.follow() => result,
         exit = unread() => Ok(exit),
     }
 }
 
-struct Watcher<'a> {
-    args: Watch,
+struct WatchPrinter<'a> {
+    args: WatchArgs,
     cluster: Cluster,
     output: &'a Output,
 }
 
 /// The point up to which a watch has printed the changes.
 #[derive(Default)]
-struct Position {
+struct WatchPosition {
     revision: u64,
     /// The cluster that has issued the revision. Nodes before release 0.11.0 do not name it.
     cluster_id: Option<String>,
@@ -62,7 +62,7 @@ struct Position {
     pages: Vec<(Option<String>, u64)>,
 }
 
-impl Position {
+impl WatchPosition {
     /// Returns true if the snapshot already contains this change, because its page was read later.
     fn has_shown(&self, change: &KeyChange) -> bool {
         let page = self.pages.partition_point(|(last, _)| last.as_ref().is_some_and(|last| *last < change.key));
@@ -75,10 +75,10 @@ impl Position {
     }
 }
 
-impl Watcher<'_> {
+impl WatchPrinter<'_> {
     async fn follow(&self) -> Result<Exit, Diagnostic> {
         let mut position = match self.args.from {
-            Some(revision) => Position { revision, ..Position::default() },
+            Some(revision) => WatchPosition { revision, ..WatchPosition::default() },
             // The first request is not repeated, so that a wrong address fails at once.
             None if self.args.snapshot => self.snapshot(self.newest().await?).await?,
             None => self.newest().await?,
@@ -111,7 +111,7 @@ impl Watcher<'_> {
     /// after the end of that snapshot.
     fn complete_snapshot<'a>(
         &self,
-        position: &mut Position,
+        position: &mut WatchPosition,
         answer: &'a KeyChanges<Document<KeyChange>>,
     ) -> &'a [Document<KeyChange>] {
         position.revision = answer.next;
@@ -127,7 +127,7 @@ impl Watcher<'_> {
         later
     }
 
-    fn end_snapshot(&self, position: &mut Position) {
+    fn end_snapshot(&self, position: &mut WatchPosition) {
         let end = position.snapshot_end();
         position.pages.clear();
         if self.args.snapshot {
@@ -140,7 +140,7 @@ impl Watcher<'_> {
     /// Waits for the changes after a position. Returns them with the id of the cluster.
     async fn poll(
         &self,
-        after: Option<&Position>,
+        after: Option<&WatchPosition>,
     ) -> Result<(KeyChanges<Document<KeyChange>>, Option<String>), Diagnostic> {
         let wait = if after.is_some_and(|it| it.pages.is_empty()) { LONG_POLL } else { Duration::ZERO };
         let query = KeysQuery { watch: true, from: after.map(|it| it.revision), wait: Some(wait), ..self.query() };
@@ -153,13 +153,13 @@ impl Watcher<'_> {
     }
 
     /// Returns the position after all changes so far.
-    async fn newest(&self) -> Result<Position, Diagnostic> {
+    async fn newest(&self) -> Result<WatchPosition, Diagnostic> {
         let (answer, cluster_id) = self.poll(None).await?;
-        Ok(Position { revision: answer.next, cluster_id, pages: Vec::new() })
+        Ok(WatchPosition { revision: answer.next, cluster_id, pages: Vec::new() })
     }
 
     /// Reports a gap, and prints the current keys.
-    async fn resync(&self, gap: &Diagnostic) -> Result<Position, Diagnostic> {
+    async fn resync(&self, gap: &Diagnostic) -> Result<WatchPosition, Diagnostic> {
         let newest = reconnecting(None, self.output, || self.newest()).await?;
         if self.args.snapshot {
             self.output.note(format!("{}; a new snapshot follows", gap.message));
@@ -172,7 +172,7 @@ impl Watcher<'_> {
     }
 
     /// Prints the current keys. Returns the position of the first page, after which no change is missing.
-    async fn snapshot(&self, mut position: Position) -> Result<Position, Diagnostic> {
+    async fn snapshot(&self, mut position: WatchPosition) -> Result<WatchPosition, Diagnostic> {
         let mut after = Some(String::new());
         while after.is_some() {
             let query = KeysQuery { after, ..self.query() };

@@ -11,11 +11,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use zookeeper::sasl;
 use zookeeper::wire::{
-    self, AUTH_XID, Acl, Create, EVENT_XID, Event, Header, Hello, PING_XID, Reply, Request, Welcome, op,
+    self, AUTH_XID, Acl, ConnectRequest, Create, EVENT_XID, Header, PING_XID, Reply, Request, WatchNotification,
+    Welcome, op,
 };
 
 /// The answer of a server to one request.
-pub(crate) type Answer = Result<Reply, wire::Code>;
+pub(crate) type ServerReply = Result<Reply, wire::Code>;
 
 /// A session on one connection.
 pub struct ZooKeeper {
@@ -26,7 +27,7 @@ pub struct ZooKeeper {
     /// The number and the operation of each request without a reply.
     pending: VecDeque<(i32, i32)>,
     last_xid: i32,
-    events: VecDeque<Event>,
+    events: VecDeque<WatchNotification>,
     /// The session, with which it can be resumed.
     pub session: Welcome,
     /// The newest change that the server has reported.
@@ -46,15 +47,15 @@ impl ZooKeeper {
         tls: Option<&PortClient>,
     ) -> Result<Self, Diagnostic> {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        Self::greet(address, Hello { timeout_ms, ..Hello::default() }, tls).await
+        Self::greet(address, ConnectRequest { timeout_ms, ..ConnectRequest::default() }, tls).await
     }
 
     /// Opens or resumes a session at one server.
-    pub async fn connect(address: &str, hello: Hello) -> Result<Self, Diagnostic> {
+    pub async fn connect(address: &str, hello: ConnectRequest) -> Result<Self, Diagnostic> {
         Self::greet(address, hello, None).await
     }
 
-    async fn greet(address: &str, hello: Hello, tls: Option<&PortClient>) -> Result<Self, Diagnostic> {
+    async fn greet(address: &str, hello: ConnectRequest, tls: Option<&PortClient>) -> Result<Self, Diagnostic> {
         let stream = in_time(address, TcpStream::connect(address)).await?;
         stream.set_nodelay(true).map_err(|error| broken(address, error))?;
         let stream: Box<dyn Stream> = match tls {
@@ -91,14 +92,14 @@ impl ZooKeeper {
             _ => Err(refused()),
         };
         let (challenge, nonce) = (step(Bytes::new()).await?, format!("{:032x}", rand::random::<u128>()));
-        let (response, expected) = sasl::Response::to(&challenge, user, password, &nonce).ok_or_else(refused)?;
+        let (response, expected) = sasl::SaslResponse::to(&challenge, user, password, &nonce).ok_or_else(refused)?;
         if step(response.into()).await? == expected { Ok(()) } else { Err(refused()) }
     }
 
     /// Returns the request that resumes this session.
-    pub fn hello(&self) -> Hello {
+    pub fn hello(&self) -> ConnectRequest {
         let Welcome { timeout_ms, session, password, .. } = self.session;
-        Hello { last_zxid: self.zxid, timeout_ms, session, password, read_only: None }
+        ConnectRequest { last_zxid: self.zxid, timeout_ms, session, password, read_only: None }
     }
 
     /// Queues a request. It leaves when the client next waits for the server.
@@ -110,7 +111,7 @@ impl ZooKeeper {
     }
 
     /// Waits for the answer to the oldest request.
-    pub async fn receive(&mut self) -> Result<Answer, Diagnostic> {
+    pub async fn receive(&mut self) -> Result<ServerReply, Diagnostic> {
         loop {
             if let Some(answer) = self.take().await? {
                 return Ok(answer);
@@ -119,7 +120,7 @@ impl ZooKeeper {
     }
 
     /// Sends one request and waits for its answer.
-    pub(crate) async fn call(&mut self, request: &Request) -> Result<Answer, Diagnostic> {
+    pub(crate) async fn call(&mut self, request: &Request) -> Result<ServerReply, Diagnostic> {
         self.send(request);
         self.receive().await
     }
@@ -131,7 +132,7 @@ impl ZooKeeper {
     }
 
     /// Waits for the next event. No request may be pending.
-    pub async fn event(&mut self) -> Result<Event, Diagnostic> {
+    pub async fn event(&mut self) -> Result<WatchNotification, Diagnostic> {
         loop {
             if let Some(event) = self.events.pop_front() {
                 return Ok(event);
@@ -141,12 +142,12 @@ impl ZooKeeper {
     }
 
     /// Handles one frame. Returns its answer, unless it is an event.
-    async fn take(&mut self) -> Result<Option<Answer>, Diagnostic> {
+    async fn take(&mut self) -> Result<Option<ServerReply>, Diagnostic> {
         let frame = self.frame().await?;
         let malformed = |error: wire::Malformed| broken(&self.address, error);
         let (Header { xid, zxid, code }, body) = Header::decode(&frame).map_err(malformed)?;
         if xid == EVENT_XID {
-            let event = Event::decode(body).map_err(malformed)?;
+            let event = WatchNotification::decode(body).map_err(malformed)?;
             self.events.extend((self.events.len() < EVENTS_MAX).then_some(event));
             return Ok(None);
         }

@@ -13,11 +13,11 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use protocol::state::is_own;
 use zookeeper::wire::{self, Acl, Create, Reply, Request, op};
 
-use super::{Copied, WINDOW, keys_below, refused};
+use super::{CopySummary, WINDOW, keys_below, refused};
 use crate::keys::zookeeper::client::{ZooKeeper, create};
 
 /// Copies the subtree at a key.
-pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) -> Result<Copied, Diagnostic> {
+pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) -> Result<CopySummary, Diagnostic> {
     // A missing subtree is an error before anything is written. Below, a key that is gone is skipped.
     read(cluster, top).await?;
     for (end, _) in top.match_indices('/') {
@@ -26,7 +26,7 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
             Err(code) => return Err(refused("create", &top[..end], code)),
         }
     }
-    let (mut copied, mut unread, mut parents) = (Copied::default(), vec![top.to_owned()], Vec::new());
+    let (mut copied, mut unread, mut parents) = (CopySummary::default(), vec![top.to_owned()], Vec::new());
     while !unread.is_empty() {
         let window = unread.split_off(unread.len().saturating_sub(WINDOW));
         let read = async |key: String| match read(cluster, &key).await {
@@ -60,7 +60,7 @@ async fn read(cluster: &Cluster, key: &str) -> Result<TreePath, Diagnostic> {
     Ok(path)
 }
 
-async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut Copied) -> Result<(), Diagnostic> {
+async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut CopySummary) -> Result<(), Diagnostic> {
     // A root that was never changed here must not replace the data and the access list of the ensemble's.
     let is_news = |path: &&TreePath| !path.path.key.is_empty() || path.path.version > 0 || path.path.access_version > 0;
     let creates: Vec<Create> =

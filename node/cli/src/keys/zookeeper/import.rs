@@ -16,12 +16,12 @@ use protocol::wire::MAX_TREE_VALUE;
 use zookeeper::acl;
 use zookeeper::wire::{self, Acl, Reply, Request, Stat};
 
-use super::kinds::{Kind, Kinds};
-use super::{Copied, NEEDS_AUTH, WINDOW, keys_below, refused};
+use super::kinds::{ZnodeKind, ZnodeKinds};
+use super::{CopySummary, NEEDS_AUTH, WINDOW, keys_below, refused};
 use crate::keys::zookeeper::client::ZooKeeper;
 
 /// A znode that is not ephemeral. Most znodes share one of a few access lists.
-struct Listed {
+struct ListedZnode {
     key: String,
     acl: Rc<Vec<Acl>>,
 }
@@ -30,12 +30,12 @@ struct Listed {
 pub(super) async fn run(
     source: &mut ZooKeeper,
     top: &str,
-    kinds: &Kinds,
+    kinds: &ZnodeKinds,
     cluster: Option<&Cluster>,
-) -> Result<Copied, Diagnostic> {
+) -> Result<CopySummary, Diagnostic> {
     // This server may be behind its leader.
     source.require(&Request::Sync { path: format!("/{top}") }).await?;
-    let mut copied = Copied::default();
+    let mut copied = CopySummary::default();
     let mut listed = list(source, top, &mut copied).await?;
     listed.reverse();
     let (mut batch, mut bytes) = (Vec::new(), 0);
@@ -68,7 +68,7 @@ pub(super) async fn run(
 }
 
 /// Returns the znodes of a subtree, each parent before its children.
-async fn list(source: &mut ZooKeeper, top: &str, copied: &mut Copied) -> Result<Vec<Listed>, Diagnostic> {
+async fn list(source: &mut ZooKeeper, top: &str, copied: &mut CopySummary) -> Result<Vec<ListedZnode>, Diagnostic> {
     let (mut listed, mut unread, mut lists) = (Vec::new(), vec![top.to_owned()], BTreeSet::<Rc<Vec<Acl>>>::new());
     while !unread.is_empty() {
         let window = unread.split_off(unread.len().saturating_sub(WINDOW));
@@ -84,7 +84,7 @@ async fn list(source: &mut ZooKeeper, top: &str, copied: &mut Copied) -> Result<
                     unread.extend(keys_below(&key, &names));
                     let acl = lists.get(&acl).cloned().unwrap_or_else(|| Rc::new(acl));
                     lists.insert(acl.clone());
-                    listed.push(Listed { key, acl });
+                    listed.push(ListedZnode { key, acl });
                 }
                 (Err(wire::Code::NO_NODE), _) | (_, Err(wire::Code::NO_NODE)) if key != top => {}
                 (Err(code), _) | (_, Err(code)) => return Err(refused("read", &key, code)),
@@ -118,7 +118,7 @@ fn check(key: &str, acl: &[Acl], stat: &Stat) -> Result<(), Diagnostic> {
     }
 }
 
-fn document(znode: &Listed, data: Option<&[u8]>, stat: &Stat, kind: Option<Kind>) -> ImportedTreeKey {
+fn document(znode: &ListedZnode, data: Option<&[u8]>, stat: &Stat, kind: Option<ZnodeKind>) -> ImportedTreeKey {
     let (value, value_encoding) = data.map(coded).unwrap_or_default();
     ImportedTreeKey {
         key: znode.key.clone(),
@@ -126,8 +126,8 @@ fn document(znode: &Listed, data: Option<&[u8]>, stat: &Stat, kind: Option<Kind>
         value_encoding,
         // ZooKeeper reads an empty list as an open one.
         access: Some(znode.acl.iter().map(Acl::to_string).collect()).filter(|rules: &Vec<_>| !rules.is_empty()),
-        container: kind == Some(Kind::Container),
-        idle_ms: if let Some(Kind::Ttl(ms)) = kind { Some(ms) } else { None },
+        container: kind == Some(ZnodeKind::Container),
+        idle_ms: if let Some(ZnodeKind::Ttl(ms)) = kind { Some(ms) } else { None },
         version: stat.version.cast_unsigned(),
         access_version: stat.aversion.cast_unsigned(),
         children_created: stat.children_created().into(),

@@ -14,7 +14,7 @@ use zookeeper::wire::op;
 
 /// A kind of znode that ends by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum ZnodeKind {
     Container,
     /// The time to live in milliseconds.
     Ttl(u64),
@@ -22,11 +22,11 @@ pub(super) enum Kind {
 
 /// The newest such znode of each path, with the zxid that created it.
 #[derive(Debug, Default)]
-pub(super) struct Kinds(HashMap<String, (i64, Kind)>);
+pub(super) struct ZnodeKinds(HashMap<String, (i64, ZnodeKind)>);
 
 /// Reads the files in these folders, or in their folders `version-2`.
-pub(super) fn read(folders: &[PathBuf]) -> Result<Kinds, Diagnostic> {
-    let mut kinds = Kinds::default();
+pub(super) fn read(folders: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
+    let mut kinds = ZnodeKinds::default();
     let Some(first) = folders.first() else { return Ok(kinds) };
     let (snapshots, logs) = (files(folders, "snapshot.")?, files(folders, "log.")?);
     let hint = "name ZooKeeper's dataDir, and with a second --data its dataLogDir; snapshots must not be compressed";
@@ -47,13 +47,13 @@ pub(super) fn read(folders: &[PathBuf]) -> Result<Kinds, Diagnostic> {
     Ok(kinds)
 }
 
-impl Kinds {
+impl ZnodeKinds {
     /// Returns the kind of the znode that this change has created, unless it is a persistent one.
-    pub(super) fn of(&self, key: &str, czxid: i64) -> Option<Kind> {
+    pub(super) fn of(&self, key: &str, czxid: i64) -> Option<ZnodeKind> {
         self.0.get(&format!("/{key}")).filter(|(created, _)| *created == czxid).map(|(_, kind)| *kind)
     }
 
-    fn snapshot(&mut self, mut from: Fields<impl Read>) -> io::Result<()> {
+    fn snapshot(&mut self, mut from: FieldReader<impl Read>) -> io::Result<()> {
         from.header(b"ZKSN")?;
         // Sessions with their timeouts, and access lists with their numbers.
         (0..from.int()?).try_for_each(|_| from.array::<12>().map(drop))?;
@@ -67,14 +67,14 @@ impl Kinds {
             let (_data, _acl, czxid) = (from.bytes()?, from.long()?, from.long()?);
             let (_zxid_times_and_versions, owner, _pzxid) = (from.array::<36>()?, from.long()?, from.long()?);
             match owner.cast_unsigned() {
-                CONTAINER => self.note(path, czxid, Kind::Container),
-                owner if owner & !TTL_BITS == TTL => self.note(path, czxid, Kind::Ttl(owner & TTL_BITS)),
+                CONTAINER => self.note(path, czxid, ZnodeKind::Container),
+                owner if owner & !TTL_BITS == TTL => self.note(path, czxid, ZnodeKind::Ttl(owner & TTL_BITS)),
                 _ => {}
             }
         }
     }
 
-    fn log(&mut self, mut from: Fields<impl Read>) -> io::Result<()> {
+    fn log(&mut self, mut from: FieldReader<impl Read>) -> io::Result<()> {
         from.header(b"ZKLG")?;
         loop {
             let (_checksum, record, [end]) = (from.long()?, from.bytes()?, from.array()?);
@@ -82,7 +82,7 @@ impl Kinds {
             if record.is_empty() || end != b'B' {
                 return Ok(());
             }
-            let mut record = Fields(&record[..]);
+            let mut record = FieldReader(&record[..]);
             let (_session_and_xid, zxid, _time, op) =
                 (record.array::<12>()?, record.long()?, record.long()?, record.int()?);
             if op != op::MULTI {
@@ -91,22 +91,22 @@ impl Kinds {
             }
             for _ in 0..record.int()? {
                 let (op, part) = (record.int()?, record.bytes()?);
-                self.transaction(op, zxid, Fields(&part[..]))?;
+                self.transaction(op, zxid, FieldReader(&part[..]))?;
             }
         }
     }
 
-    fn transaction(&mut self, op: i32, zxid: i64, mut from: Fields<&[u8]>) -> io::Result<()> {
+    fn transaction(&mut self, op: i32, zxid: i64, mut from: FieldReader<&[u8]>) -> io::Result<()> {
         if op == op::CREATE_CONTAINER {
-            self.note(from.text()?, zxid, Kind::Container);
+            self.note(from.text()?, zxid, ZnodeKind::Container);
         } else if op == op::CREATE_TTL {
             let (path, _data, (), _parent_version) = (from.text()?, from.bytes()?, from.skip_acl()?, from.int()?);
-            self.note(path, zxid, Kind::Ttl(from.long()?.cast_unsigned()));
+            self.note(path, zxid, ZnodeKind::Ttl(from.long()?.cast_unsigned()));
         }
         Ok(())
     }
 
-    fn note(&mut self, path: String, czxid: i64, kind: Kind) {
+    fn note(&mut self, path: String, czxid: i64, kind: ZnodeKind) {
         let newest = self.0.entry(path).or_insert((czxid, kind));
         if czxid >= newest.0 {
             *newest = (czxid, kind);
@@ -115,9 +115,9 @@ impl Kinds {
 }
 
 /// Reads fields from a file, which can be far larger than the memory.
-struct Fields<R>(R);
+struct FieldReader<R>(R);
 
-impl<R: Read> Fields<R> {
+impl<R: Read> FieldReader<R> {
     fn header(&mut self, magic: &[u8; 4]) -> io::Result<()> {
         let (found, _version_and_database) = (self.array::<4>()?, self.array::<12>()?);
         if found == *magic { Ok(()) } else { Err(io::Error::other("it is not a ZooKeeper data file")) }
@@ -169,8 +169,8 @@ fn files(folders: &[PathBuf], prefix: &str) -> Result<Vec<(u64, PathBuf)>, Diagn
     Ok(found)
 }
 
-fn open(file: &Path) -> io::Result<Fields<BufReader<File>>> {
-    File::open(file).map(BufReader::new).map(Fields)
+fn open(file: &Path) -> io::Result<FieldReader<BufReader<File>>> {
+    File::open(file).map(BufReader::new).map(FieldReader)
 }
 
 fn unreadable(path: &Path, error: &io::Error) -> Diagnostic {
@@ -204,19 +204,19 @@ mod tests {
         let record =
             [&[0; 12][..], &9i64.to_be_bytes(), &[0; 8], &op::CREATE_CONTAINER.to_be_bytes(), &text("/locks")].concat();
         let log = [&b"ZKLG"[..], &[0; 20], &(record.len() as i32).to_be_bytes(), &record, b"B", &[0; 13]].concat();
-        let mut kinds = Kinds::default();
-        kinds.snapshot(Fields(&snapshot[..])).unwrap();
-        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [Some(Kind::Container), None]);
-        kinds.log(Fields(&log[..])).unwrap();
-        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [None, Some(Kind::Container)]);
+        let mut kinds = ZnodeKinds::default();
+        kinds.snapshot(FieldReader(&snapshot[..])).unwrap();
+        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [Some(ZnodeKind::Container), None]);
+        kinds.log(FieldReader(&log[..])).unwrap();
+        assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [None, Some(ZnodeKind::Container)]);
 
         let mut random = SmallRng::seed_from_u64(1);
         for mut file in [snapshot, log].into_iter().cycle().take(2_000) {
             let place = random.random_range(0..file.len());
             file[place] = random.random();
             file.truncate(random.random_range(place..=file.len()));
-            let mut kinds = Kinds::default();
-            let results = [kinds.snapshot(Fields(&file[..])), kinds.log(Fields(&file[..]))];
+            let mut kinds = ZnodeKinds::default();
+            let results = [kinds.snapshot(FieldReader(&file[..])), kinds.log(FieldReader(&file[..]))];
             assert!(results.iter().any(Result::is_err) && kinds.0.len() <= 1, "{file:?}");
         }
     }

@@ -28,7 +28,7 @@ pub enum Import {
     /// Copy the znodes of a running ZooKeeper, with their versions, timestamps, ACLs and sequence numbers
     Zookeeper {
         #[command(flatten)]
-        place: Place,
+        place: SubtreeArgs,
         /// ZooKeeper's dataDir; repeat the flag for its dataLogDir, if it has one. Container and TTL znodes can only be
         /// recognised from these files
         #[arg(long, visible_alias = "data-dir", value_name = "DIR")]
@@ -41,14 +41,14 @@ pub enum Import {
 
 /// The systems that `export` writes to.
 #[derive(Debug, clap::Subcommand)]
-pub enum Export {
+pub enum ExportTarget {
     /// Copy keys into a running ZooKeeper, with their types, ACLs and sequence numbers
-    Zookeeper(Place),
+    Zookeeper(SubtreeArgs),
 }
 
 /// A subtree in ZooKeeper.
 #[derive(Debug, clap::Args)]
-pub struct Place {
+pub struct SubtreeArgs {
     /// Address of a ZooKeeper server, or several addresses separated by commas
     #[arg(value_name = "HOST:PORT")]
     servers: String,
@@ -74,7 +74,7 @@ pub struct Place {
 
 /// The result of a copy.
 #[derive(Debug, Default, Serialize)]
-struct Copied {
+struct CopySummary {
     znodes: u64,
     /// The size of their data.
     bytes: u64,
@@ -95,13 +95,13 @@ pub(crate) async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnost
     Ok(Exit::OK)
 }
 
-pub(crate) async fn export(verb: Export, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let (Export::Zookeeper(place), cluster) = (verb, frame.cluster()?);
+pub(crate) async fn export(verb: ExportTarget, frame: &Frame) -> Result<Exit, Diagnostic> {
+    let (ExportTarget::Zookeeper(place), cluster) = (verb, frame.cluster()?);
     export::run(&cluster, &place.key, &mut place.connect().await?).await?.show("exported", frame);
     Ok(Exit::OK)
 }
 
-impl Place {
+impl SubtreeArgs {
     /// Opens a session at the first server that answers.
     async fn connect(&self) -> Result<ZooKeeper, Diagnostic> {
         let own =
@@ -130,7 +130,7 @@ impl Place {
     }
 }
 
-impl Copied {
+impl CopySummary {
     fn count(&mut self, bytes: usize, is_container: bool, has_ttl: bool) {
         self.znodes += 1;
         self.bytes += bytes as u64;

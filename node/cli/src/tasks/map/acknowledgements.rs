@@ -16,14 +16,14 @@ pub(super) struct Acknowledgements {
     cluster: Cluster,
     /// The folder of `--results`.
     folder: Option<PathBuf>,
-    unsent: Queue,
+    unsent: AcknowledgementQueue,
     /// The tasks of failed requests. A cluster refuses all of them until its upgrade is complete.
-    failed: Queue,
+    failed: AcknowledgementQueue,
 }
 
 impl Acknowledgements {
     pub(super) fn new(cluster: Cluster, folder: Option<PathBuf>) -> Self {
-        Self { cluster, folder, unsent: Queue::default(), failed: Queue::default() }
+        Self { cluster, folder, unsent: AcknowledgementQueue::default(), failed: AcknowledgementQueue::default() }
     }
 
     /// Notes that the run no longer needs the record of a task.
@@ -55,7 +55,7 @@ impl Acknowledgements {
     }
 
     /// Sends those of a queue until a request fails. Its tasks then move to the end of the failed ones.
-    async fn send(&self, queue: &Queue) {
+    async fn send(&self, queue: &AcknowledgementQueue) {
         let batches = queue.borrow().len().div_ceil(BATCH_MAX);
         for _ in 0..batches {
             let saved = Vec::from_iter(queue.borrow().iter().take(BATCH_MAX).cloned());
@@ -75,9 +75,9 @@ impl Acknowledgements {
 }
 
 /// Tasks, oldest first.
-type Queue = RefCell<VecDeque<Saved>>;
+type AcknowledgementQueue = RefCell<VecDeque<Saved>>;
 
-fn push(queue: &Queue, tasks: impl IntoIterator<Item = Saved>) {
+fn push(queue: &AcknowledgementQueue, tasks: impl IntoIterator<Item = Saved>) {
     let room = QUEUE_MAX - queue.borrow().len();
     queue.borrow_mut().extend(tasks.into_iter().take(room));
 }

@@ -17,12 +17,12 @@ use std::num::NonZeroU32;
 use protocol::wire::MAX_VALUE;
 use tokio::sync::watch;
 
-use super::ended::Ended;
+use super::ended::EndedLine;
 
 /// The unprinted lines of a run, by their numbers.
 #[derive(Debug)]
-pub(super) struct Backlog {
-    lines: watch::Sender<Lines>,
+pub(super) struct PrintBacklog {
+    lines: watch::Sender<BacklogLines>,
     /// Maximum number of lines in flight.
     window: usize,
     /// The quota of the cluster, in bytes.
@@ -30,11 +30,11 @@ pub(super) struct Backlog {
 }
 
 #[derive(Debug, Default)]
-struct Lines {
+struct BacklogLines {
     in_flight: BTreeSet<u64>,
     /// The lines in flight that wait for their turn to get another task.
     returning: BTreeSet<u64>,
-    results: BTreeMap<u64, Ended>,
+    results: BTreeMap<u64, EndedLine>,
     /// Size of the results, in bytes.
     bytes: usize,
     /// Size of the results with a file on a node, in bytes.
@@ -43,11 +43,11 @@ struct Lines {
     expected: usize,
 }
 
-impl Backlog {
+impl PrintBacklog {
     /// Creates a backlog for the value of `--jobs`. Without one, the first outputs are expected to have the greatest size.
     pub(super) fn new(jobs: Option<NonZeroU32>, quota_bytes: u64) -> Self {
         let window = jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
-        let lines = Lines { expected: if jobs.is_some() { 0 } else { MAX_VALUE }, ..Lines::default() };
+        let lines = BacklogLines { expected: if jobs.is_some() { 0 } else { MAX_VALUE }, ..BacklogLines::default() };
         Self { lines: watch::Sender::new(lines), window, quota: usize::try_from(quota_bytes).unwrap_or(usize::MAX) }
     }
 
@@ -84,7 +84,7 @@ impl Backlog {
     }
 
     /// Stores a result that has arrived.
-    pub(super) fn add(&self, result: Ended) {
+    pub(super) fn add(&self, result: EndedLine) {
         self.lines.send_modify(|lines| {
             lines.bytes += bytes(&result);
             lines.held += held(&result);
@@ -100,7 +100,7 @@ impl Backlog {
     }
 
     /// Takes the first result, even if an earlier line is in flight.
-    pub(super) fn pop(&self) -> Option<Ended> {
+    pub(super) fn pop(&self) -> Option<EndedLine> {
         let mut first = None;
         self.lines.send_modify(|lines| {
             first = lines.results.pop_first().map(|(_, result)| result);
@@ -121,27 +121,27 @@ impl Backlog {
     }
 
     /// Returns true if a line may run beside so many others.
-    fn allows(&self, lines: &Lines, others: usize) -> bool {
+    fn allows(&self, lines: &BacklogLines, others: usize) -> bool {
         let fitting = (self.quota / 2).saturating_sub(lines.held) / lines.expected.max(1);
         others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX
     }
 }
 
-impl Lines {
+impl BacklogLines {
     fn has_next(&self) -> bool {
         self.results.keys().next().is_some_and(|ended| self.in_flight.first().is_none_or(|open| ended < open))
     }
 }
 
 /// Returns the memory that a result takes, estimated generously.
-fn bytes(result: &Ended) -> usize {
+fn bytes(result: &EndedLine) -> usize {
     let output = result.output.report.stdout.len() + result.output.report.stderr.len();
     let output = if result.output.has_files() { output.max(FILE_BYTES) } else { output };
     let failure = result.failure.as_ref().map_or(0, String::len);
     RESULT_BYTES + result.task.line.text.len() + result.task.line.payload.len() + output + failure
 }
 
-fn held(result: &Ended) -> usize {
+fn held(result: &EndedLine) -> usize {
     if result.output.has_files() { bytes(result) } else { 0 }
 }
 
@@ -163,25 +163,25 @@ const WINDOW_MAX: usize = 4096;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tasks::map::input::Item;
-    use crate::tasks::map::work::Task;
+    use crate::tasks::map::input::InputItem;
+    use crate::tasks::map::work::SubmittedLine;
     use crate::tasks::outputs::CommandOutput;
 
-    fn result(number: u64, len: usize) -> Ended {
-        let task = Task { line: Item { number, ..Item::default() }, id: String::new() };
-        Ended { task, output: CommandOutput::plain(vec![0; len]), ..Ended::default() }
+    fn result(number: u64, len: usize) -> EndedLine {
+        let task = SubmittedLine { line: InputItem { number, ..InputItem::default() }, id: String::new() };
+        EndedLine { task, output: CommandOutput::plain(vec![0; len]), ..EndedLine::default() }
     }
 
-    fn fill(backlog: &Backlog, first: u64) -> usize {
+    fn fill(backlog: &PrintBacklog, first: u64) -> usize {
         (first..).take_while(|_| backlog.has_room()).for_each(|number| backlog.begin(number));
         backlog.in_flight()
     }
 
     #[test]
     fn the_lines_in_flight_follow_the_quota_and_the_sizes_of_outputs() {
-        assert_eq!([64, 512].map(|mib| fill(&Backlog::new(None, mib << 20), 1)), [32, 256]);
+        assert_eq!([64, 512].map(|mib| fill(&PrintBacklog::new(None, mib << 20), 1)), [32, 256]);
         for (len, in_flight) in [(10, 1_000), (500_000, 67)] {
-            let backlog = Backlog::new(NonZeroU32::new(1_000), 64 << 20);
+            let backlog = PrintBacklog::new(NonZeroU32::new(1_000), 64 << 20);
             backlog.add(result(1, len));
             assert_eq!(fill(&backlog, 2), in_flight);
         }
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn a_line_that_returns_waits_for_a_free_place() {
-        let backlog = Backlog::new(NonZeroU32::new(1), u64::MAX);
+        let backlog = PrintBacklog::new(NonZeroU32::new(1), u64::MAX);
         backlog.begin(2);
         backlog.begin(1);
         // Line 2 runs at first. Then its output is missing, too.
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn only_the_first_line_goes_on_while_the_waiting_results_are_too_large() {
-        let backlog = Backlog::new(None, u64::MAX);
+        let backlog = PrintBacklog::new(None, u64::MAX);
         (1..=3).for_each(|number| backlog.begin(number));
         backlog.add(result(3, BYTES_MAX));
         assert!(!backlog.has_room() && !backlog.has_next());

@@ -11,23 +11,23 @@ use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio::task::coop::{consume_budget, unconstrained};
 
-use super::counts::Counts;
-use super::ended::Ended;
-use super::waiter::Waiter;
-use super::work::Task;
+use super::counts::LineCounts;
+use super::ended::EndedLine;
+use super::waiter::ResultWaiter;
+use super::work::SubmittedLine;
 use crate::shell::output::{Format, Output};
-use crate::tasks::outputs::{Copied, OutputError};
+use crate::tasks::outputs::{CopiedPrefix, OutputError};
 
 /// The results of a run, from the submission of their tasks until they are printed.
 pub(super) struct Collector<'a> {
-    pub(super) waiter: &'a Waiter<'a>,
+    pub(super) waiter: &'a ResultWaiter<'a>,
     /// The backlog limits the tasks in this channel.
-    pub(super) recorded: mpsc::UnboundedReceiver<Task>,
-    pub(super) waits: FuturesUnordered<LocalBoxFuture<'a, Result<Ended, Diagnostic>>>,
-    pub(super) counts: &'a mut Counts,
+    pub(super) recorded: mpsc::UnboundedReceiver<SubmittedLine>,
+    pub(super) waits: FuturesUnordered<LocalBoxFuture<'a, Result<EndedLine, Diagnostic>>>,
+    pub(super) counts: &'a mut LineCounts,
     pub(super) output: &'a Output,
     /// The part of the first line's output that is printed.
-    pub(super) copied: Copied,
+    pub(super) copied: CopiedPrefix,
     /// The number of further failed lines at which the run stops.
     pub(super) failures_left: Option<u64>,
 }
@@ -64,7 +64,7 @@ impl Collector<'_> {
     pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_read: bool) {
         let is_logged = is_read && self.output.is_json();
         self.waiter.submitter.stopping.cancel();
-        self.copied = Copied::default();
+        self.copied = CopiedPrefix::default();
         if is_logged {
             // These come first, because the cluster may not answer, and a second signal may follow.
             self.print_arrived().await;
@@ -131,7 +131,7 @@ impl Collector<'_> {
 
     /// Keeps a result until it is printed. If its output is here, its record may give way at once, because an earlier
     /// line may need the room.
-    fn receive(&mut self, mut ended: Ended) {
+    fn receive(&mut self, mut ended: EndedLine) {
         self.failures_left = self.failures_left.map(|left| left.saturating_sub(u64::from(ended.failure.is_some())));
         // The reader of an id needs the record, too.
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
@@ -154,7 +154,7 @@ impl Collector<'_> {
             }
             printed => ended.note(printed)?,
         }
-        self.copied = Copied::default();
+        self.copied = CopiedPrefix::default();
         waiter.printer.report(&ended, self.counts);
         if waiter.printer.needs_record(&ended) {
             waiter.acknowledgements.add(&ended.task.id);

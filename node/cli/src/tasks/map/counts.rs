@@ -3,14 +3,14 @@
 use api::diagnostic::Diagnostic;
 use api::types::TaskState;
 
-use super::ended::Ended;
+use super::ended::EndedLine;
 use crate::shell::exit::Exit;
 use crate::shell::output::Output;
 use crate::shell::progress_line::ProgressLine;
 
 /// Numbers about the lines that have ended.
 #[derive(Debug, Default)]
-pub(super) struct Counts {
+pub(super) struct LineCounts {
     lines: u64,
     failed: u64,
     lost: u64,
@@ -36,12 +36,12 @@ pub(super) struct Counts {
     progress: ProgressLine,
 }
 
-impl Counts {
+impl LineCounts {
     pub(super) fn new(retries: Option<u32>) -> Self {
         Self { retries, ..Self::default() }
     }
 
-    pub(super) fn add(&mut self, ended: &Ended, is_cut: bool) {
+    pub(super) fn add(&mut self, ended: &EndedLine, is_cut: bool) {
         self.lines += 1;
         match ended.state {
             TaskState::Lost => self.lost += 1,
@@ -122,9 +122,12 @@ mod tests {
 
     #[test]
     fn a_line_that_is_cancelled_after_an_attempt_has_not_failed() {
-        let mut counts = Counts::default();
+        let mut counts = LineCounts::default();
         for state in [TaskState::Failed, TaskState::Cancelled, TaskState::Lost] {
-            counts.add(&Ended { failure: Some(state.to_string()), state, attempts: 1, ..Ended::default() }, false);
+            counts.add(
+                &EndedLine { failure: Some(state.to_string()), state, attempts: 1, ..EndedLine::default() },
+                false,
+            );
         }
         counts.add_unstarted();
         assert_eq!((counts.failed, counts.cancelled, counts.lost), (1, 2, 1));
@@ -132,9 +135,9 @@ mod tests {
 
     #[test]
     fn a_repeated_line_is_counted_for_each_of_its_causes() {
-        let mut counts = Counts::default();
+        let mut counts = LineCounts::default();
         for (was_retried, was_interrupted) in [(true, false), (true, true), (false, false)] {
-            counts.add(&Ended { attempts: 3, was_retried, was_interrupted, ..Ended::default() }, false);
+            counts.add(&EndedLine { attempts: 3, was_retried, was_interrupted, ..EndedLine::default() }, false);
         }
         assert_eq!((counts.retried, counts.interrupted, counts.repeated), (2, 1, 1));
     }

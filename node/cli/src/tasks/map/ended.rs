@@ -6,14 +6,14 @@ use api::types::{self, ReleaseCause, TaskEvent, TaskEventKind, TaskState};
 use sdk::handler::exec;
 use serde::de::IgnoredAny;
 
-use super::work::Task;
+use super::work::SubmittedLine;
 use crate::tasks::history;
 use crate::tasks::outputs::{CommandOutput, OutputError};
 
 /// A line whose task has ended.
 #[derive(Debug, Default)]
-pub(super) struct Ended {
-    pub(super) task: Task,
+pub(super) struct EndedLine {
+    pub(super) task: SubmittedLine,
     /// The state of its task. A refused line has the default.
     pub(super) state: TaskState,
     pub(super) attempts: u32,
@@ -40,8 +40,8 @@ pub(super) struct Ended {
     pub(super) remakes: u32,
 }
 
-impl Ended {
-    pub(super) fn new(task: Task, view: &types::Task) -> Self {
+impl EndedLine {
+    pub(super) fn new(task: SubmittedLine, view: &types::Task) -> Self {
         let is_done = view.state == TaskState::Done;
         let failure = (!is_done).then(|| match &view.message {
             Some(message) => format!("{}: {message}", view.state),
@@ -110,7 +110,7 @@ const REMAKES_MAX: u32 = 2;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tasks::map::input::Item;
+    use crate::tasks::map::input::InputItem;
 
     #[test]
     fn only_a_plain_line_that_was_the_input_may_need_json() {
@@ -118,8 +118,12 @@ mod tests {
         for (text, payload, may_need) in
             [("cat.jpg", "cat.jpg", true), ("7", "7", false), ("a,b", r#"["a","b"]"#, false)]
         {
-            let line = Item { text: text.into(), payload: payload.into(), ..Item::default() };
-            assert_eq!(Ended::new(Task { line, id: "t1".into() }, &view).may_need_json, may_need, "{text}");
+            let line = InputItem { text: text.into(), payload: payload.into(), ..InputItem::default() };
+            assert_eq!(
+                EndedLine::new(SubmittedLine { line, id: "t1".into() }, &view).may_need_json,
+                may_need,
+                "{text}"
+            );
         }
     }
 
@@ -136,7 +140,7 @@ mod tests {
             // The failure of the last attempt has caused no further run.
             let last = TaskEvent { attempt: 2, event: Failed, ..TaskEvent::default() };
             let view = types::Task { attempts: 2, history: vec![first, last], ..types::Task::default() };
-            let ended = Ended::new(Task::default(), &view);
+            let ended = EndedLine::new(SubmittedLine::default(), &view);
             assert_eq!((ended.was_retried, ended.was_interrupted), expected);
         }
     }
@@ -147,7 +151,7 @@ mod tests {
         let result = serde_json::json!({ "stdout": stdout, "stderr": "" }).to_string();
         for failure in [None, Some("failed: cannot store stdout".to_owned())] {
             let output = CommandOutput::parse("t1", result.as_bytes()).unwrap();
-            let mut ended = Ended { output, failure, ..Ended::default() };
+            let mut ended = EndedLine { output, failure, ..EndedLine::default() };
             ended.note(ended.output.check_whole()).unwrap();
             assert_eq!(ended.lack.is_some(), ended.failure.is_none());
         }

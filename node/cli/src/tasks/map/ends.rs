@@ -18,15 +18,15 @@ use tokio::task::JoinHandle;
 use crate::compat;
 
 /// A common wait for the ends of many tasks. If it is dropped, it sends no more requests.
-pub(super) struct Ends {
-    waiters: mpsc::UnboundedSender<(String, Waiter)>,
+pub(super) struct EndWatcher {
+    waiters: mpsc::UnboundedSender<(String, EndSender)>,
     asks: JoinHandle<()>,
 }
 
 /// A channel for a task that has ended.
-type Waiter = oneshot::Sender<Result<Task, Diagnostic>>;
+type EndSender = oneshot::Sender<Result<Task, Diagnostic>>;
 
-impl Ends {
+impl EndWatcher {
     pub(super) fn new(cluster: Cluster) -> Self {
         let (waiters, new) = mpsc::unbounded_channel();
         Self { waiters, asks: tokio::spawn(ask(cluster, new)) }
@@ -42,14 +42,14 @@ impl Ends {
     }
 }
 
-impl Drop for Ends {
+impl Drop for EndWatcher {
     fn drop(&mut self) {
         self.asks.abort();
     }
 }
 
-async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, Waiter)>) {
-    let mut waiters: HashMap<String, Waiter> = HashMap::new();
+async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, EndSender)>) {
+    let mut waiters: HashMap<String, EndSender> = HashMap::new();
     // The tasks that are in no request at the moment.
     let mut unasked: Vec<String> = Vec::new();
     let mut asks = FuturesUnordered::new();

@@ -21,7 +21,7 @@ use crate::coordination::item::WORD_MAX;
 
 /// One entry of the input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct InputLine {
     /// The number of the entry, counted from 1.
     pub(super) number: u64,
     /// The entry without its line end. If the entry is too long, only its beginning.
@@ -45,10 +45,10 @@ pub(super) fn for_each(
     source: impl Read,
     is_null: bool,
     warn: impl FnOnce(&str),
-    mut take: impl FnMut(Line) -> bool,
+    mut take: impl FnMut(InputLine) -> bool,
 ) -> Result<(), Diagnostic> {
     let mut warn = (!is_null).then_some(warn);
-    let mut entries = Entries::new(source, is_null).map_err(unreadable)?;
+    let mut entries = InputSplitter::new(source, is_null).map_err(unreadable)?;
     if !is_null {
         entries.endings = entries.find_endings().map_err(unreadable)?;
     }
@@ -79,7 +79,7 @@ pub(super) fn strip_marks(text: &mut Vec<u8>) -> bool {
 }
 
 /// The input, divided at NUL or at line ends. UTF-16 becomes UTF-8.
-pub(super) struct Entries<R> {
+pub(super) struct InputSplitter<R> {
     source: Fuse<io::Bytes<BufReader<Rejoined<R>>>>,
     /// Units that were read to find the kind of line end.
     ahead: VecDeque<u16>,
@@ -105,7 +105,7 @@ enum Encoding {
     },
 }
 
-impl<R: Read> Entries<R> {
+impl<R: Read> InputSplitter<R> {
     /// Reads the first bytes, because a byte order mark there gives the encoding.
     pub(super) fn new(mut source: R, is_null: bool) -> io::Result<Self> {
         let mut first = Vec::new();
@@ -147,7 +147,7 @@ impl<R: Read> Entries<R> {
         Ok(if self.ahead.contains(&u16::from(b'\r')) { b"\r\n" } else { b"\n" })
     }
 
-    fn next(&mut self) -> io::Result<Option<Line>> {
+    fn next(&mut self) -> io::Result<Option<InputLine>> {
         loop {
             let Some((mut text, _)) = self.entry()? else { return Ok(None) };
             let is_whole = text.len() <= LINE_MAX;
@@ -168,7 +168,7 @@ impl<R: Read> Entries<R> {
                 }
                 () => None,
             };
-            return Ok(Some(Line { number: self.number, text, refusal }));
+            return Ok(Some(InputLine { number: self.number, text, refusal }));
         }
     }
 
@@ -219,7 +219,7 @@ pub(super) const LINE_MAX: usize = WORD_MAX;
 mod tests {
     use super::*;
 
-    fn all(input: &[u8], is_null: bool) -> Vec<Line> {
+    fn all(input: &[u8], is_null: bool) -> Vec<InputLine> {
         let mut lines = Vec::new();
         let take = |line| {
             lines.push(line);
@@ -266,7 +266,7 @@ mod tests {
                 (0..below(9)).map(|_| (0..below(4)).map(|_| letters[below(5)]).collect()).collect();
             let filled = (1..).zip(&names).filter(|(_, name)| !name.is_empty());
             let expected: Vec<_> =
-                filled.map(|(number, name)| Line { number, text: name.clone().into(), refusal: None }).collect();
+                filled.map(|(number, name)| InputLine { number, text: name.clone().into(), refusal: None }).collect();
             for ending in ["\n", "\r\n", "\r"] {
                 let text = names.join(ending);
                 let wide =

@@ -36,9 +36,9 @@ pub mod job;
 mod lines;
 mod printer;
 mod progress;
+mod quota_notes;
 mod saved;
 mod settings;
-mod shortage;
 mod template;
 mod waiter;
 mod work;
@@ -52,32 +52,32 @@ use acknowledgements::Acknowledgements;
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{NewJob, NewJobSettings, NewTask};
-use backlog::Backlog;
+use backlog::PrintBacklog;
 use clap::builder::NonEmptyStringValueParser;
 use collector::Collector;
-use counts::Counts;
-use ends::Ends;
+use counts::LineCounts;
+use ends::EndWatcher;
 use futures_util::FutureExt as _;
 use futures_util::stream::FuturesUnordered;
 use input::{Input, InputArgs};
-use printer::{Printer, ResultsArgs};
+use printer::{LinePrinter, ResultsArgs};
 use protocol::state::bounds::MAX_BYTES;
-use sdk::handler::exec::Waiting;
+use quota_notes::QuotaNotes;
+use sdk::handler::exec::WaitGuard;
 use settings::{at_a_time, settings};
-use shortage::Shortage;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use waiter::Waiter;
-use work::{Open, Submitter};
+use waiter::ResultWaiter;
+use work::{LineSubmitter, OpenTasks};
 
 use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
-use crate::tasks::attached::Presence;
+use crate::tasks::attached::WaitingSession;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::options::TaskOptions;
-use crate::tasks::outputs::Copied;
+use crate::tasks::options::TaskOptionArgs;
+use crate::tasks::outputs::CopiedPrefix;
 use crate::tasks::sending::Uploader;
 
 /// Flags of `map`.
@@ -125,7 +125,7 @@ pub struct Args {
     #[arg(long, value_name = "N")]
     max_failures: Option<NonZeroU64>,
     #[command(flatten)]
-    options: TaskOptions,
+    options: TaskOptionArgs,
     #[command(flatten)]
     results: ResultsArgs,
     #[command(flatten)]
@@ -185,14 +185,14 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             on_failure: settings.on_failure.take().map(|hook| *hook),
             ..NewJobSettings::default()
         };
-        let printer = (!args.detach).then(|| Printer::new(&args.results, frame, None)).transpose()?;
+        let printer = (!args.detach).then(|| LinePrinter::new(&args.results, frame, None)).transpose()?;
         let (any_end, after) = (!args.after_any.is_empty(), [args.after, args.after_any].concat());
         let wanted = NewJob { settings: job_settings, after, any_end, ..NewJob::default() };
         return job::map(name, input, settings, wanted, printer, frame).await;
     }
-    let mut counts = Counts::new(settings.retries);
+    let mut counts = LineCounts::new(settings.retries);
     let asked = frame.cluster()?;
-    let mut waiting = Waiting::begin();
+    let mut waiting = WaitGuard::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
     let input = match KnownFields::of(&asked).await {
         Err(error) if error.code == Code::Unreachable => return Err(error),
@@ -203,17 +203,17 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let output = frame.output.clone();
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     let cluster = asked.clone().timeout(timeout).patient().noting(move |note| output.note(note));
-    let printer = Printer::new(&args.results, frame, Some(timeout))?;
+    let printer = LinePrinter::new(&args.results, frame, Some(timeout))?;
     let quota = asked.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
     let (watched, progress) = (asked.clone(), RefCell::new(None));
-    let submitter = Submitter {
-        presence: Presence::new(asked, "map", timeout).for_task(&settings),
+    let submitter = LineSubmitter {
+        presence: WaitingSession::new(asked, "map", timeout).for_task(&settings),
         uploader: Uploader::new(cluster.clone(), None, input.packed(), &frame.output),
         cluster: cluster.clone(),
         settings,
-        open: Open::default(),
-        backlog: Backlog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
-        shortage: Shortage::new(frame.output.clone()),
+        open: OpenTasks::default(),
+        backlog: PrintBacklog::new(args.jobs, quota.map_or(MAX_BYTES, |quota| quota.quota_bytes)),
+        shortage: QuotaNotes::new(frame.output.clone()),
         stopping: CancellationToken::new(),
     };
     let mut read = input.read();
@@ -222,7 +222,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
         let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient(), folder);
-        let waiter = Waiter { submitter: &submitter, printer: &printer, ends: Ends::new(cluster), acknowledgements };
+        let waiter =
+            ResultWaiter { submitter: &submitter, printer: &printer, ends: EndWatcher::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
         let mut collector = Collector {
             waiter: &waiter,
@@ -230,24 +231,24 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             waits,
             counts: &mut counts,
             output,
-            copied: Copied::default(),
+            copied: CopiedPrefix::default(),
             failures_left: args.max_failures.map(NonZeroU64::get),
         };
         let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
         exit_if_insisted();
         let ended = tokio::select! {
-            result = both => End::Itself(result),
-            exit = interrupts.next() => End::Interrupted(exit),
-            exit = unread() => End::Interrupted(exit),
-            () = expiry(frame.timeout) => End::Expired,
+            result = both => MapEnd::Itself(result),
+            exit = interrupts.next() => MapEnd::Interrupted(exit),
+            exit = unread() => MapEnd::Interrupted(exit),
+            () = expiry(frame.timeout) => MapEnd::Expired,
             () = progress::follow(watched, &submitter.open, &progress, &frame.output) => unreachable!("it never ends"),
             () = progress::name_first(&submitter.open, &mut waiting) => unreachable!("it never ends"),
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
         let wind_up = async {
-            if !matches!(ended, End::Itself(Ok(()))) {
-                collector.stop(submit, !matches!(ended, End::Interrupted(Exit::UNREAD))).await;
+            if !matches!(ended, MapEnd::Itself(Ok(()))) {
+                collector.stop(submit, !matches!(ended, MapEnd::Interrupted(Exit::UNREAD))).await;
             }
             waiter.acknowledgements.finish().await;
         };
@@ -261,16 +262,16 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     submitter.presence.end().await;
     printer.warn_of_other_files(1);
     match ended {
-        End::Itself(Ok(())) => Ok(counts.finish(&frame.output)),
-        End::Itself(Err(error)) => Err(counts.broken_off(error)),
-        End::Interrupted(exit) => Ok(exit),
-        End::Expired => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before all lines were done")
+        MapEnd::Itself(Ok(())) => Ok(counts.finish(&frame.output)),
+        MapEnd::Itself(Err(error)) => Err(counts.broken_off(error)),
+        MapEnd::Interrupted(exit) => Ok(exit),
+        MapEnd::Expired => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before all lines were done")
             .hint("to limit each line, use --attempt-timeout")),
     }
 }
 
 /// The way in which a run ended.
-enum End {
+enum MapEnd {
     Itself(Result<(), Diagnostic>),
     Interrupted(Exit),
     Expired,

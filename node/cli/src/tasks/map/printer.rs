@@ -1,7 +1,8 @@
 //! The delivery of ended lines: to stdout, as JSON, or into a folder.
 //!
-//! A line takes three steps. [`Printer::fetch`] runs for many lines at once. [`Printer::print`] and [`Printer::report`]
-//! follow in the order of the lines. If the output turns out to be missing, a caller can begin again with another task.
+//! A line takes three steps. [`LinePrinter::fetch`] runs for many lines at once. [`LinePrinter::print`] and
+//! [`LinePrinter::report`] follow in the order of the lines. If the output turns out to be missing, a caller can begin
+//! again with another task.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,13 +13,13 @@ use sdk::handler::exec::Cut;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 
-use super::counts::Counts;
-use super::ended::Ended;
-use super::work::Task;
+use super::counts::LineCounts;
+use super::ended::EndedLine;
+use super::work::SubmittedLine;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::tasks::cut;
-use crate::tasks::outputs::{Copied, OutputError, Outputs, ResultsDirectory};
+use crate::tasks::outputs::{CopiedPrefix, OutputError, OutputFetcher, ResultsDirectory};
 
 /// The flag for the destination of outputs.
 #[derive(Debug, clap::Args)]
@@ -30,18 +31,18 @@ pub(super) struct ResultsArgs {
 }
 
 /// The destination of the lines of a run.
-pub(super) struct Printer {
-    pub(super) outputs: Outputs,
+pub(super) struct LinePrinter {
+    pub(super) outputs: OutputFetcher,
     pub(super) folder: Option<ResultsDirectory>,
     output: Output,
     fetches: Semaphore,
 }
 
-impl Printer {
+impl LinePrinter {
     /// Creates a printer that waits for an unreachable cluster for `outage_max`, or without a limit.
     pub(super) fn new(args: &ResultsArgs, frame: &Frame, outage_max: Option<Duration>) -> Result<Self, Diagnostic> {
         Ok(Self {
-            outputs: Outputs::new(frame.cluster()?, &frame.output, outage_max),
+            outputs: OutputFetcher::new(frame.cluster()?, &frame.output, outage_max),
             folder: args.results.as_deref().map(ResultsDirectory::create).transpose()?,
             output: frame.output.clone(),
             fetches: Semaphore::new(FETCHES_MAX),
@@ -49,7 +50,7 @@ impl Printer {
     }
 
     /// Fetches the returned files, and saves the output in the folder. Without a folder, loads a small output.
-    pub(super) async fn fetch(&self, ended: &mut Ended) -> Result<(), OutputError> {
+    pub(super) async fn fetch(&self, ended: &mut EndedLine) -> Result<(), OutputError> {
         let _turn = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
         self.outputs.fetch_returned(&ended.output, ended.task.line.number).await?;
         ended.output.forget_returned_files();
@@ -75,20 +76,20 @@ impl Printer {
     }
 
     /// Returns the files that the folder has of a fetched line.
-    pub(super) fn files_of(&self, ended: &Ended) -> Vec<PathBuf> {
+    pub(super) fn files_of(&self, ended: &EndedLine) -> Vec<PathBuf> {
         let Some(folder) = &self.folder else { return Vec::new() };
         folder.files_of(ended.task.line.number)
     }
 
-    /// Returns true if [`Printer::print`] still has to read the output from its node.
-    pub(super) fn needs_record(&self, ended: &Ended) -> bool {
+    /// Returns true if [`LinePrinter::print`] still has to read the output from its node.
+    pub(super) fn needs_record(&self, ended: &EndedLine) -> bool {
         self.is_streaming() && ended.output.has_files()
     }
 
     /// Prints a fetched line. `copied` is the part of its output that an earlier call has printed.
-    pub(super) async fn print(&self, ended: &Ended, copied: &mut Copied) -> Result<(), OutputError> {
+    pub(super) async fn print(&self, ended: &EndedLine, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
         match self.output.format() {
-            Format::Json | Format::Jsonl => self.output.json(Row::new(ended)),
+            Format::Json | Format::Jsonl => self.output.json(JsonLine::new(ended)),
             Format::Name if ended.task.id.is_empty() => {}
             Format::Name => {
                 self.output.line(&ended.task.id);
@@ -106,8 +107,8 @@ impl Printer {
     }
 
     /// Counts a printed line, and tells the user what went wrong with it.
-    pub(super) fn report(&self, ended: &Ended, counts: &mut Counts) {
-        let (Task { line, id }, output) = (&ended.task, &self.output);
+    pub(super) fn report(&self, ended: &EndedLine, counts: &mut LineCounts) {
+        let (SubmittedLine { line, id }, output) = (&ended.task, &self.output);
         let is_only_in_row = output.is_json() && self.folder.is_none();
         let cut = if is_only_in_row { ended.output.cut_in_report() } else { ended.output.cut() };
         // All lines have the same directory, so one message is enough.
@@ -135,7 +136,7 @@ impl Printer {
     }
 
     /// Tells the user that a line runs again for its output.
-    pub(super) fn note_remake(&self, ended: &Ended, why: &Diagnostic) {
+    pub(super) fn note_remake(&self, ended: &EndedLine, why: &Diagnostic) {
         self.output.note(format!("line {} runs again: {}", ended.task.line.number, why.message));
     }
 
@@ -147,7 +148,7 @@ impl Printer {
 
 /// A line that has ended, as `-o json` prints it.
 #[derive(Serialize)]
-struct Row<'a> {
+struct JsonLine<'a> {
     line: u64,
     task: Option<&'a str>,
     ok: bool,
@@ -164,10 +165,10 @@ struct Row<'a> {
     cut: Option<Cut>,
 }
 
-impl<'a> Row<'a> {
-    fn new(ended: &'a Ended) -> Self {
+impl<'a> JsonLine<'a> {
+    fn new(ended: &'a EndedLine) -> Self {
         let report = &ended.output.report;
-        let Task { line, id, .. } = &ended.task;
+        let SubmittedLine { line, id, .. } = &ended.task;
         let (input, input_encoding) = encoded(&line.text);
         let (stdout, stdout_encoding) = encoded(&report.stdout);
         let (stderr, stderr_encoding) = encoded(&report.stderr);

@@ -7,13 +7,13 @@ use api::client::Cluster;
 use api::parse;
 use api::tasks::task;
 use api::types::{Job, ReasonCode, Task, TaskState};
-use sdk::handler::exec::Waiting;
+use sdk::handler::exec::WaitGuard;
 
-use super::work::Open;
+use super::work::OpenTasks;
 use crate::shell::output::Output;
 
 /// Keeps `shown` up to date with the progress that the command reports. Never returns.
-pub(super) async fn follow(cluster: Cluster, open: &Open, shown: &RefCell<Option<String>>, output: &Output) {
+pub(super) async fn follow(cluster: Cluster, open: &OpenTasks, shown: &RefCell<Option<String>>, output: &Output) {
     let cluster = cluster.timeout(TIMEOUT);
     let mut noted = None;
     loop {
@@ -42,14 +42,14 @@ pub(super) async fn warn_if_stuck(job: &Job, cluster: &Cluster, output: &Output)
 }
 
 /// Keeps telling the worker of this process, if it belongs to a task, for which task it waits. Never returns.
-pub(super) async fn name_first(open: &Open, waiting: &mut Waiting) {
+pub(super) async fn name_first(open: &OpenTasks, waiting: &mut WaitGuard) {
     loop {
         tokio::time::sleep(INTERVAL / 2).await;
         waiting.name(open.oldest().and_then(|id| parse::task(&id).ok()));
     }
 }
 
-async fn first(cluster: &Cluster, open: &Open) -> Option<Task> {
+async fn first(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
     cluster.fetch(task::GET.at(&open.oldest()?)).await.ok()
 }
 

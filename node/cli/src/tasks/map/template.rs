@@ -13,7 +13,7 @@ use sdk::handler::word::Word;
 /// A command with places for the cells of a row. A plain line is a row with one cell.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Template {
-    words: Vec<Vec<Piece>>,
+    words: Vec<Vec<TemplatePiece>>,
     /// True if `{#}` is a placeholder.
     has_line_numbers: bool,
     /// A note about the first text that looks like a placeholder and is none.
@@ -30,19 +30,19 @@ pub(super) enum Syntax {
 }
 
 #[derive(Clone, Debug)]
-enum Piece {
+enum TemplatePiece {
     Text(Vec<u8>),
     /// A part of each cell.
-    Row(Part),
+    Row(PathPart),
     /// A part of the cell with this index.
-    Cell(usize, Part),
+    Cell(usize, PathPart),
     /// The same, counted from the last cell.
-    CellFromEnd(usize, Part),
+    CellFromEnd(usize, PathPart),
     LineNumber,
 }
 
 /// A function that returns a part of a path.
-type Part = fn(&[u8]) -> &[u8];
+type PathPart = fn(&[u8]) -> &[u8];
 
 impl Template {
     /// Finds the placeholders in a command. If it has none, the cells become its last arguments.
@@ -55,8 +55,8 @@ impl Template {
         let has_list = words.iter().any(|word| matches!(word.as_bytes(), b":::" | b"::::"));
         let mut template = Self::of_words(words, syntax, has_line_numbers, header)?;
         template.hint = has_list.then(|| LIST_HINT.to_owned()).or(template.hint);
-        if template.words.iter().flatten().all(|piece| matches!(piece, Piece::Text(_))) {
-            template.words.push(vec![Piece::Row(whole)]);
+        if template.words.iter().flatten().all(|piece| matches!(piece, TemplatePiece::Text(_))) {
+            template.words.push(vec![TemplatePiece::Row(whole)]);
         }
         Ok(template)
     }
@@ -79,7 +79,7 @@ impl Template {
     pub(super) fn command(&self, line: u64, cells: &[Vec<u8>]) -> Result<Vec<Word>, String> {
         let mut words = Vec::new();
         for pieces in &self.words {
-            if let [Piece::Row(part)] = pieces.as_slice() {
+            if let [TemplatePiece::Row(part)] = pieces.as_slice() {
                 words.extend(cells.iter().map(|cell| part(cell).to_vec()));
             } else {
                 words.push(pieces.iter().map(|piece| piece.text(line, cells)).collect::<Result<Vec<_>, _>>()?.concat());
@@ -115,21 +115,21 @@ impl Template {
                 && before.ends_with(b"{")
                 && word[close..].starts_with(b"}}")
             {
-                pieces.push(Piece::Text([before, &word[open + 1..close]].concat()));
+                pieces.push(TemplatePiece::Text([before, &word[open + 1..close]].concat()));
                 done = close + 1;
             } else {
                 let place = match index_from_end(column) {
-                    _ if is_line_number => Piece::LineNumber,
-                    Some(index) if !is_column => Piece::CellFromEnd(index, part),
-                    _ if column.is_empty() => Piece::Row(part),
-                    _ => Piece::Cell(index(column, header)?, part),
+                    _ if is_line_number => TemplatePiece::LineNumber,
+                    Some(index) if !is_column => TemplatePiece::CellFromEnd(index, part),
+                    _ if column.is_empty() => TemplatePiece::Row(part),
+                    _ => TemplatePiece::Cell(index(column, header)?, part),
                 };
-                pieces.extend([Piece::Text(before.to_vec()), place]);
+                pieces.extend([TemplatePiece::Text(before.to_vec()), place]);
                 done = close + 1;
             }
         }
-        pieces.push(Piece::Text(word[done..].to_vec()));
-        pieces.retain(|piece| !matches!(piece, Piece::Text(text) if text.is_empty()));
+        pieces.push(TemplatePiece::Text(word[done..].to_vec()));
+        pieces.retain(|piece| !matches!(piece, TemplatePiece::Text(text) if text.is_empty()));
         self.words.push(pieces);
         Ok(())
     }
@@ -160,7 +160,7 @@ impl Syntax {
     }
 }
 
-impl Piece {
+impl TemplatePiece {
     fn text(&self, line: u64, cells: &[Vec<u8>]) -> Result<Vec<u8>, String> {
         let missing = |sign: &str, index: usize| {
             format!("it has {}, but the command uses column {sign}{}", counted(cells.len(), "cell"), index + 1)
@@ -193,10 +193,10 @@ fn braces(word: &[u8]) -> impl Iterator<Item = (usize, usize)> {
 }
 
 /// Splits a placeholder such as `2/.` into the column and the part. A name of the header, such as `No.`, stays whole.
-fn split<'a>(inner: &'a str, header: &[String]) -> (&'a str, Part) {
+fn split<'a>(inner: &'a str, header: &[String]) -> (&'a str, PathPart) {
     match PARTS.iter().find_map(|(suffix, part)| Some((inner.strip_suffix(*suffix)?, *part))) {
         Some(split) if header.iter().all(|name| name != inner) => split,
-        _ => (inner, whole as Part),
+        _ => (inner, whole as PathPart),
     }
 }
 
@@ -281,7 +281,7 @@ fn without_last_slashes(path: &[u8]) -> &[u8] {
 }
 
 /// The ends of placeholders, with the longer ones first.
-const PARTS: [(&str, Part); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
+const PARTS: [(&str, PathPart); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
 
 /// The signs for a job's number and its slot in GNU parallel, with the advice for a command that keeps them as text.
 const SIGNS: [(&str, &str); 2] =

@@ -11,20 +11,20 @@ use futures_util::FutureExt as _;
 use futures_util::stream::{self, StreamExt as _};
 
 use super::acknowledgements::Acknowledgements;
-use super::ended::Ended;
-use super::ends::Ends;
-use super::printer::Printer;
+use super::ended::EndedLine;
+use super::ends::EndWatcher;
+use super::printer::LinePrinter;
 use super::settings::may_run_twice;
-use super::work::{Submitter, Task};
+use super::work::{LineSubmitter, SubmittedLine};
 use crate::compat::is_given_up;
 use crate::tasks::history;
 use crate::tasks::outputs::OutputError;
 
 /// The waits of a run for the ends of its tasks.
-pub(super) struct Waiter<'a> {
-    pub(super) submitter: &'a Submitter,
-    pub(super) printer: &'a Printer,
-    pub(super) ends: Ends,
+pub(super) struct ResultWaiter<'a> {
+    pub(super) submitter: &'a LineSubmitter,
+    pub(super) printer: &'a LinePrinter,
+    pub(super) ends: EndWatcher,
     pub(super) acknowledgements: Acknowledgements,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Cancellation {
     pub(super) left: usize,
 }
 
-impl Waiter<'_> {
+impl ResultWaiter<'_> {
     /// Cancels the tasks that have not ended, as far as that is possible within a few seconds.
     pub(super) async fn cancel_all(&self) -> Cancellation {
         let open = std::mem::take(&mut *self.submitter.open.lock());
@@ -63,21 +63,21 @@ impl Waiter<'_> {
 
     /// Waits until a line has ended, for as long as it takes, and fetches its output. A line that the stop of the run
     /// has cancelled is an error.
-    pub(super) async fn wait(&self, task: Task) -> Result<Ended, Diagnostic> {
+    pub(super) async fn wait(&self, task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
         self.fetch(self.result_of(task).await?).await
     }
 
     /// Does the same for a line whose output went missing after it had ended.
-    pub(super) async fn remake(&self, ended: Ended, why: Diagnostic) -> Result<Ended, Diagnostic> {
+    pub(super) async fn remake(&self, ended: EndedLine, why: Diagnostic) -> Result<EndedLine, Diagnostic> {
         self.fetch(self.run_again(ended, &why).await?).await
     }
 
     /// Returns true if a line shall run again if its output is missing.
-    pub(super) fn may_remake(&self, ended: &Ended) -> bool {
+    pub(super) fn may_remake(&self, ended: &EndedLine) -> bool {
         ended.may_be_remade() && may_run_twice(&self.submitter.settings) && !self.submitter.stopping.is_cancelled()
     }
 
-    async fn fetch(&self, mut ended: Ended) -> Result<Ended, Diagnostic> {
+    async fn fetch(&self, mut ended: EndedLine) -> Result<EndedLine, Diagnostic> {
         loop {
             let fetched = self.printer.fetch(&mut ended).await;
             self.submitter.open.lock().remove(&ended.task.id);
@@ -90,16 +90,16 @@ impl Waiter<'_> {
         }
     }
 
-    async fn run_again(&self, mut earlier: Ended, why: &Diagnostic) -> Result<Ended, Diagnostic> {
+    async fn run_again(&self, mut earlier: EndedLine, why: &Diagnostic) -> Result<EndedLine, Diagnostic> {
         self.printer.note_remake(&earlier, why);
         self.replace(&mut earlier.task).await?;
         let ended = self.result_of(earlier.task).await?;
-        Ok(Ended { attempts: earlier.attempts + ended.attempts, remakes: earlier.remakes + 1, ..ended })
+        Ok(EndedLine { attempts: earlier.attempts + ended.attempts, remakes: earlier.remakes + 1, ..ended })
     }
 
-    async fn result_of(&self, mut task: Task) -> Result<Ended, Diagnostic> {
+    async fn result_of(&self, mut task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
         if let Some(why) = task.line.refusal.take() {
-            return Ok(Ended { failure: Some(format!("cannot run: {why}")), task, ..Ended::default() });
+            return Ok(EndedLine { failure: Some(format!("cannot run: {why}")), task, ..EndedLine::default() });
         }
         let mut attempts = 0;
         loop {
@@ -114,7 +114,7 @@ impl Waiter<'_> {
             let is_refused = compat::is_result_refused(&view);
             let is_dropped = is_refused || is_given_up(&view);
             if !is_dropped || !may_run_twice(&self.submitter.settings) {
-                return Ok(Ended { attempts, ..Ended::new(task, &view) });
+                return Ok(EndedLine { attempts, ..EndedLine::new(task, &view) });
             }
             if is_refused {
                 self.submitter.shortage.note("the cluster is full, and lines whose outputs did not fit run again");
@@ -124,7 +124,7 @@ impl Waiter<'_> {
     }
 
     /// Gives a line a new task.
-    async fn replace(&self, task: &mut Task) -> Result<(), Diagnostic> {
+    async fn replace(&self, task: &mut SubmittedLine) -> Result<(), Diagnostic> {
         self.submitter.open.lock().remove(&task.id);
         self.acknowledgements.add(&task.id);
         task.id = self.submitter.repeat(task).await?;

@@ -12,46 +12,46 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use super::backlog::Backlog;
-use super::input::Item;
-use super::shortage::{Shortage, is_full};
-use crate::tasks::attached::Presence;
+use super::backlog::PrintBacklog;
+use super::input::InputItem;
+use super::quota_notes::{QuotaNotes, is_full};
+use crate::tasks::attached::WaitingSession;
 use crate::tasks::sending::{SentPath, Uploader};
 
 /// The part of a run that records tasks.
-pub(super) struct Submitter {
+pub(super) struct LineSubmitter {
     pub(super) cluster: Cluster,
     /// A task with the settings that all lines share.
     pub(super) settings: NewTask,
     /// The session of this run. Its tasks end with it.
-    pub(super) presence: Presence,
+    pub(super) presence: WaitingSession,
     pub(super) uploader: Uploader,
-    pub(super) open: Open,
-    pub(super) backlog: Backlog,
-    pub(super) shortage: Shortage,
+    pub(super) open: OpenTasks,
+    pub(super) backlog: PrintBacklog,
+    pub(super) shortage: QuotaNotes,
     /// Cancelled when the run stops early.
     pub(super) stopping: CancellationToken,
 }
 
 /// The recorded tasks whose results this process does not have.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Open(Arc<Mutex<BTreeSet<String>>>);
+pub(super) struct OpenTasks(Arc<Mutex<BTreeSet<String>>>);
 
 /// A line that was recorded or refused.
 #[derive(Debug, Default)]
-pub(super) struct Task {
-    pub(super) line: Item,
+pub(super) struct SubmittedLine {
+    pub(super) line: InputItem,
     /// The id of the task. Empty if the line was refused.
     pub(super) id: String,
 }
 
-impl Submitter {
+impl LineSubmitter {
     /// Records a task for every line, in batches, as the backlog has room. When the run stops, it returns as soon as the
     /// last submission has an answer.
     pub(super) async fn submit_all(
         &self,
-        lines: &mut mpsc::Receiver<Result<Item, Diagnostic>>,
-        tasks: mpsc::UnboundedSender<Task>,
+        lines: &mut mpsc::Receiver<Result<InputItem, Diagnostic>>,
+        tasks: mpsc::UnboundedSender<SubmittedLine>,
     ) -> Result<(), Diagnostic> {
         let around = self.settings.definition()?.size() + FRAME_BYTES;
         loop {
@@ -78,7 +78,7 @@ impl Submitter {
     }
 
     /// Records another task for a line, and returns its id.
-    pub(super) async fn repeat(&self, task: &Task) -> Result<String, Diagnostic> {
+    pub(super) async fn repeat(&self, task: &SubmittedLine) -> Result<String, Diagnostic> {
         while !self.backlog.take_turn(task.line.number) {
             self.check_running()?;
             tokio::time::sleep(TURN_INTERVAL).await;
@@ -98,7 +98,11 @@ impl Submitter {
         }
     }
 
-    async fn submit(&self, batch: Vec<Item>, tasks: &mpsc::UnboundedSender<Task>) -> Result<(), Diagnostic> {
+    async fn submit(
+        &self,
+        batch: Vec<InputItem>,
+        tasks: &mpsc::UnboundedSender<SubmittedLine>,
+    ) -> Result<(), Diagnostic> {
         let prefix = self.presence.prefix().await?;
         let good = batch.iter().filter(|line| line.refusal.is_none());
         let specs = good.map(|line| self.spec(line, &prefix)).collect();
@@ -114,7 +118,7 @@ impl Submitter {
                 })
             };
             // The receiver is closed only if the run has ended for another reason, which is reported there.
-            let _ = tasks.send(Task { line, id });
+            let _ = tasks.send(SubmittedLine { line, id });
         }
         Ok(())
     }
@@ -170,7 +174,7 @@ impl Submitter {
         Ok(ids)
     }
 
-    fn spec(&self, line: &Item, prefix: &str) -> NewTask {
+    fn spec(&self, line: &InputItem, prefix: &str) -> NewTask {
         NewTask { once_key: Some(format!("{prefix}-{}", line.number)), ..line.task(&self.settings) }
     }
 }
@@ -180,7 +184,7 @@ fn is_about_one(error: &Diagnostic) -> bool {
     matches!(error.code, Code::TooLarge | Code::Invalid) && !api::compat::is_unknown_field(error)
 }
 
-impl Open {
+impl OpenTasks {
     /// Returns the task that was recorded first.
     pub(super) fn oldest(&self) -> Option<String> {
         self.lock().iter().min_by(|one, other| (one.len(), one).cmp(&(other.len(), other))).cloned()
@@ -211,23 +215,23 @@ mod tests {
     use crate::tasks::mock_node::MockNode;
     use crate::tasks::sending::Packed;
 
-    fn submitter(node: &MockNode) -> Submitter {
+    fn submitter(node: &MockNode) -> LineSubmitter {
         let cluster = Cluster::new([node.address()]);
         let output = Output::new(Format::Table, Color::Never, true, false);
-        Submitter {
-            presence: Presence::detached(cluster.clone()),
+        LineSubmitter {
+            presence: WaitingSession::detached(cluster.clone()),
             uploader: Uploader::new(cluster.clone(), None, Packed::default(), &output),
             cluster: cluster.timeout(Duration::from_secs(60)).patient(),
             settings: NewTask::default(),
-            open: Open::default(),
-            backlog: Backlog::new(NonZeroU32::new(1), u64::MAX),
-            shortage: Shortage::new(output),
+            open: OpenTasks::default(),
+            backlog: PrintBacklog::new(NonZeroU32::new(1), u64::MAX),
+            shortage: QuotaNotes::new(output),
             stopping: CancellationToken::new(),
         }
     }
 
-    fn line(number: u64) -> Item {
-        Item { number, payload: b"a".into(), ..Item::default() }
+    fn line(number: u64) -> InputItem {
+        InputItem { number, payload: b"a".into(), ..InputItem::default() }
     }
 
     #[tokio::test]

@@ -12,7 +12,7 @@ use crate::tasks::options::headings;
 
 /// New options for tasks that run again.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Changes {
+pub(crate) struct OptionChanges {
     /// New time limit for each attempt; 0s removes the limit
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
@@ -58,7 +58,7 @@ pub(crate) struct Changes {
     pub(crate) resources: AskedResources,
 }
 
-impl Changes {
+impl OptionChanges {
     /// Returns the changes other than resources, if there are any.
     pub(crate) fn options(&self) -> Result<Option<ChangedOptions>, Diagnostic> {
         check_needs(&self.needs)?;

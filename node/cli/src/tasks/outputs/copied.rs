@@ -4,14 +4,14 @@ use sha2::{Digest as _, Sha256};
 
 /// The beginning of a stream, by its length and hash.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Copied {
+pub(crate) struct CopiedPrefix {
     pub(crate) bytes: u64,
     pub(super) hash: Sha256,
     /// True if the last line has no end.
     pub(crate) is_in_line: bool,
 }
 
-impl Copied {
+impl CopiedPrefix {
     /// Adds the next piece, and returns the part of it that follows `known`. Returns `None` if the stream has turned out
     /// to begin with other bytes than `known`.
     pub(super) fn add_beyond<'a>(&mut self, known: &Self, piece: &'a [u8]) -> Option<&'a [u8]> {
@@ -40,10 +40,10 @@ mod tests {
     fn a_second_run_continues_only_the_same_beginning() {
         let first = b"0123456789";
         for (printed, size) in (1..=10).flat_map(|printed| (1..=10).map(move |size| (printed, size))) {
-            let mut known = Copied::default();
+            let mut known = CopiedPrefix::default();
             known.add(&first[..printed]);
             let rest = |second: &[u8]| {
-                let mut read = Copied::default();
+                let mut read = CopiedPrefix::default();
                 let parts: Option<Vec<_>> = second.chunks(size).map(|piece| read.add_beyond(&known, piece)).collect();
                 parts.map(|parts| parts.concat())
             };

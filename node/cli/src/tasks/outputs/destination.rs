@@ -33,16 +33,16 @@ pub(super) struct Destination {
     receipts: Option<Receipts>,
     is_prepared: bool,
     /// The line that each file came from, by the hash of its name.
-    writers: HashMap<u64, Writer>,
+    writers: HashMap<u64, DestinationWriter>,
     hasher: RandomState,
-    clashes: Names,
-    replaced: Names,
-    edited: Names,
-    backups: Names,
+    clashes: ListedNames,
+    replaced: ListedNames,
+    edited: ListedNames,
+    backups: ListedNames,
     /// The symbolic links that have become files.
-    links: Names,
+    links: ListedNames,
     /// The files of a line's earlier run that its retry has not returned.
-    leftovers: Names,
+    leftovers: ListedNames,
     dating: Dating,
     /// The first changed file before which returned files were dated.
     dated_before: Option<PathBuf>,
@@ -52,7 +52,7 @@ pub(super) struct Destination {
 
 /// The decision about a returned file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Action {
+enum FileAction {
     Write,
     /// The directory has this file, or that of a later line.
     Skip,
@@ -62,14 +62,14 @@ enum Action {
 
 /// The source of some files.
 #[derive(Clone)]
-pub(super) struct Origin {
+pub(super) struct FileOrigin {
     pub(super) line: u64,
     /// A text that tells the archive from all others of its job.
     pub(super) archive: String,
 }
 
 #[derive(Clone, Copy)]
-struct Writer {
+struct DestinationWriter {
     line: u64,
     /// The beginning of the hash of the file's content.
     content: u64,
@@ -77,7 +77,7 @@ struct Writer {
 
 /// The distinct names for a message.
 #[derive(Default)]
-struct Names {
+struct ListedNames {
     hashes: HashSet<u64>,
     first: Vec<String>,
     count: u64,
@@ -93,12 +93,12 @@ impl Destination {
             is_prepared: false,
             writers: HashMap::new(),
             hasher: RandomState::new(),
-            clashes: Names::default(),
-            replaced: Names::default(),
-            edited: Names::default(),
-            backups: Names::default(),
-            links: Names::default(),
-            leftovers: Names::default(),
+            clashes: ListedNames::default(),
+            replaced: ListedNames::default(),
+            edited: ListedNames::default(),
+            backups: ListedNames::default(),
+            links: ListedNames::default(),
+            leftovers: ListedNames::default(),
             dating: Dating::default(),
             dated_before: None,
             of_other_jobs: OnceCell::new(),
@@ -110,14 +110,14 @@ impl Destination {
     }
 
     /// Returns true if the directory has received an archive before, and needs none of its files again.
-    pub(super) fn has(&mut self, origin: &Origin) -> bool {
+    pub(super) fn has(&mut self, origin: &FileOrigin) -> bool {
         self.prepare();
         let Some(receipt) = self.receipts.as_ref().and_then(|all| all.find(&origin.archive)) else {
             return false;
         };
-        let writer = |file: &ReceivedFile| Writer { line: origin.line, content: file.content };
+        let writer = |file: &ReceivedFile| DestinationWriter { line: origin.line, content: file.content };
         let actions = Vec::from_iter(receipt.files.iter().map(|file| self.action_for(file.name(), writer(file), true)));
-        if actions.contains(&Action::Write) {
+        if actions.contains(&FileAction::Write) {
             return false;
         }
         for (file, action) in receipt.files.iter().zip(actions) {
@@ -128,13 +128,13 @@ impl Destination {
     }
 
     /// Moves the wanted files of an archive to their places.
-    pub(super) fn commit(&mut self, staging: &Staging, origin: &Origin) -> io::Result<()> {
+    pub(super) fn commit(&mut self, staging: &Staging, origin: &FileOrigin) -> io::Result<()> {
         let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
-            let own = Writer { line: origin.line, content: short_hash(staged.sha256) };
+            let own = DestinationWriter { line: origin.line, content: short_hash(staged.sha256) };
             let action = self.action_for(&staged.name, own, is_received);
-            let (is_clash, is_written) = (self.note_clash(&staged.name, own), action == Action::Write);
+            let (is_clash, is_written) = (self.note_clash(&staged.name, own), action == FileAction::Write);
             self.note_edit(&staged.name, action);
             if is_written {
                 wanted.push((staged, is_clash));
@@ -216,17 +216,17 @@ impl Destination {
     }
 
     /// Decides about a line's file. `is_received` is true if its archive has a receipt.
-    fn action_for(&self, name: &Path, own: Writer, is_received: bool) -> Action {
+    fn action_for(&self, name: &Path, own: DestinationWriter, is_received: bool) -> FileAction {
         let path = self.root.join(name);
         match self.writers.get(&self.hasher.hash_one(name)) {
-            _ if path.symlink_metadata().is_err() => Action::Write,
-            Some(writer) if writer.line > own.line => Action::Skip,
-            Some(writer) if writer.line < own.line => Action::Write,
-            _ if !is_received => Action::Write,
+            _ if path.symlink_metadata().is_err() => FileAction::Write,
+            Some(writer) if writer.line > own.line => FileAction::Skip,
+            Some(writer) if writer.line < own.line => FileAction::Write,
+            _ if !is_received => FileAction::Write,
             _ => match sha256_of(&path).map(short_hash) {
-                Some(content) if content == own.content => Action::Skip,
-                Some(content) if self.is_of_other_job(name, content) => Action::Write,
-                _ => Action::KeepEdit,
+                Some(content) if content == own.content => FileAction::Skip,
+                Some(content) if self.is_of_other_job(name, content) => FileAction::Write,
+                _ => FileAction::KeepEdit,
             },
         }
     }
@@ -246,14 +246,14 @@ impl Destination {
         known.contains(&self.hasher.hash_one((name, content)))
     }
 
-    fn note_edit(&mut self, name: &Path, action: Action) {
-        if action == Action::KeepEdit {
+    fn note_edit(&mut self, name: &Path, action: FileAction) {
+        if action == FileAction::KeepEdit {
             self.edited.add(self.hasher.hash_one(name), name);
         }
     }
 
     /// Notes a clash, and returns true, if another line has written this name with other content.
-    fn note_clash(&mut self, name: &Path, own: Writer) -> bool {
+    fn note_clash(&mut self, name: &Path, own: DestinationWriter) -> bool {
         let hash = self.hasher.hash_one(name);
         let is_clash = self.writers.get(&hash).is_some_and(|it| it.line != own.line && it.content != own.content);
         if is_clash {
@@ -266,7 +266,7 @@ impl Destination {
         for file in receipt.files.iter().filter(|file| file.is_written) {
             let hash = self.hasher.hash_one(file.name());
             if self.writers.len() < NAMES_MAX || self.writers.contains_key(&hash) {
-                self.writers.insert(hash, Writer { line: receipt.line, content: file.content });
+                self.writers.insert(hash, DestinationWriter { line: receipt.line, content: file.content });
             }
         }
     }
@@ -317,7 +317,7 @@ impl Drop for Destination {
     }
 }
 
-impl Names {
+impl ListedNames {
     fn add(&mut self, hash: u64, name: &Path) {
         if self.hashes.len() >= NAMES_MAX || self.hashes.insert(hash) {
             self.count += 1;
@@ -343,18 +343,18 @@ const SHOWN_MAX: usize = 5;
 mod tests {
     use std::fs;
 
-    use sdk::handler::tarball::Listing;
+    use sdk::handler::tarball::PackList;
 
     use super::*;
     use crate::shell::output::{Color, Format};
 
     /// Delivers one file of a line, unless the directory has it.
     fn deliver(destination: &mut Destination, line: u64, content: &str) {
-        let (origin, source) = (Origin { line, archive: content.to_owned() }, tempfile::tempdir().unwrap());
+        let (origin, source) = (FileOrigin { line, archive: content.to_owned() }, tempfile::tempdir().unwrap());
         if destination.has(&origin) {
             return;
         }
-        let (mut listing, mut archive) = (Listing::new(100), Vec::new());
+        let (mut listing, mut archive) = (PackList::new(100), Vec::new());
         fs::write(source.path().join("f"), content).unwrap();
         listing.add(source.path(), Path::new("")).and_then(|()| listing.write(&mut archive)).unwrap();
         let staging = Staging::fill(&archive[..], &destination.root).unwrap();

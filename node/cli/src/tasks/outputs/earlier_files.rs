@@ -10,14 +10,14 @@ use sdk::handler::outputs::Stream;
 /// The files of earlier runs, without those that this run has confirmed as its own.
 #[derive(Debug, Default)]
 pub(super) struct EarlierFiles {
-    left: BTreeSet<FileName>,
+    left: BTreeSet<ResultFileName>,
     /// The files `N.out` that have got another content.
-    replaced: BTreeSet<FileName>,
+    replaced: BTreeSet<ResultFileName>,
 }
 
 /// A name such as `7.out`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct FileName {
+pub(super) struct ResultFileName {
     pub(super) line: u64,
     pub(super) ending: Ending,
 }
@@ -33,19 +33,19 @@ impl EarlierFiles {
     pub(super) fn list(folder: &Path) -> io::Result<Self> {
         let mut files = Self::default();
         for entry in fs::read_dir(folder)? {
-            files.left.extend(entry?.file_name().to_str().and_then(FileName::parse));
+            files.left.extend(entry?.file_name().to_str().and_then(ResultFileName::parse));
         }
         Ok(files)
     }
 
-    pub(super) fn note_written(&mut self, name: FileName) {
+    pub(super) fn note_written(&mut self, name: ResultFileName) {
         if self.left.remove(&name) && name.ending == Ending::Out {
             self.replaced.insert(name);
         }
     }
 
     /// Forgets a file that was removed, or that belongs to this run.
-    pub(super) fn forget(&mut self, name: FileName) {
+    pub(super) fn forget(&mut self, name: ResultFileName) {
         self.left.remove(&name);
     }
 
@@ -60,7 +60,7 @@ impl EarlierFiles {
     }
 }
 
-impl FileName {
+impl ResultFileName {
     fn parse(text: &str) -> Option<Self> {
         let line = text.split_once('.')?.0.parse().ok()?;
         let names = [Ending::Out, Ending::Failed, Ending::Err].map(|ending| Self { line, ending });
@@ -72,7 +72,7 @@ impl FileName {
     }
 }
 
-impl fmt::Display for FileName {
+impl fmt::Display for ResultFileName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ending = match self.ending {
             Ending::Out => "out",
@@ -84,8 +84,8 @@ impl fmt::Display for FileName {
 }
 
 /// Returns the number of files in words, and their first names. Returns `None` if there are none.
-fn summary<'a>(mut names: impl Iterator<Item = &'a FileName>) -> Option<(String, String)> {
-    let first: Vec<String> = names.by_ref().take(NAMED_MAX).map(FileName::to_string).collect();
+fn summary<'a>(mut names: impl Iterator<Item = &'a ResultFileName>) -> Option<(String, String)> {
+    let first: Vec<String> = names.by_ref().take(NAMED_MAX).map(ResultFileName::to_string).collect();
     let others = names.count();
     let more = if others > 0 { ", ..." } else { "" };
     (!first.is_empty()).then(|| (counted(first.len() + others, "file"), first.join(", ") + more))

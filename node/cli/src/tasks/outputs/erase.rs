@@ -23,7 +23,7 @@ use crate::tasks::past_tasks;
 use crate::tasks::task_name::TaskName;
 
 pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut erasure = Erasure::new(frame)?;
+    let mut erasure = EraseCommand::new(frame)?;
     // An unknown key is an error before anything is erased.
     let newest = TaskName::ids(names, &erasure.cluster).await?;
     let mut ids = BTreeSet::new();
@@ -40,7 +40,7 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Dia
 
 /// Removes a job, and erases its tasks and those of all earlier jobs with this name.
 pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut erasure = Erasure::new(frame)?;
+    let mut erasure = EraseCommand::new(frame)?;
     // If the role or the cluster version allows no erasure, the job must stay.
     erasure.cluster.call(ERASE, (), &EraseTasks::default()).await?;
     let (is_present, members) = match erasure.remove_job(name, is_forced).await {
@@ -58,7 +58,7 @@ pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Ex
 }
 
 /// The requests of one command, and their results so far.
-struct Erasure<'a> {
+struct EraseCommand<'a> {
     cluster: Cluster,
     output: &'a Output,
     progress: ProgressLine,
@@ -73,7 +73,7 @@ struct Erasure<'a> {
     gaps: Vec<HistoryGap>,
 }
 
-impl<'a> Erasure<'a> {
+impl<'a> EraseCommand<'a> {
     fn new(frame: &'a Frame) -> Result<Self, Diagnostic> {
         Ok(Self {
             cluster: frame.cluster()?,

@@ -13,7 +13,7 @@ mod destination;
 mod earlier_files;
 pub(crate) mod erase;
 mod receipts;
-mod results_folder;
+mod results_directory;
 mod results_index;
 mod returned;
 
@@ -29,9 +29,9 @@ use api::diagnostic::{Code, Diagnostic};
 use api::tasks::outputs::{OutputQuery, PIECE_MAX, RETURNED, STDERR, STDOUT};
 use bytes::Bytes;
 pub(crate) use command_output::CommandOutput;
-pub(crate) use copied::Copied;
+pub(crate) use copied::CopiedPrefix;
 use parking_lot::Mutex;
-pub(crate) use results_folder::ResultsDirectory;
+pub(crate) use results_directory::ResultsDirectory;
 use sdk::handler::outputs::{OutputFile, Stream};
 
 use self::absences::{ABSENCE_MAX, Absences};
@@ -40,7 +40,7 @@ use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, reconnecting};
 
 /// A reader of the outputs of many commands.
-pub(crate) struct Outputs {
+pub(crate) struct OutputFetcher {
     cluster: RefCell<Cluster>,
     output: Output,
     /// Time limit for a cluster that does not answer.
@@ -63,7 +63,7 @@ pub(crate) enum OutputError {
 /// The receiver of a stream.
 type Sink<'a> = &'a mut dyn FnMut(&[u8]) -> Result<(), Diagnostic>;
 
-impl Outputs {
+impl OutputFetcher {
     pub(crate) fn new(cluster: Cluster, output: &Output, outage_max: Option<Duration>) -> Self {
         let cluster = RefCell::new(cluster.timeout(TIMEOUT));
         let destination = Arc::new(Mutex::new(Destination::new(Path::new(returned::ROOT), output)));
@@ -71,14 +71,14 @@ impl Outputs {
     }
 
     /// Prints stdout after the part that is `copied`, and then stderr.
-    pub(crate) async fn print(&self, it: &CommandOutput, copied: &mut Copied) -> Result<(), OutputError> {
+    pub(crate) async fn print(&self, it: &CommandOutput, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
         self.print_stdout(it, copied).await?;
         self.print_stderr(it).await?;
         it.check_whole()
     }
 
     /// Prints as much of stdout as the worker has kept, after the part that is `copied`.
-    pub(crate) async fn print_stdout(&self, it: &CommandOutput, copied: &mut Copied) -> Result<(), OutputError> {
+    pub(crate) async fn print_stdout(&self, it: &CommandOutput, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
         let sink: Sink<'_> = &mut |bytes| {
             self.output.bytes(bytes);
             Ok(())
@@ -121,7 +121,7 @@ impl Outputs {
 
     /// Passes on stderr. If its file is lost, warns and passes on its end: that is no reason to repeat the work.
     async fn copy_stderr(&self, it: &CommandOutput, sink: Sink<'_>) -> Result<(), OutputError> {
-        let copied = self.copy(it, Stream::Stderr, &mut Copied::default(), &mut *sink).await;
+        let copied = self.copy(it, Stream::Stderr, &mut CopiedPrefix::default(), &mut *sink).await;
         let Err(OutputError::Missing(why) | OutputError::Incomplete(why)) = &copied else { return copied };
         self.output.warning(&why.message);
         sink(&it.report.stderr).map_err(OutputError::Other)
@@ -132,14 +132,14 @@ impl Outputs {
         &self,
         it: &CommandOutput,
         stream: Stream,
-        copied: &mut Copied,
+        copied: &mut CopiedPrefix,
         sink: Sink<'_>,
     ) -> Result<(), OutputError> {
         let differs = || {
             it.incomplete("a part of it was already printed, and the new run produced different output", PRINT_AGAIN)
         };
         let damaged = || it.incomplete("its file is damaged", "run the task again");
-        let (file, mut read) = (it.files.of(stream), Copied::default());
+        let (file, mut read) = (it.files.of(stream), CopiedPrefix::default());
         if file.is_some_and(|file| file.matches(&copied.hash)) {
             return Ok(());
         }

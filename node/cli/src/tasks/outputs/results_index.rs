@@ -14,7 +14,7 @@ use api::types::{Encoding, encoded};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
 
-use super::earlier_files::FileName;
+use super::earlier_files::ResultFileName;
 
 #[derive(Serialize, Deserialize)]
 struct Entry {
@@ -25,7 +25,7 @@ struct Entry {
 }
 
 /// Appends the entry for a file.
-pub(super) fn add(folder: &Path, name: FileName, input: &[u8]) -> io::Result<()> {
+pub(super) fn add(folder: &Path, name: ResultFileName, input: &[u8]) -> io::Result<()> {
     let (input, input_encoding) = encoded(input);
     let mut text = serde_json::to_vec(&Entry { line: name.line, file: name.to_string(), input, input_encoding })?;
     text.push(b'\n');

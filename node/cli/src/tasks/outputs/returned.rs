@@ -18,8 +18,8 @@ use sdk::handler::outputs::Stream;
 use sdk::handler::tarball::Staging;
 use tokio::task::spawn_blocking;
 
-use super::destination::{Destination, Origin};
-use super::{CommandOutput, Copied, OutputError, Outputs, Sink};
+use super::destination::{Destination, FileOrigin};
+use super::{CommandOutput, CopiedPrefix, OutputError, OutputFetcher, Sink};
 
 /// The link between a fetch and the thread that unpacks its archive.
 #[derive(Default)]
@@ -35,7 +35,7 @@ struct StopOnDrop(Arc<Unpacking>);
 /// An archive that cannot be read any further when its fetch has stopped.
 struct Stoppable<'a>(File, &'a AtomicBool);
 
-impl Outputs {
+impl OutputFetcher {
     /// Lets later runs for a job know which files this one has written. `job` tells the job from all others.
     pub(crate) fn keep_receipts(&self, job: String) {
         self.destination.lock().keep_receipts(job);
@@ -49,14 +49,14 @@ impl Outputs {
             Diagnostic::new(Code::TaskFailed, format!("cannot write the files that {} has returned: {error}", it.task))
                 .hint(format!("`tenure task wait --fetch {}` fetches them into the current directory", it.task))
         };
-        let origin = Origin { line, archive: format!("{}/{:.16}", it.task, file.sha256) };
+        let origin = FileOrigin { line, archive: format!("{}/{:.16}", it.task, file.sha256) };
         let (destination, asked) = (self.destination.clone(), origin.clone());
         if spawn_blocking(move || destination.lock().has(&asked)).await.unwrap_or(false) {
             return Ok(());
         }
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
-        self.copy(it, Stream::Returned, &mut Copied::default(), sink).await?;
+        self.copy(it, Stream::Returned, &mut CopiedPrefix::default(), sink).await?;
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
         let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;
@@ -65,7 +65,7 @@ impl Outputs {
 }
 
 impl Unpacking {
-    fn run(&self, mut archive: File, origin: &Origin, destination: &Mutex<Destination>) -> io::Result<()> {
+    fn run(&self, mut archive: File, origin: &FileOrigin, destination: &Mutex<Destination>) -> io::Result<()> {
         let _staging = self.is_staging.lock();
         check_running(&self.is_stopped)?;
         archive.rewind()?;

@@ -8,13 +8,13 @@ use api::diagnostic::{Code, Diagnostic};
 use api::types::{FailureCause, Task, TaskState};
 use sdk::handler::exec::Report;
 
-use super::printer::Ended;
+use super::printer::PrintedTask;
 use crate::shell::exit::Exit;
 use crate::shell::output::{Output, or_dash};
 use crate::tasks::outputs::CommandOutput;
 
 /// Returns the exit code. Prints the reason for a failure, unless the command has ended by itself.
-pub(super) fn report(Ended { task, flaw }: &Ended, output: &Output) -> Exit {
+pub(super) fn report(PrintedTask { task, flaw }: &PrintedTask, output: &Output) -> Exit {
     flaw.iter().for_each(|flaw| output.error(flaw));
     let (code, exit) = match (&task.state, failure_of_command(task)) {
         (TaskState::Done, _) => return if flaw.is_none() { Exit::OK } else { Exit::FAILED },

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use api::diagnostic::{Code, Diagnostic};
-use sdk::handler::exec::{ExecPayload, Targets};
+use sdk::handler::exec::{ExecPayload, TargetFiles};
 use sdk::handler::word::Word;
 
 use crate::compat::KnownFields;
@@ -42,9 +42,9 @@ impl RuleFiles {
     }
 
     /// Records the states of the targets on this machine.
-    pub(super) fn watch(&self, options: &CommandOptions) -> Result<Targets, Diagnostic> {
+    pub(super) fn watch(&self, options: &CommandOptions) -> Result<TargetFiles, Diagnostic> {
         let folder = options.named_directory()?.map(|Word(folder)| PathBuf::from(folder)).unwrap_or_default();
-        Ok(Targets::watch(self.targets().map(|target| folder.join(target))))
+        Ok(TargetFiles::watch(self.targets().map(|target| folder.join(target))))
     }
 
     /// Returns the names of the targets. In `$(shell …)`, make has none, and passes an empty one.

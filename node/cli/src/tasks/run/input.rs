@@ -9,7 +9,7 @@ use sdk::handler::exec::ExecPayload;
 use serde_json::json;
 
 use crate::shell::output::Output;
-use crate::shell::value::Source;
+use crate::shell::value::ByteSource;
 
 /// Adds all of stdin, unless it is a terminal.
 pub(super) async fn add_stdin(order: &mut ExecPayload, output: &Output) -> Result<(), Diagnostic> {
@@ -26,7 +26,7 @@ pub(super) async fn add_stdin(order: &mut ExecPayload, output: &Output) -> Resul
 }
 
 async fn read_stdin(output: &Output) -> Result<Vec<u8>, Diagnostic> {
-    let mut reading = tokio::task::spawn_blocking(|| Source::Stdin.read_within(STDIN_MAX));
+    let mut reading = tokio::task::spawn_blocking(|| ByteSource::Stdin.read_within(STDIN_MAX));
     let read = match tokio::time::timeout(QUIET, &mut reading).await {
         Ok(read) => read,
         Err(_) => {

@@ -24,16 +24,16 @@ use sdk::handler::exec::{self, ExecPayload};
 use sdk::tasks::once_keys::KeyUse;
 
 use self::files::RuleFiles;
-use self::printer::{Printer, Printing};
+use self::printer::{Printing, TaskPrinter};
 use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
-use crate::tasks::attached::Presence;
+use crate::tasks::attached::WaitingSession;
 use crate::tasks::options::command_task;
-use crate::tasks::submit::{self, Submission};
-use crate::tasks::task_logs::Reader;
+use crate::tasks::submit::{self, SubmissionArgs};
+use crate::tasks::task_logs::LogReader;
 use crate::tasks::task_name::answered_id;
 
 /// Flags of `run`.
@@ -50,7 +50,7 @@ pub struct Args {
     #[arg(short, long)]
     no_stdin: bool,
     #[command(flatten)]
-    submission: Submission,
+    submission: SubmissionArgs,
     #[command(flatten)]
     files: RuleFiles,
     /// The program and its arguments, which are not interpreted by a shell
@@ -88,7 +88,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let targets = args.files.watch(&args.submission.command_options)?;
     let remove_targets = || targets.remove_changed().iter().for_each(|removal| output.note(removal));
     let key = args.submission.key;
-    let presence = Presence::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
+    let presence = WaitingSession::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
     let may_repeat = task.retries != Some(0);
     // A signal waits for the submission, because the cancellation needs the id.
     let mut interrupts = Interrupts::listen();
@@ -100,7 +100,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             return Err(error);
         }
     };
-    let mut printing = Printer { id, is_fresh, is_live, may_repeat, frame: frame.clone() }.start();
+    let mut printing = TaskPrinter { id, is_fresh, is_live, may_repeat, frame: frame.clone() }.start();
     let result = tokio::select! {
         biased;
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
@@ -142,7 +142,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn record(
     task: NewTask,
     key: Option<String>,
-    presence: &Presence,
+    presence: &WaitingSession,
     cluster: &Cluster,
     output: &Output,
 ) -> Result<(TaskId, bool), Diagnostic> {
@@ -169,7 +169,7 @@ async fn stop(id: TaskId, printing: Printing, cluster: Cluster, output: &Output)
     };
     let stopped = async {
         // A log ends with its command. No output is sent from beyond its end.
-        let reader = Reader::quiet(cluster, id);
+        let reader = LogReader::quiet(cluster, id);
         let mut log = reader.log(attempts, u64::MAX).until_end();
         while let Ok(Some(_)) = log.next().await {}
         if !printing.is_terminated() {

@@ -21,12 +21,12 @@ use tokio::sync::oneshot;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Format;
-use crate::tasks::outputs::{CommandOutput, Copied, Outputs};
-use crate::tasks::task_logs::{Log, Part, Reader};
+use crate::tasks::outputs::{CommandOutput, CopiedPrefix, OutputFetcher};
+use crate::tasks::task_logs::{LogCursor, LogPart, LogReader};
 use crate::tasks::{cut, history, task};
 
 /// A printer of the output of one task.
-pub(super) struct Printer {
+pub(super) struct TaskPrinter {
     pub(super) id: TaskId,
     /// False if the task is older than this program, so that its earlier attempts are left out.
     pub(super) is_fresh: bool,
@@ -38,10 +38,10 @@ pub(super) struct Printer {
 }
 
 /// The result of a printer. An exit code stands for an error that is reported, after which the task may still run.
-pub(super) type Printing = oneshot::Receiver<Result<Ended, Exit>>;
+pub(super) type Printing = oneshot::Receiver<Result<PrintedTask, Exit>>;
 
 /// A task that has ended, and whose output is printed.
-pub(super) struct Ended {
+pub(super) struct PrintedTask {
     pub(super) task: Task,
     /// The reason why stdout is not exactly that of the command, or why its files have not arrived.
     pub(super) flaw: Option<Diagnostic>,
@@ -49,15 +49,15 @@ pub(super) struct Ended {
 
 /// The printed part of the output of one attempt.
 #[derive(Default)]
-struct Progress {
+struct PrintPosition {
     attempt: u32,
-    stdout: Copied,
+    stdout: CopiedPrefix,
     stderr_bytes: u64,
     /// True if stdout has output of an earlier attempt, too.
     has_earlier: bool,
 }
 
-impl Printer {
+impl TaskPrinter {
     /// Prints on a thread of its own, because a write blocks for as long as the reader likes.
     pub(super) fn start(self) -> Printing {
         let (done, printing) = oneshot::channel();
@@ -74,7 +74,7 @@ impl Printer {
         printing
     }
 
-    async fn print(&self) -> Result<Ended, Exit> {
+    async fn print(&self) -> Result<PrintedTask, Exit> {
         let (cluster, output) = (self.frame.cluster().map_err(|error| self.fail(&error))?, &self.frame.output);
         let is_raw = matches!(output.format(), Format::Table | Format::Wide);
         let end = async {
@@ -84,7 +84,8 @@ impl Printer {
                 never = self.explain_wait(&cluster) => match never {},
             }
         };
-        let live = async { if is_raw && self.is_live { self.follow(&cluster).await } else { Ok(Progress::default()) } };
+        let live =
+            async { if is_raw && self.is_live { self.follow(&cluster).await } else { Ok(PrintPosition::default()) } };
         let (task, progress) = tokio::try_join!(end, live)?;
         let flaw = if is_raw {
             self.print_rest(&task, progress, cluster.clone()).await.err()
@@ -92,8 +93,8 @@ impl Printer {
             task::show(&task, None, &[], output);
             None
         };
-        let returned = Outputs::new(cluster, output, None).fetch_returned(&CommandOutput::of(&task), 0).await;
-        Ok(Ended { task: task.into_answer(), flaw: flaw.or(returned.err().map(Diagnostic::from)) })
+        let returned = OutputFetcher::new(cluster, output, None).fetch_returned(&CommandOutput::of(&task), 0).await;
+        Ok(PrintedTask { task: task.into_answer(), flaw: flaw.or(returned.err().map(Diagnostic::from)) })
     }
 
     /// Says once why the task has not begun.
@@ -110,8 +111,8 @@ impl Printer {
     }
 
     /// Prints the logs of all attempts, as far as they can be read.
-    async fn follow(&self, cluster: &Cluster) -> Result<Progress, Exit> {
-        let (reader, mut progress) = (Reader::quiet(cluster.clone(), self.id), Progress::default());
+    async fn follow(&self, cluster: &Cluster) -> Result<PrintPosition, Exit> {
+        let (reader, mut progress) = (LogReader::quiet(cluster.clone(), self.id), PrintPosition::default());
         let known = if self.is_fresh { None } else { reader.task(Duration::ZERO).await.ok() };
         let mut attempt = known.map_or(1, |task| task.attempts.max(1));
         while reader.begins(attempt).await == Ok(true) {
@@ -127,17 +128,17 @@ impl Printer {
         Ok(progress)
     }
 
-    async fn follow_stdout(&self, mut log: Log<'_>, copied: &mut Copied) -> Result<(), Exit> {
+    async fn follow_stdout(&self, mut log: LogCursor<'_>, copied: &mut CopiedPrefix) -> Result<(), Exit> {
         let output = &self.frame.output;
-        while let Ok(Some(Part { gap: 0, bytes, .. })) = log.next().await {
+        while let Ok(Some(LogPart { gap: 0, bytes, .. })) = log.next().await {
             output.try_bytes(&bytes).map_err(|error| output.unwritten(&error))?;
             copied.add(&bytes);
         }
         Ok(())
     }
 
-    async fn follow_stderr(&self, mut log: Log<'_>, position: &mut u64) {
-        while let Ok(Some(Part { offset, bytes, .. })) = log.next().await {
+    async fn follow_stderr(&self, mut log: LogCursor<'_>, position: &mut u64) {
+        while let Ok(Some(LogPart { offset, bytes, .. })) = log.next().await {
             self.print_stderr(offset, &bytes, position);
         }
     }
@@ -156,13 +157,13 @@ impl Printer {
     }
 
     /// Prints the output that only the result has. Returns an error unless stdout is then exactly that of the command.
-    async fn print_rest(&self, task: &Task, mut progress: Progress, cluster: Cluster) -> Result<(), Diagnostic> {
+    async fn print_rest(&self, task: &Task, mut progress: PrintPosition, cluster: Cluster) -> Result<(), Diagnostic> {
         if task.output.as_ref().is_none_or(String::is_empty) {
             return Ok(());
         }
         let (id, result, output) = (self.id, CommandOutput::of(task), &self.frame.output);
         self.move_to(task.attempts, Some(task), &mut progress);
-        let fetched = Outputs::new(cluster, output, None).print_stdout(&result, &mut progress.stdout).await;
+        let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut progress.stdout).await;
         let (offset, bytes) = result.stderr_end();
         self.print_stderr(offset, bytes, &mut progress.stderr_bytes);
         let mut lacking = result.cut().unwrap_or_default();
@@ -177,7 +178,7 @@ impl Printer {
         Ok(())
     }
 
-    fn move_to(&self, attempt: u32, task: Option<&Task>, progress: &mut Progress) {
+    fn move_to(&self, attempt: u32, task: Option<&Task>, progress: &mut PrintPosition) {
         if attempt == progress.attempt {
             return;
         }
@@ -185,7 +186,7 @@ impl Printer {
             self.frame.output.note(format!("{}#{attempt} begins", self.id));
         }
         let has_earlier = progress.has_earlier || progress.stdout.bytes > 0;
-        *progress = Progress { attempt, has_earlier, ..Progress::default() };
+        *progress = PrintPosition { attempt, has_earlier, ..PrintPosition::default() };
     }
 
     fn fail(&self, error: &Diagnostic) -> Exit {

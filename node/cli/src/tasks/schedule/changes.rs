@@ -14,20 +14,20 @@ use crate::tasks::shown_options::as_flags;
 
 /// A flag that gets another value.
 #[derive(Debug, Serialize)]
-pub(super) struct Change {
+pub(super) struct FlagChange {
     pub(super) flag: &'static str,
     from: Option<String>,
     to: Option<String>,
 }
 
-impl Change {
+impl FlagChange {
     fn of(flag: &'static str, from: Option<impl Display>, to: Option<impl Display>) -> Option<Self> {
         let (from, to) = (from.map(|from| from.to_string()), to.map(|to| to.to_string()));
         (from != to).then_some(Self { flag, from, to })
     }
 }
 
-impl Display for Change {
+impl Display for FlagChange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [from, to] = [&self.from, &self.to].map(|value| value.as_deref().unwrap_or("none"));
         write!(f, "{} from {from} to {to}", self.flag)
@@ -50,42 +50,42 @@ pub(super) fn earlier<'a>(
 }
 
 /// Returns the changes. A node of an earlier release does not show the options of the task, so these are left out.
-pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<Change> {
+pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
     let hook = new.on_failure.as_ref().and_then(|task| task.definition().ok());
     let mut all = vec![
-        Change::of("--tz", old.zone.as_ref(), new.zone.as_ref()),
-        Change::of("--overlap", Some(&old.overlap), new.overlap.as_ref()),
-        Change::of("--missed", Some(&old.missed), new.missed.as_ref()),
-        Change::of("--on-failure", old.on_failure.as_ref(), hook.map(|task| described(&task))),
+        FlagChange::of("--tz", old.zone.as_ref(), new.zone.as_ref()),
+        FlagChange::of("--overlap", Some(&old.overlap), new.overlap.as_ref()),
+        FlagChange::of("--missed", Some(&old.missed), new.missed.as_ref()),
+        FlagChange::of("--on-failure", old.on_failure.as_ref(), hook.map(|task| described(&task))),
     ];
     if let (Some(options), Ok(task)) = (&old.options, new.task.definition()) {
         let flags = as_flags(options).into_iter().zip(as_flags(&TaskOptions::from(&task)));
-        all.extend(flags.map(|((flag, from), (_, to))| Change::of(flag, from, to)));
-        all.push(Change::of("--tenant", old.tenant.as_ref(), task.options.tenant));
+        all.extend(flags.map(|((flag, from), (_, to))| FlagChange::of(flag, from, to)));
+        all.push(FlagChange::of("--tenant", old.tenant.as_ref(), task.options.tenant));
     }
     all.into_iter().flatten().collect()
 }
 
 /// Returns all differences that the answers of a node show.
-pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<Change> {
+pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
     let work = [
-        Change::of("dates", dates(old), dates(new)),
-        Change::of("--kind", Some(&old.kind), Some(&new.kind)),
-        Change::of("command", old.command.as_ref(), new.command.as_ref()),
-        Change::of("--on-failure", old.on_failure.as_ref(), new.on_failure.as_ref()),
+        FlagChange::of("dates", dates(old), dates(new)),
+        FlagChange::of("--kind", Some(&old.kind), Some(&new.kind)),
+        FlagChange::of("command", old.command.as_ref(), new.command.as_ref()),
+        FlagChange::of("--on-failure", old.on_failure.as_ref(), new.on_failure.as_ref()),
     ];
     work.into_iter().flatten().chain(of_flags(old, new)).collect()
 }
 
 /// Returns the flags that have gone back to their defaults.
-pub(super) fn resets(old: &Schedule, new: &Schedule) -> Vec<Change> {
+pub(super) fn resets(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
     let options = Some(TaskOptions::from(&TaskDefinition::from(TaskSpec::new("", ""))));
     let defaults = flags(&Schedule { options, overlap: Overlap::Skip, missed: Missed::Once, ..Schedule::default() });
     of_flags(old, new).filter(|change| defaults.contains(&(change.flag, change.to.clone()))).collect()
 }
 
-fn of_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = Change> {
-    flags(old).into_iter().zip(flags(new)).filter_map(|((flag, from), (_, to))| Change::of(flag, from, to))
+fn of_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = FlagChange> {
+    flags(old).into_iter().zip(flags(new)).filter_map(|((flag, from), (_, to))| FlagChange::of(flag, from, to))
 }
 
 /// Returns the flags that have a default, with their values.

@@ -10,7 +10,7 @@ use api::parse;
 
 /// One job of a crontab.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Job {
+pub(super) struct CronJob {
     /// The number of its line.
     pub(super) line: usize,
     /// The cron expression.
@@ -27,14 +27,14 @@ pub(super) struct Job {
 /// The content of a crontab.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Crontab {
-    pub(super) jobs: Vec<Job>,
+    pub(super) jobs: Vec<CronJob>,
     /// The numbers of the lines that cannot become a schedule, each with the reason.
     pub(super) problems: Vec<(usize, String)>,
 }
 
 /// The two forms of a crontab.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Form {
+pub(super) enum CrontabFormat {
     /// As `crontab -l` prints it.
     User,
     /// As `/etc/crontab`, with a user between the date and the command.
@@ -42,7 +42,7 @@ pub(super) enum Form {
 }
 
 /// Reads a crontab. Variables count for the lines below them.
-pub(super) fn read(text: &[u8], form: Form) -> Crontab {
+pub(super) fn read(text: &[u8], form: CrontabFormat) -> Crontab {
     let (mut crontab, mut variables) = (Crontab::default(), BTreeMap::new());
     for (line, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let text = text.strip_suffix(b"\r").unwrap_or(text).trim_ascii_start();
@@ -69,7 +69,7 @@ pub(super) fn read(text: &[u8], form: Form) -> Crontab {
     crontab
 }
 
-impl Job {
+impl CronJob {
     /// Returns the value of a variable, unless it is empty.
     pub(super) fn variable(&self, name: &str) -> Option<&OsString> {
         self.variables.get(name).filter(|value| !value.is_empty())
@@ -84,7 +84,9 @@ impl Job {
 /// Returns true if a job, a variable or a comment follows a CR within a line. Any other CR is a part of its command.
 fn hides_lines(line: &[u8]) -> bool {
     line.split(|byte| *byte == b'\r').skip(1).map(<[u8]>::trim_ascii_start).any(|rest| {
-        rest.starts_with(b"# ") || variable(rest).is_some() || job(0, rest, Form::User, &BTreeMap::new()).is_ok()
+        rest.starts_with(b"# ")
+            || variable(rest).is_some()
+            || job(0, rest, CrontabFormat::User, &BTreeMap::new()).is_ok()
     })
 }
 
@@ -103,7 +105,12 @@ fn unquoted(text: &[u8]) -> &[u8] {
     }
 }
 
-fn job(line: usize, text: &[u8], form: Form, variables: &BTreeMap<String, OsString>) -> Result<Job, String> {
+fn job(
+    line: usize,
+    text: &[u8],
+    form: CrontabFormat,
+    variables: &BTreeMap<String, OsString>,
+) -> Result<CronJob, String> {
     // In cronie, a dash in front keeps a job out of the system's log.
     let mut rest = text.strip_prefix(b"-").unwrap_or(text);
     if rest.starts_with(b"@reboot") {
@@ -113,9 +120,10 @@ fn job(line: usize, text: &[u8], form: Form, variables: &BTreeMap<String, OsStri
     let fields: Option<Vec<String>> = (0..count).map(|_| take_word(&mut rest)).collect();
     let cron = fields.ok_or("there is no command after the five time fields")?.join(" ");
     parse::cron(&cron)?;
-    let user = (form == Form::System).then(|| take_word(&mut rest).ok_or("there is no command after the user name"));
+    let user =
+        (form == CrontabFormat::System).then(|| take_word(&mut rest).ok_or("there is no command after the user name"));
     let (user, (command, input)) = (user.transpose()?, split(rest));
-    let job = Job { line, cron, user, command, input, variables: variables.clone() };
+    let job = CronJob { line, cron, user, command, input, variables: variables.clone() };
     match job.zone() {
         Some(zone) if api::zones::find(&zone).is_none() => {
             Err(format!("`CRON_TZ={}` is not a time zone", zone.escape_debug()))
@@ -191,7 +199,7 @@ CRON_TZ=Europe/Berln
 
     #[test]
     fn a_crontab_is_read_as_people_have_it() {
-        let Crontab { jobs, problems } = read(CRONTAB.replace('\n', "\r\n").as_bytes(), Form::User);
+        let Crontab { jobs, problems } = read(CRONTAB.replace('\n', "\r\n").as_bytes(), CrontabFormat::User);
         let dates: Vec<_> = jobs.iter().map(|job| (job.line, job.cron.as_str(), job.zone())).collect();
         let berlin = Some("Europe/Berlin".to_owned());
         assert_eq!(dates, [(7, "0 5 * * 1", None), (8, "*/10 8-18 * jan-mar Mon-Fri", None), (10, "@daily", berlin)]);
@@ -209,7 +217,7 @@ CRON_TZ=Europe/Berln
     #[test]
     fn a_crontab_of_the_system_names_users() {
         let Crontab { jobs, problems } =
-            read(b"17 *\t* * *\troot\tcd / && run-parts x\n@daily www-data \n", Form::System);
+            read(b"17 *\t* * *\troot\tcd / && run-parts x\n@daily www-data \n", CrontabFormat::System);
         assert_eq!((jobs[0].user.as_deref(), &jobs[0].command[..]), (Some("root"), &b"cd / && run-parts x"[..]));
         assert_eq!(problems, [(2, "there is no command after the user name".to_owned())]);
     }
@@ -221,18 +229,18 @@ CRON_TZ=Europe/Berln
         for _ in 0..5_000 {
             let count = random.random_range(0..16);
             let text: Vec<u8> = (0..count).flat_map(|_| *pieces.choose(&mut random).unwrap()).copied().collect();
-            let Crontab { jobs, problems } = read(&text, Form::System);
+            let Crontab { jobs, problems } = read(&text, CrontabFormat::System);
             assert!(jobs.len() + problems.len() <= 1, "{text:?}");
             let command = [b"x", &text[..]].concat();
             if !text.iter().any(|byte| b"%\\\0".contains(byte)) {
-                assert_eq!(read(&[b"@daily ", &command[..]].concat(), Form::User).jobs[0].command, command);
+                assert_eq!(read(&[b"@daily ", &command[..]].concat(), CrontabFormat::User).jobs[0].command, command);
             }
         }
     }
 
     #[test]
     fn no_job_is_lost_behind_a_cr() {
-        let of_file = |text: &str| read(&parse::lines_of_file(text.as_bytes()), Form::User);
+        let of_file = |text: &str| read(&parse::lines_of_file(text.as_bytes()), CrontabFormat::User);
         assert_eq!(of_file(&CRONTAB.replace('\n', "\r")), of_file(CRONTAB));
         for mixed in ["# jobs\r@daily a\n", "@daily a\r@daily b\r\n", "A=1\rB=2\n"] {
             assert!(of_file(mixed).problems[0].1.contains("end with CR"), "{mixed:?}");

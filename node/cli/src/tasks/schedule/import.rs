@@ -11,9 +11,9 @@ use protocol::sorting::CollectTree as _;
 use sdk::handler::word::Word;
 use serde_json::json;
 
-use super::changes::{self, Change};
+use super::changes::{self, FlagChange};
 use super::jobs::{self, Planned};
-use super::sources::{self, Found};
+use super::sources::{self, FoundCrontab};
 use super::view::note_removal;
 use super::{Choices, own_zone, show};
 use crate::compat::{for_older_nodes, knows_places};
@@ -128,10 +128,10 @@ impl Args {
     }
 
     /// Says how a job differs from its earlier schedule, because the user may have forgotten a flag.
-    fn note_changes(&self, job: &Planned, earlier: &Schedule, changes: &[Change], output: &Output) {
+    fn note_changes(&self, job: &Planned, earlier: &Schedule, changes: &[FlagChange], output: &Output) {
         let (name, verb) = (&job.name, if self.dry_run { "would change" } else { "changes" });
         if !changes.is_empty() {
-            let changes: Vec<_> = changes.iter().map(Change::to_string).collect();
+            let changes: Vec<_> = changes.iter().map(FlagChange::to_string).collect();
             output.note(format!("{name} {verb} {}", changes.join(", ")));
         }
         if !self.prune && ![name, &job.former_name].contains(&&earlier.name) {
@@ -145,8 +145,8 @@ impl Args {
     }
 
     /// Refuses crontabs with invalid lines, or says that these are left out.
-    fn check(&self, all: &[Found], output: &Output) -> Result<(), Diagnostic> {
-        let of = |found: &Found| -> Vec<String> {
+    fn check(&self, all: &[FoundCrontab], output: &Output) -> Result<(), Diagnostic> {
+        let of = |found: &FoundCrontab| -> Vec<String> {
             found.crontab.problems.iter().map(|(line, why)| format!("{}: {why}", found.place(*line))).collect()
         };
         let problems: Vec<String> = all.iter().flat_map(of).collect();
@@ -216,7 +216,7 @@ async fn add(
 }
 
 /// Shows a schedule that a dry run leaves out.
-fn foretell(job: &Planned, schedule: &NewSchedule, changes: &[Change], is_present: bool, output: &Output) {
+fn foretell(job: &Planned, schedule: &NewSchedule, changes: &[FlagChange], is_present: bool, output: &Output) {
     let (name, verb) = (&job.name, if is_present { "replace" } else { "add" });
     if output.is_json() {
         return output.json(json!({ "name": name, "would": verb, "schedule": schedule, "changes": changes }));

@@ -18,8 +18,8 @@ use sdk::handler::word::Word;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use super::crontab::Job;
-use super::sources::Found;
+use super::crontab::CronJob;
+use super::sources::FoundCrontab;
 
 /// A job that is ready to become a schedule.
 pub(super) struct Planned {
@@ -36,12 +36,12 @@ pub(super) struct Planned {
 }
 
 /// Plans the jobs of these crontabs. Equal lines are different jobs if their scope differs, such as the nodes that run them.
-pub(super) fn plan(all: &[Found], scope: &Value) -> Vec<Planned> {
+pub(super) fn plan(all: &[FoundCrontab], scope: &Value) -> Vec<Planned> {
     all.iter().flat_map(|found| found.crontab.jobs.iter().map(move |job| Planned::of(job, found, scope))).collect()
 }
 
 /// Returns one warning for all jobs that expect mail.
-pub(super) fn mail_note(all: &[Found]) -> Option<String> {
+pub(super) fn mail_note(all: &[FoundCrontab]) -> Option<String> {
     let values = all.iter().flat_map(|found| &found.crontab.jobs).filter_map(|job| job.variable("MAILTO"));
     let recipients: BTreeSet<_> = values.map(|to| to.display().to_string()).collect_tree();
     let to = recipients.into_iter().reduce(|all, to| format!("{all}, {to}"))?;
@@ -71,7 +71,7 @@ pub(super) fn number(jobs: &mut [Planned], present: &BTreeMap<String, Schedule>)
 }
 
 impl Planned {
-    fn of(job: &Job, found: &Found, scope: &Value) -> Self {
+    fn of(job: &CronJob, found: &FoundCrontab, scope: &Value) -> Self {
         let user = job.user.as_ref().or(found.owner.as_ref());
         let shell = job.variable("SHELL").cloned().unwrap_or_else(|| "/bin/sh".into());
         let home = job.variable("HOME").cloned().or_else(|| home_of(user)).map(Word);
@@ -103,7 +103,7 @@ fn home_of(user: Option<&String>) -> Option<OsString> {
     }
 }
 
-fn notes(job: &Job, user: Option<&String>) -> Vec<String> {
+fn notes(job: &CronJob, user: Option<&String>) -> Vec<String> {
     let user = user.map(|user| format!("the job runs as the user of the node, even if that is not `{user}`"));
     let delay = job.variable("RANDOM_DELAY").map(|_| "RANDOM_DELAY has no effect".to_owned());
     let input = job.input.as_ref().map(|_| {
@@ -113,7 +113,7 @@ fn notes(job: &Job, user: Option<&String>) -> Vec<String> {
 }
 
 /// Returns the name of the job's program with a hash of the job.
-fn name_of(job: &Job, order: &ExecPayload, scope: &Value) -> String {
+fn name_of(job: &CronJob, order: &ExecPayload, scope: &Value) -> String {
     // A change of these variables replaces the schedule. Any other makes a different job.
     let is_ambient = |name: &str| ["PATH", "SHELL", "MAILTO", "MAILFROM"].contains(&name);
     let variables: Vec<_> = order.env.iter().filter(|(name, _)| !is_ambient(name)).collect();
@@ -122,7 +122,7 @@ fn name_of(job: &Job, order: &ExecPayload, scope: &Value) -> String {
 }
 
 /// Returns the name that earlier releases made from the same line. They read a user as a part of the command.
-fn former_name_of(job: &Job, order: &ExecPayload) -> String {
+fn former_name_of(job: &CronJob, order: &ExecPayload) -> String {
     let command = String::from_utf8_lossy(&job.command);
     let home = job.variables.get("HOME").map(|home| home.to_string_lossy());
     let facts = json!([job.cron, job.zone(), command.trim_end(), order.stdin, home]);

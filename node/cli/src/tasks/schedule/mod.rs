@@ -23,9 +23,9 @@ use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::tasks::hooks::HookArgs;
-use crate::tasks::options::{CommandOptions, TaskOptions, command_task, headings, note_short_keep};
+use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep};
 use crate::tasks::sending::CommandFiles;
-use crate::tasks::task_logs::{self, Reading, Source};
+use crate::tasks::task_logs::{self, LogSelection, LogSubject};
 
 /// The verbs under `schedule`.
 #[derive(Debug, clap::Subcommand)]
@@ -36,7 +36,7 @@ pub enum Verb {
     /// runs at least once: a command that fails is retried three times by default, and a command whose node dies runs
     /// again on another node. Use --retries to change the number of retries, or --at-most-once if the command must
     /// never run twice.
-    Add(Box<Add>),
+    Add(Box<AddScheduleArgs>),
     /// Change some settings of a schedule, and keep the others
     ///
     /// A setting whose flag you omit keeps its value. Repeatable flags add to the existing values. --on-failure
@@ -50,7 +50,7 @@ pub enum Verb {
         name: String,
     },
     /// Print the output of the last run of a schedule
-    Logs(Logs),
+    Logs(ScheduleLogsArgs),
     /// Show the next scheduled times of a schedule
     Next {
         /// Name of the schedule
@@ -89,7 +89,7 @@ pub enum Verb {
 
 /// Flags of `schedule add`.
 #[derive(Debug, clap::Args)]
-pub struct Add {
+pub struct AddScheduleArgs {
     /// Name of the schedule
     name: String,
     /// Cron expression with five fields (minute, hour, day of the month, month, day of the week), or a shortcut such as
@@ -123,11 +123,11 @@ pub struct Add {
 
 /// Flags of `schedule logs`.
 #[derive(Debug, clap::Args)]
-pub struct Logs {
+pub struct ScheduleLogsArgs {
     /// Name of the schedule
     name: String,
     #[command(flatten)]
-    reading: Reading,
+    reading: LogSelection,
 }
 
 /// Flags for all new schedules.
@@ -150,7 +150,7 @@ pub struct Choices {
     #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE", help_heading = headings::TIMES)]
     missed: Option<String>,
     #[command(flatten)]
-    options: TaskOptions,
+    options: TaskOptionArgs,
     #[command(flatten)]
     hook: HookArgs,
 }
@@ -173,7 +173,9 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             }
         }
         Verb::Set(args) => set::run(*args, &cluster, frame).await?,
-        Verb::Logs(Logs { name, reading }) => return task_logs::print(Source::Schedule(name), reading, frame).await,
+        Verb::Logs(ScheduleLogsArgs { name, reading }) => {
+            return task_logs::print(LogSubject::Schedule(name), reading, frame).await;
+        }
         Verb::Ls => list(&cluster, frame).await?,
         Verb::Get { name } => {
             show_details(&cluster, &cluster.fetch(schedules::GET.document().at(&name)).await?, output).await;
@@ -212,7 +214,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-impl Add {
+impl AddScheduleArgs {
     fn schedule(self, files: CommandFiles, known: KnownFields) -> Result<(String, NewSchedule), Diagnostic> {
         let Self { name, cron, tz, every, choices, kind, payload, command_options, command } = self;
         let mut settings = choices.options.task()?;
@@ -276,8 +278,9 @@ mod tests {
     #[test]
     fn the_flags_for_tasks_are_in_the_schedule() {
         let words = ["add", "nightly", "--cron", "@daily", "--priority", "-5", "--keep", "48h", "--", "true"];
-        let matches = Add::augment_args(Command::new("add")).try_get_matches_from(words).expect("valid flags");
-        let add = Add::from_arg_matches(&matches).expect("the flags are complete");
+        let matches =
+            AddScheduleArgs::augment_args(Command::new("add")).try_get_matches_from(words).expect("valid flags");
+        let add = AddScheduleArgs::from_arg_matches(&matches).expect("the flags are complete");
         let (name, schedule) = add.schedule(CommandFiles::default(), KnownFields::default()).unwrap();
         assert_eq!((name.as_str(), schedule.cron.as_deref()), ("nightly", Some("@daily")));
         assert_eq!((schedule.task.priority, schedule.task.keep_ms), (Some(-5), Some(48 * 3_600_000)));

@@ -243,7 +243,7 @@ mod tests {
             Vec::from_iter(command.get_arguments().filter_map(|flag| flag.get_long().map(str::to_owned)))
         };
         let own = flags(<Args as clap::Args>::augment_args(clap::Command::new("set")));
-        for flag in flags(<super::super::Add as clap::Args>::augment_args(clap::Command::new("add"))) {
+        for flag in flags(<super::super::AddScheduleArgs as clap::Args>::augment_args(clap::Command::new("add"))) {
             let is_option = !["cron", "tz", "every", "kind", "queue", "at", "export-all"].contains(&flag.as_str())
                 && !flag.starts_with("on-failure-");
             assert!(own.contains(&flag) && FLAGS.iter().any(|(name, _)| *name == flag) == is_option, "{flag}");

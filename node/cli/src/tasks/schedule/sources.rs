@@ -8,12 +8,12 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use nix::unistd::User;
 
-use super::crontab::{self, Crontab, Form, Job};
+use super::crontab::{self, CronJob, Crontab, CrontabFormat};
 use crate::shell::output::Output;
-use crate::shell::value::{Short, Source};
+use crate::shell::value::{ByteSource, ShortForms};
 
 /// One crontab with its origin.
-pub(super) struct Found {
+pub(super) struct FoundCrontab {
     /// The file, as the user has named it. Empty for stdin.
     shown: String,
     /// The name under which its schedules are listed. Empty for stdin, which may come from anywhere.
@@ -23,7 +23,7 @@ pub(super) struct Found {
     pub(super) crontab: Crontab,
 }
 
-impl Found {
+impl FoundCrontab {
     /// Returns the words for a line, such as `cron.d/backup, line 3`.
     pub(super) fn place(&self, line: usize) -> String {
         if self.shown.is_empty() { format!("line {line}") } else { format!("{}, line {line}", self.shown) }
@@ -31,7 +31,7 @@ impl Found {
 }
 
 /// Reads the crontabs at a path. `is_system` tells if they have users, wherever they are.
-pub(super) fn read(path: &Path, is_system: Option<bool>, output: &Output) -> Result<Vec<Found>, Diagnostic> {
+pub(super) fn read(path: &Path, is_system: Option<bool>, output: &Output) -> Result<Vec<FoundCrontab>, Diagnostic> {
     let files = if path.is_dir() { files_in(path, output)? } else { vec![path.to_owned()] };
     files.iter().map(|file| read_file(file, is_system)).collect()
 }
@@ -66,13 +66,16 @@ fn files_in(folder: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnostic> 
     Ok(files)
 }
 
-fn read_file(file: &Path, is_system: Option<bool>) -> Result<Found, Diagnostic> {
-    let bytes = Source::of(None, Some(file), Short::None).map_or(Ok(Vec::new()), Source::read)?;
+fn read_file(file: &Path, is_system: Option<bool>) -> Result<FoundCrontab, Diagnostic> {
+    let bytes = ByteSource::of(None, Some(file), ShortForms::None).map_or(Ok(Vec::new()), ByteSource::read)?;
     let text = parse::lines_of_file(&bytes);
     let whole = std::path::absolute(file).unwrap_or_default();
     let is_of_system =
         whole.ends_with("etc/crontab") || whole.parent().is_some_and(|folder| folder.ends_with("cron.d"));
-    let crontab = crontab::read(&text, if is_system.unwrap_or(is_of_system) { Form::System } else { Form::User });
+    let crontab = crontab::read(
+        &text,
+        if is_system.unwrap_or(is_of_system) { CrontabFormat::System } else { CrontabFormat::User },
+    );
     let is_open = is_system.is_none() && !is_in_spool(&whole);
     if is_open && !crontab.jobs.is_empty() && crontab.jobs.iter().all(begins_with_user) {
         return Err(Diagnostic::new(Code::Usage, "each command of the crontab begins with the name of a user")
@@ -80,7 +83,7 @@ fn read_file(file: &Path, is_system: Option<bool>) -> Result<Found, Diagnostic> 
     }
     let shown = if file == Path::new("-") { String::new() } else { file.display().to_string() };
     let owner = file.file_name().filter(|_| is_in_spool(&whole)).map(|name| name.to_string_lossy().into_owned());
-    Ok(Found { shown, name: name_of(file), owner, crontab })
+    Ok(FoundCrontab { shown, name: name_of(file), owner, crontab })
 }
 
 /// Returns true for a file of `/var/spool/cron`, which has the name of its owner.
@@ -89,7 +92,7 @@ fn is_in_spool(file: &Path) -> bool {
 }
 
 /// Returns true if the first of several words is a user of this machine, and no program. `sync` and `mail` are both.
-fn begins_with_user(job: &Job) -> bool {
+fn begins_with_user(job: &CronJob) -> bool {
     let mut words = job.command.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let (None, Some(Ok(first)), Some(_)) = (&job.user, words.next().map(str::from_utf8), words.next()) else {
         return false;

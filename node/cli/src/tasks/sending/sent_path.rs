@@ -9,7 +9,7 @@ use api::diagnostic::{Code, Diagnostic};
 use protocol::state::{Upload, UploadHash};
 use protocol::text::hex;
 use sdk::handler::exec::SentName;
-use sdk::handler::tarball::{self, HashingWriter, Listing};
+use sdk::handler::tarball::{self, HashingWriter, PackList};
 use sdk::handler::word::Word;
 use serde::{Deserialize, Serialize};
 
@@ -102,15 +102,15 @@ impl Source {
     }
 
     /// Lists the files, without reading them.
-    pub(crate) fn list(&self) -> Result<Listing, Diagnostic> {
-        let (mut listing, name) = (Listing::new(Upload::MAX_BYTES), self.name());
+    pub(crate) fn list(&self) -> Result<PackList, Diagnostic> {
+        let (mut listing, name) = (PackList::new(Upload::MAX_BYTES), self.name());
         listing.add(self.path(), &name).map_err(|error| unreadable(self.path(), &error))?;
         let listing = if self.time_for_input(&listing).is_some() { listing } else { listing.with_times() };
         Ok(if self.replaces { listing.replacing(&name) } else { listing })
     }
 
     /// Reads the listed files, and writes their archive.
-    pub(crate) fn pack(self, listing: &Listing, out: &mut dyn Write) -> Result<SentPath, Diagnostic> {
+    pub(crate) fn pack(self, listing: &PackList, out: &mut dyn Write) -> Result<SentPath, Diagnostic> {
         let (mut archive, mut plain) = (HashingWriter::new(out), HashingWriter::new(io::sink()));
         let times = match self.time_for_input(listing) {
             Some(time) => listing.write(&mut archive).map(|()| Times::Input(time)),
@@ -125,7 +125,7 @@ impl Source {
     }
 
     /// Returns the time of a single file. A retry does not change the input, so its archives have their times.
-    fn time_for_input(&self, listing: &Listing) -> Option<u64> {
+    fn time_for_input(&self, listing: &PackList) -> Option<u64> {
         listing.time_of_sole_file().filter(|_| !self.replaces)
     }
 }

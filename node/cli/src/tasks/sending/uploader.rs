@@ -48,7 +48,7 @@ pub(crate) struct Uploader {
 }
 
 /// A writer that passes parts to the sending task, and waits while that is behind.
-struct Parts(mpsc::Sender<Result<Bytes, Diagnostic>>);
+struct PartWriter(mpsc::Sender<Result<Bytes, Diagnostic>>);
 
 impl Uploader {
     /// Creates an uploader whose archives count for the prefix of `owner`.
@@ -203,7 +203,7 @@ fn is_older(time: SystemTime, age: Duration) -> bool {
 fn read_parts(path: SentPath, stored: Option<(Arc<File>, u64)>) -> mpsc::Receiver<Result<Bytes, Diagnostic>> {
     let (sender, parts) = mpsc::channel(1);
     tokio::task::spawn_blocking(move || {
-        let (mut out, failed) = (Parts(sender.clone()), |error: io::Error| unreadable(path.source.path(), &error));
+        let (mut out, failed) = (PartWriter(sender.clone()), |error: io::Error| unreadable(path.source.path(), &error));
         let read = match stored {
             Some((file, start)) => (0..path.bytes).step_by(PART_BYTES).try_for_each(|offset| {
                 let mut part = vec![0; PART_BYTES.min((path.bytes - offset) as usize)];
@@ -224,7 +224,7 @@ fn read_parts(path: SentPath, stored: Option<(Arc<File>, u64)>) -> mpsc::Receive
     parts
 }
 
-impl Write for Parts {
+impl Write for PartWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.blocking_send(Ok(Bytes::copy_from_slice(bytes))).map_err(|_| io::ErrorKind::BrokenPipe)?;
         Ok(bytes.len())

@@ -9,7 +9,7 @@ use protocol::wire::MAX_VALUE;
 
 use super::signals::{confirm, read_value};
 use crate::shell::frame::Frame;
-use crate::shell::value::Short;
+use crate::shell::value::ShortForms;
 use crate::tasks::task_name::TaskName;
 use crate::tasks::task_name::misses::Misses;
 
@@ -49,7 +49,7 @@ impl Args {
             [(&self.value, &mut request.value), (&self.input, &mut request.input), (&self.result, &mut request.result)]
         {
             if word.is_some() {
-                (*text, request.encoding) = read_value(word.as_deref(), Short::StdinAndFile, MAX_VALUE)?;
+                (*text, request.encoding) = read_value(word.as_deref(), ShortForms::StdinAndFile, MAX_VALUE)?;
             }
         }
         Ok(request)

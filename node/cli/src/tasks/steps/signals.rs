@@ -17,7 +17,7 @@ use serde_json::Value;
 use super::timeline::read_without_values;
 use crate::shell::frame::Frame;
 use crate::shell::output::{Format, Output};
-use crate::shell::value::{Short, Source, shown};
+use crate::shell::value::{ByteSource, ShortForms, shown};
 use crate::tasks::task_name::TaskName;
 
 /// A task, identified by its ID or its idempotency key.
@@ -88,7 +88,7 @@ impl NamedTask {
 }
 
 pub(crate) async fn signal(args: &SignalArgs, frame: &Frame) -> Result<(), Diagnostic> {
-    let short = if frame.is_last_literal { Short::None } else { Short::StdinAndFile };
+    let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
     let (text, encoding) = read_value(args.value.as_deref(), short, MAX_STEP_VALUE)?;
     let (text, cluster, name) = (text.unwrap_or_default(), frame.cluster()?, &args.name);
     if let Some(kind) = &args.start {
@@ -183,8 +183,8 @@ pub(super) fn confirm(id: &str, answer: &impl Serialize, fact: &str, output: &Ou
 }
 
 /// Reads a value of at most `limit` bytes for a handler, and encodes it for a request. The default is `null`.
-pub(super) fn read_value(word: Option<&OsStr>, short: Short, limit: usize) -> Result<Encoded, Diagnostic> {
-    Ok(match Source::of(word, None, short) {
+pub(super) fn read_value(word: Option<&OsStr>, short: ShortForms, limit: usize) -> Result<Encoded, Diagnostic> {
+    Ok(match ByteSource::of(word, None, short) {
         Some(source) => shown(&as_json(&source.read_within(limit)?)?),
         None => shown(b"null"),
     })

@@ -7,15 +7,15 @@ use api::text::quoted;
 use api::types::{TaskState, TasksQuery};
 use protocol::TaskId;
 
-use super::origin::Origin;
-use super::since::Since;
+use super::origin::OriginArgs;
+use super::since::SinceArg;
 use crate::tasks::options::headings;
 use crate::tasks::states;
 use crate::tasks::task_name::TaskName;
 
 /// Conditions for the tasks to list.
 #[derive(Debug, Default, clap::Args)]
-pub struct Filter {
+pub struct TaskFilterArgs {
     /// Only tasks in one of these states: waiting, running, done, failed, cancelled, lost
     #[arg(long, value_delimiter = ',', value_parser = states::parse, value_name = "STATE[,STATE]")]
     #[arg(help_heading = headings::FILTERS)]
@@ -33,7 +33,7 @@ pub struct Filter {
     /// Only tasks submitted since this time: 12h, 22:00 or "2026-12-24 02:00". A duration does not count the time
     /// during which the cluster had no master
     #[arg(long, value_name = "WHEN", help_heading = headings::FILTERS)]
-    pub(crate) since: Option<Since>,
+    pub(crate) since: Option<SinceArg>,
     /// Only tasks submitted before this task
     #[arg(long, value_name = "TASK", help_heading = headings::PAGING)]
     pub(crate) before: Option<TaskName>,
@@ -45,11 +45,11 @@ pub struct Filter {
     pub(crate) limit: u32,
 }
 
-impl Filter {
+impl TaskFilterArgs {
     /// Returns the query for the first page, and the task that the key means. That page begins at this task.
     pub(super) async fn query(
         &self,
-        origin: Origin,
+        origin: OriginArgs,
         cluster: &Cluster,
     ) -> Result<(TasksQuery, Option<TaskId>), Diagnostic> {
         let only = TaskName::optional_id(self.key.clone().map(TaskName::Key).as_ref(), cluster).await?;
@@ -66,8 +66,8 @@ impl Filter {
             state: self.states(TaskState::as_str),
             kind: self.kind.clone(),
             command: self.command.clone(),
-            since: self.since.and_then(Since::span),
-            since_date: self.since.and_then(Since::date),
+            since: self.since.and_then(SinceArg::span),
+            since_date: self.since.and_then(SinceArg::date),
             ..TasksQuery::default()
         };
         Ok((query, only))
@@ -83,7 +83,7 @@ impl Filter {
             ("job", query.job.clone()),
             ("schedule", query.schedule.clone()),
             ("parent", query.parent.map(|task| task.to_string())),
-            ("since", self.since.and_then(Since::text)),
+            ("since", self.since.and_then(SinceArg::text)),
             ("limit", (self.limit != LIMIT).then(|| self.limit.to_string())),
         ];
         let word = |(name, value): (&str, Option<String>)| {
@@ -107,13 +107,13 @@ mod tests {
 
     #[test]
     fn the_command_for_the_next_page_has_all_conditions() {
-        let filter = Filter {
+        let filter = TaskFilterArgs {
             state: vec![TaskState::Assigned, TaskState::Lost],
             kind: Some("it's".into()),
             command: Some("-v".into()),
             since: "60s".parse().ok(),
             limit: 7,
-            ..Filter::default()
+            ..TaskFilterArgs::default()
         };
         assert_eq!(
             filter.words(&TasksQuery { job: Some("a".into()), ..TasksQuery::default() }),

@@ -10,7 +10,7 @@ use crate::tasks::task_name::TaskName;
 
 /// Conditions for the origin of tasks.
 #[derive(Debug, Default, clap::Args)]
-pub struct Origin {
+pub struct OriginArgs {
     /// Only tasks of this job
     #[arg(long, value_name = "NAME", help_heading = headings::FILTERS)]
     pub(crate) job: Option<String>,

@@ -8,12 +8,12 @@ use protocol::UnixTime;
 
 /// The value of `--since`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Since {
+pub(crate) enum SinceArg {
     Span(Duration),
     Date(UnixTime),
 }
 
-impl Since {
+impl SinceArg {
     pub(super) fn span(self) -> Option<Duration> {
         if let Self::Span(span) = self { Some(span) } else { None }
     }
@@ -31,7 +31,7 @@ impl Since {
     }
 }
 
-impl FromStr for Since {
+impl FromStr for SinceArg {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -51,7 +51,7 @@ mod tests {
         let mut random = StdRng::seed_from_u64(1);
         for _ in 0..200 {
             let ms: u64 = random.random_range(1..2_000_000_000_000);
-            for since in [Since::Span(Duration::from_millis(ms)), Since::Date(UnixTime(ms))] {
+            for since in [SinceArg::Span(Duration::from_millis(ms)), SinceArg::Date(UnixTime(ms))] {
                 assert_eq!(since.text().unwrap().parse(), Ok(since));
             }
         }

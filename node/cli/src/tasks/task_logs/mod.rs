@@ -5,8 +5,8 @@
 //! * The output is printed unchanged and once, even if the node that answers is lost meanwhile.
 //! * With `--follow`, the next attempt follows if one starts. Without it, the command prints one attempt and ends.
 
+mod log_subject;
 mod reader;
-mod source;
 mod tail;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -15,8 +15,8 @@ use api::tasks::task;
 use api::types::encoded;
 use serde_json::json;
 
-pub(super) use self::reader::{Log, Part, Reader};
-pub(crate) use self::source::Source;
+pub(crate) use self::log_subject::LogSubject;
+pub(super) use self::reader::{LogCursor, LogPart, LogReader};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
@@ -40,12 +40,12 @@ pub struct Args {
     #[arg(long, value_parser = parse::name, value_name = "NAME", conflicts_with_all = ["job", "number"])]
     schedule: Option<String>,
     #[command(flatten)]
-    reading: Reading,
+    reading: LogSelection,
 }
 
 /// The part of a task's output to print.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Reading {
+pub(crate) struct LogSelection {
     /// Keep printing new output until the task has finished, including the output of later attempts
     #[arg(short, long)]
     follow: bool,
@@ -62,20 +62,20 @@ pub(crate) async fn run(
     Args { task, job, number, schedule, reading }: Args,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
-    let member = job.map(|job| Source::Job(job, number));
-    let source = task.map(Source::Task).or(member).or(schedule.map(Source::Schedule));
+    let member = job.map(|job| LogSubject::Job(job, number));
+    let source = task.map(LogSubject::Task).or(member).or(schedule.map(LogSubject::Schedule));
     print(source.expect("clap asks for one of them"), reading, frame).await
 }
 
 /// Prints the output of a task. Ends early if the reader closes the pipe.
-pub(crate) async fn print(source: Source, reading: Reading, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn print(source: LogSubject, reading: LogSelection, frame: &Frame) -> Result<Exit, Diagnostic> {
     tokio::select! {
         result = print_attempts(source, reading, frame) => result.map(|()| Exit::OK),
         exit = unread() => Ok(exit),
     }
 }
 
-async fn print_attempts(source: Source, reading: Reading, frame: &Frame) -> Result<(), Diagnostic> {
+async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let task = source.task(&cluster, output).await?;
     let (last, is_following) = match cluster.fetch(task::GET.at(&task)).await {
@@ -85,7 +85,7 @@ async fn print_attempts(source: Source, reading: Reading, frame: &Frame) -> Resu
     };
     // The cluster was there, so it is expected to come back.
     let reader =
-        Reader { cluster: cluster.patient(), output: output.clone(), task, is_following, timeout: frame.timeout };
+        LogReader { cluster: cluster.patient(), output: output.clone(), task, is_following, timeout: frame.timeout };
     let first = reading.attempt.unwrap_or(last);
     let is_awaited = is_following && !(1..=last).contains(&first);
     let mut offset = match reading.tail {
@@ -110,8 +110,8 @@ async fn print_attempts(source: Source, reading: Reading, frame: &Frame) -> Resu
     Ok(())
 }
 
-async fn print_log(mut log: Log<'_>, output: &Output, is_following: bool) -> Result<(), Diagnostic> {
-    while let Some(Part { attempt, offset, gap, is_removed, bytes }) = log.next().await? {
+async fn print_log(mut log: LogCursor<'_>, output: &Output, is_following: bool) -> Result<(), Diagnostic> {
+    while let Some(LogPart { attempt, offset, gap, is_removed, bytes }) = log.next().await? {
         if is_removed {
             let message = format!("the log of {} was removed", attempt.as_deref().unwrap_or("the attempt"));
             if !is_following {

@@ -15,7 +15,7 @@ use crate::shell::retry::reconnecting;
 use crate::tasks::steps::standing;
 
 /// A reader of the logs of one task.
-pub(crate) struct Reader {
+pub(crate) struct LogReader {
     pub(super) cluster: Cluster,
     pub(super) output: Output,
     pub(super) task: TaskId,
@@ -26,15 +26,15 @@ pub(crate) struct Reader {
 }
 
 /// The rest of the log of one attempt.
-pub(crate) struct Log<'a> {
-    reader: &'a Reader,
+pub(crate) struct LogCursor<'a> {
+    reader: &'a LogReader,
     query: LogsQuery,
     is_read: bool,
     is_noted: bool,
 }
 
 /// A part of a log. It may be empty.
-pub(crate) struct Part {
+pub(crate) struct LogPart {
     /// The id of the attempt, such as `t42#1`.
     pub(crate) attempt: Option<String>,
     /// The position of the first byte.
@@ -46,7 +46,7 @@ pub(crate) struct Part {
     pub(crate) bytes: Bytes,
 }
 
-impl Reader {
+impl LogReader {
     /// Creates a follower that prints no notes and has no time limit.
     pub(crate) fn quiet(cluster: Cluster, task: TaskId) -> Self {
         let output = Output::new(Format::Table, Color::Never, false, true);
@@ -54,10 +54,10 @@ impl Reader {
     }
 
     /// Returns the output that an attempt has so far, from this position on. The number 0 means the last attempt.
-    pub(crate) fn log(&self, number: u32, offset: u64) -> Log<'_> {
+    pub(crate) fn log(&self, number: u32, offset: u64) -> LogCursor<'_> {
         let attempt = (number > 0).then_some(number);
         let query = LogsQuery { attempt, offset: Some(offset), wait: Some(Duration::ZERO), ..LogsQuery::default() };
-        Log { reader: self, query, is_read: false, is_noted: false }
+        LogCursor { reader: self, query, is_read: false, is_noted: false }
     }
 
     /// Waits until this attempt has begun. Returns false if the task has ended without it.
@@ -84,7 +84,7 @@ impl Reader {
     }
 }
 
-impl Log<'_> {
+impl LogCursor<'_> {
     /// Includes all further output of the attempt.
     pub(crate) fn until_end(mut self) -> Self {
         self.query.wait = Some(LONG_POLL);
@@ -110,7 +110,7 @@ impl Log<'_> {
     }
 
     /// Returns the next part, or `None` if nothing follows that is within reach.
-    pub(crate) async fn next(&mut self) -> Result<Option<Part>, Diagnostic> {
+    pub(crate) async fn next(&mut self) -> Result<Option<LogPart>, Diagnostic> {
         if self.is_read {
             return Ok(None);
         }
@@ -121,11 +121,11 @@ impl Log<'_> {
         self.query.offset = Some(offset.saturating_add(reply.body.len() as u64));
         self.is_read = reply.header("x-last").is_some() || (wait.is_zero() && reply.body.is_empty());
         let is_removed = reply.header("x-removed").is_some();
-        Ok(Some(Part { attempt, offset, gap: offset.saturating_sub(asked), is_removed, bytes: reply.body }))
+        Ok(Some(LogPart { attempt, offset, gap: offset.saturating_sub(asked), is_removed, bytes: reply.body }))
     }
 
     async fn reply(&mut self, wait: Duration) -> Result<Option<Reply>, Diagnostic> {
-        let Reader { cluster, output, task, is_following, .. } = self.reader;
+        let LogReader { cluster, output, task, is_following, .. } = self.reader;
         // An unreachable node is given up soon, because another attempt may run elsewhere.
         let asked = cluster.clone().timeout(cluster.call_timeout().min(RELAY_WAIT + TIMEOUT)).waiting(wait);
         let mut has_ended = false;

@@ -2,10 +2,10 @@
 
 use api::diagnostic::Diagnostic;
 
-use super::Reader;
+use super::LogReader;
 
 /// Returns the position at which the last lines of an attempt's log begin.
-pub(super) async fn start(reader: &Reader, attempt: u32, lines: usize) -> Result<u64, Diagnostic> {
+pub(super) async fn start(reader: &LogReader, attempt: u32, lines: usize) -> Result<u64, Diagnostic> {
     let end = reader.log(attempt, 0).end().await?;
     let (mut start, mut lacking) = (end, lines);
     while lacking > 0 && start > 0 {

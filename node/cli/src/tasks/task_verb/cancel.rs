@@ -87,13 +87,13 @@ async fn cancel_named(
 }
 
 /// A task that meets the conditions.
-struct Target {
+struct CancelTarget {
     id: String,
     after: Vec<String>,
     parent: Option<String>,
 }
 
-impl Target {
+impl CancelTarget {
     fn may_wait_for(&self, other: &Self) -> bool {
         self.after.contains(&other.id) || other.parent.as_ref() == Some(&self.id)
     }
@@ -103,7 +103,7 @@ impl Target {
 ///
 /// A task comes before those that it waits for, because it would fail without them. So the newest is first, but a child
 /// follows its parent.
-async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<Target>, u64), Diagnostic> {
+async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<CancelTarget>, u64), Diagnostic> {
     if !compat::lists_relations(cluster).await? {
         return Err(Diagnostic::new(Code::Invalid, "cancelling by conditions needs cluster version 9")
             .hint("upgrade all nodes, name the tasks, or use `tenure task purge` for those that wait"));
@@ -113,7 +113,7 @@ async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<Target>,
     let (mut targets, mut children, mut spared) = (Vec::new(), Vec::new(), 0);
     while let Some(page) = pages.next().await? {
         for task in page.tasks.into_iter().filter(|task| meets(task, &query)) {
-            let target = Target { id: task.id, after: task.after, parent: task.parent };
+            let target = CancelTarget { id: task.id, after: task.after, parent: task.parent };
             if task.is_cleanup {
                 spared += 1;
             } else if task.is_child {
@@ -129,7 +129,7 @@ async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<Target>,
 
 /// Cancels those of the tasks that have not ended meanwhile, and returns their number.
 async fn cancel_found(
-    mut targets: &[Target],
+    mut targets: &[CancelTarget],
     request: &CancelTask,
     cluster: &Cluster,
     output: &Output,
@@ -157,7 +157,7 @@ async fn cancel_found(
 }
 
 /// Returns the number of first tasks whose requests may overtake each other.
-fn batch_len(targets: &[Target]) -> usize {
+fn batch_len(targets: &[CancelTarget]) -> usize {
     let max = targets.len().min(BATCH_MAX);
     (1..max).find(|&end| targets[..end].iter().any(|earlier| earlier.may_wait_for(&targets[end]))).unwrap_or(max)
 }
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_batch_ends_before_a_task_that_it_waits_for() {
         let mut targets =
-            Vec::from_iter((0..100).map(|id| Target { id: format!("t{id}"), after: Vec::new(), parent: None }));
+            Vec::from_iter((0..100).map(|id| CancelTarget { id: format!("t{id}"), after: Vec::new(), parent: None }));
         targets[1].after.push("t5".into());
         targets[8].parent = Some("t6".into());
         assert_eq!([0, 5, 8, 99].map(|first: usize| batch_len(&targets[first..])), [5, 3, BATCH_MAX, 1]);

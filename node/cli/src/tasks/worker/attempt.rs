@@ -20,18 +20,18 @@ use sdk::handler::waits;
 use tempfile::NamedTempFile;
 use tokio_util::sync::CancellationToken;
 
-use super::link::Link;
-use super::running::Running;
+use super::link::WorkerLink;
+use super::running::RunningAttempts;
 use super::temporary_files::on_disk;
 use crate::shell::retry::PAUSE;
 use crate::tasks::cut;
 
 /// Runs the program for one attempt and reports the result.
 pub(super) async fn run(
-    link: &Link,
+    link: &WorkerLink,
     program: &Arc<Program>,
     task: &PolledTask,
-    running: &Running,
+    running: &RunningAttempts,
     stop: &CancellationToken,
 ) -> Result<(), Diagnostic> {
     // After a move, the node may not know the attempts that were given up. Their programs may be slow to end.
@@ -144,7 +144,7 @@ pub(super) async fn run(
 }
 
 /// Tells the node that the resources of a stopped attempt are free. If this fails, the next poll tells it.
-async fn confirm_stop(link: &Link, task: &PolledTask) {
+async fn confirm_stop(link: &WorkerLink, task: &PolledTask) {
     if !task.resources.is_empty() {
         // A move in progress may have named the attempt to the next node.
         let released = link.settled().then(|()| release(link, task.fence, "the program was stopped"));
@@ -153,7 +153,7 @@ async fn confirm_stop(link: &Link, task: &PolledTask) {
 }
 
 /// Hands back an attempt whose program has ended.
-async fn release(link: &Link, fence: u64, why: &str) -> Result<(), Diagnostic> {
+async fn release(link: &WorkerLink, fence: u64, why: &str) -> Result<(), Diagnostic> {
     let mut release = ReleaseAttempt::default();
     (release.fence, release.message) = (fence, why.to_owned());
     link.ask(workers::RELEASE, &release).await.map(drop)
@@ -165,7 +165,7 @@ pub(super) fn survival(task: &PolledTask) -> Duration {
 }
 
 /// Returns when a program keeps its worker from ending, because it waits for a task that does not start.
-async fn stalled(link: &Link, running: &Running, reports: &ProgramReports) {
+async fn stalled(link: &WorkerLink, running: &RunningAttempts, reports: &ProgramReports) {
     let mut earlier = None;
     loop {
         tokio::time::sleep(STALL_TIMEOUT).await;
@@ -180,14 +180,14 @@ async fn stalled(link: &Link, running: &Running, reports: &ProgramReports) {
 }
 
 /// Tells the node for which task a program waits.
-async fn report_wait(link: &Link, fence: u64, awaited: Option<TaskId>) -> Result<(), Diagnostic> {
+async fn report_wait(link: &WorkerLink, fence: u64, awaited: Option<TaskId>) -> Result<(), Diagnostic> {
     let mut wait = AttemptWait::default();
     (wait.fence, wait.task) = (fence, awaited.map(|task| task.to_string()));
     link.ask(workers::WAIT, &wait).await.map(drop)
 }
 
 /// Sends the output of a program to the node, for the log of the attempt, until the program has ended.
-async fn send_output(link: &Link, task: &PolledTask, reports: &ProgramReports) {
+async fn send_output(link: &WorkerLink, task: &PolledTask, reports: &ProgramReports) {
     let (fence, mut position) = (task.fence, 0);
     loop {
         let (offset, bytes, is_last) = reports.output(position).await;
@@ -223,7 +223,7 @@ fn checkpoint_file(known: &[u8]) -> io::Result<NamedTempFile> {
 }
 
 /// Stores the checkpoint if the program has changed it. The next call tries again if this fails.
-async fn save(link: &Link, fence: u64, path: &Path, known: &mut Vec<u8>) {
+async fn save(link: &WorkerLink, fence: u64, path: &Path, known: &mut Vec<u8>) {
     let mut written = Vec::new();
     let is_file = std::fs::metadata(path).is_ok_and(|about| about.is_file());
     let is_read =

@@ -25,9 +25,9 @@ use futures_util::future::{Fuse, FusedFuture as _};
 use sdk::handler::exec::Program;
 use tokio::task::JoinSet;
 
-use super::link::Link;
+use super::link::WorkerLink;
 use super::offer::OfferArgs;
-use super::running::{Added, Running};
+use super::running::{Added, RunningAttempts};
 use super::{attempt, temporary_files};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -85,15 +85,15 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
     let mut is_known = false;
     loop {
         let link = tokio::select! {
-            link = Link::open(&cluster, &new, frame.timeout.unwrap_or(START_TIMEOUT), &frame.output) => link,
+            link = WorkerLink::open(&cluster, &new, frame.timeout.unwrap_or(START_TIMEOUT), &frame.output) => link,
             _ = interrupts.next() => return Ok(Exit::OK),
         };
         match link {
             Ok(link) => {
                 is_known = true;
                 frame.output.note(format!("runs tasks of kind `{}` for the node at {}", new.kinds[0], link.node()));
-                let (link, program, running) = (Arc::new(link), program.clone(), Running::default());
-                let mut worker = Worker { link, program, running, attempts: JoinSet::new(), answers: 0 };
+                let (link, program, running) = (Arc::new(link), program.clone(), RunningAttempts::default());
+                let mut worker = ExecWorker { link, program, running, attempts: JoinSet::new(), answers: 0 };
                 if let Some(exit) = worker.serve(slots as usize, &mut interrupts).await {
                     return Ok(exit);
                 }
@@ -106,16 +106,16 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
 }
 
 /// The work under one registration.
-struct Worker {
-    link: Arc<Link>,
+struct ExecWorker {
+    link: Arc<WorkerLink>,
     program: Arc<Program>,
-    running: Running,
+    running: RunningAttempts,
     attempts: JoinSet<()>,
     /// The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
     answers: u64,
 }
 
-impl Worker {
+impl ExecWorker {
     /// Runs attempts until a signal ends this process, and returns its exit code. Returns `None` if the process should
     /// register anew.
     async fn serve(&mut self, slots: usize, interrupts: &mut Interrupts) -> Option<Exit> {
@@ -256,8 +256,8 @@ impl Worker {
 
 /// Asks for attempts after a pause.
 async fn poll(
-    link: &Link,
-    running: &Running,
+    link: &WorkerLink,
+    running: &RunningAttempts,
     (slots, key): (usize, u64),
     pause: Duration,
 ) -> Result<PolledTasks, Diagnostic> {

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * [`Link::keep`] lets no program run beyond the lease, except those of tasks that survive outages.
+//! * [`WorkerLink::keep`] lets no program run beyond the lease, except those of tasks that survive outages.
 //! * The answer to a poll counts only if no move has begun since it was sent.
 
 use std::convert::Infallible;
@@ -26,12 +26,12 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::running::Running;
+use super::running::RunningAttempts;
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, retrying};
 
 /// A registration of this process.
-pub(super) struct Link {
+pub(super) struct WorkerLink {
     cluster: Cluster,
     description: NewWorker,
     /// The secret id of the registration.
@@ -46,13 +46,13 @@ pub(super) struct Link {
     should_move: AtomicBool,
     /// True from the end of the lease until the registration is resumed.
     has_lapsed: AtomicBool,
-    place: watch::Sender<Place>,
+    place: watch::Sender<RegisteredNode>,
     pub(super) output: Output,
 }
 
 /// The node of a registration.
 #[derive(Clone)]
-struct Place {
+struct RegisteredNode {
     node: String,
     /// The number of tries to move.
     moves: u64,
@@ -60,7 +60,7 @@ struct Place {
     is_settled: bool,
 }
 
-impl Link {
+impl WorkerLink {
     /// Registers at any node, and waits for one that is still starting.
     pub(super) async fn open(
         cluster: &Cluster,
@@ -97,7 +97,7 @@ impl Link {
             is_draining: AtomicBool::new(false),
             should_move: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
-            place: watch::Sender::new(Place { node: reply.node, moves: 0, is_settled: true }),
+            place: watch::Sender::new(RegisteredNode { node: reply.node, moves: 0, is_settled: true }),
             output: output.clone(),
         })
     }
@@ -137,7 +137,12 @@ impl Link {
     }
 
     /// Asks for attempts. `key` changes whenever an answer was read.
-    pub(super) async fn poll(&self, running: &Running, slots: usize, key: u64) -> Result<PolledTasks, Diagnostic> {
+    pub(super) async fn poll(
+        &self,
+        running: &RunningAttempts,
+        slots: usize,
+        key: u64,
+    ) -> Result<PolledTasks, Diagnostic> {
         self.settled().await;
         let (held, waiting, wait) = (running.fences(), running.waiting(), self.ttl / 2);
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
@@ -153,7 +158,7 @@ impl Link {
     ///
     /// The report is a second poll. It takes no attempts and has no `held`, so the open poll stays valid. The node
     /// believes the request that arrives last, which may be a delayed one. So loans are repeated while they last.
-    async fn report_loans(&self, running: &Running, mut told: Vec<u64>) -> Infallible {
+    async fn report_loans(&self, running: &RunningAttempts, mut told: Vec<u64>) -> Infallible {
         let mut told_at = Instant::now();
         while running.has_resources() {
             sleep(LOAN_CHECK).await;
@@ -179,7 +184,7 @@ impl Link {
     }
 
     /// Returns true if this worker is ending and has a free slot, and yet no worker runs this task.
-    pub(super) async fn is_held_up_by(&self, awaited: TaskId, running: &Running) -> bool {
+    pub(super) async fn is_held_up_by(&self, awaited: TaskId, running: &RunningAttempts) -> bool {
         let slots = self.description.slots.unwrap_or(1) as usize + running.waiting().len();
         if !self.is_draining.load(Ordering::Relaxed) || running.fences().len() >= slots {
             return false;
@@ -189,7 +194,7 @@ impl Link {
     }
 
     /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when all must stop.
-    pub(super) async fn keep(&self, running: &Running) {
+    pub(super) async fn keep(&self, running: &RunningAttempts) {
         let mut renewed = Some(self.registered);
         let lease = shortened(self.ttl) - self.last_words_without_lease();
         while let Some(at) = renewed {
@@ -203,7 +208,7 @@ impl Link {
     }
 
     /// Tries to resume after the end of the lease, while an attempt survives. Returns the time at which a new lease began.
-    async fn outlast(&self, running: &Running, since: Instant) -> Option<Instant> {
+    async fn outlast(&self, running: &RunningAttempts, since: Instant) -> Option<Instant> {
         self.has_lapsed.store(true, Ordering::Relaxed);
         loop {
             let has_stopped = running.give_up(since.elapsed());
@@ -226,7 +231,7 @@ impl Link {
     }
 
     /// Returns the time of the next request that renews the lease, or `None` if the registration has ended.
-    async fn renew(&self, running: &Running, lease_end: Instant) -> Option<Instant> {
+    async fn renew(&self, running: &RunningAttempts, lease_end: Instant) -> Option<Instant> {
         // The present node renews the lease until another one takes over, so the search must not use the lease up.
         if self.should_move.swap(false, Ordering::Relaxed)
             && let Ok(asked) = self.move_on(running, Instant::now() + self.ttl / 4).await
@@ -267,7 +272,7 @@ impl Link {
     ///
     /// A move needs a commit, and a new try would need another one. So a node that passes the probe before `search_end`
     /// gets all the time that the caller allows.
-    async fn move_on(&self, running: &Running, search_end: Instant) -> Result<Instant, Code> {
+    async fn move_on(&self, running: &RunningAttempts, search_end: Instant) -> Result<Instant, Code> {
         let present = self.node();
         let mut nodes: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
         let random = RandomState::new();
@@ -287,7 +292,7 @@ impl Link {
                     let knows_parents = reply.json::<RegisteredWorker>().is_ok_and(|it| it.knows_parents);
                     self.knows_parents.store(knows_parents, Ordering::Relaxed);
                     self.output.note(format!("continuing with the node at {node}"));
-                    self.place.send_replace(Place { node: node.clone(), moves, is_settled: true });
+                    self.place.send_replace(RegisteredNode { node: node.clone(), moves, is_settled: true });
                     if self.is_draining.load(Ordering::Relaxed) {
                         self.drain().await;
                     }
@@ -411,8 +416,8 @@ mod tests {
             }
             told.send(())
         });
-        let link = Link::open(&cluster, &NewWorker::default(), cluster.call_timeout(), &output).await.unwrap();
-        let running = Running::default();
+        let link = WorkerLink::open(&cluster, &NewWorker::default(), cluster.call_timeout(), &output).await.unwrap();
+        let running = RunningAttempts::default();
         let resources = [("cpus".to_owned(), 1)].into();
         running.add(&PolledTask { fence: 7, resources, ..PolledTask::default() }, Duration::ZERO);
         running.set_waiting(7, true);

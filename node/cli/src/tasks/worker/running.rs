@@ -11,20 +11,20 @@ use tokio_util::sync::CancellationToken;
 
 /// The attempts of one registration. Cheap to clone.
 #[derive(Clone, Default)]
-pub(super) struct Running {
-    attempts: Arc<Mutex<Attempts>>,
+pub(super) struct RunningAttempts {
+    attempts: Arc<Mutex<RunningAttemptTable>>,
     lent: Arc<Notify>,
 }
 
 #[derive(Default)]
-struct Attempts {
-    running: BTreeMap<u64, Attempt>,
+struct RunningAttemptTable {
+    running: BTreeMap<u64, RunningAttempt>,
     /// The fences of the last [`ENDED_MAX`] attempts that have ended.
     ended: VecDeque<u64>,
     last_fence: u64,
 }
 
-struct Attempt {
+struct RunningAttempt {
     /// The signal that stops it.
     stop: CancellationToken,
     /// The start of its time limit. `None` once its program has ended, because the result may wait for a long outage.
@@ -47,7 +47,7 @@ pub(super) enum Added {
     HasEnded,
 }
 
-impl Running {
+impl RunningAttempts {
     pub(super) fn add(&self, task: &PolledTask, survives: Duration) -> Added {
         let (fence, mut attempts) = (task.fence, self.attempts.lock());
         if attempts.running.contains_key(&fence) {
@@ -58,7 +58,7 @@ impl Running {
         }
         let stop = CancellationToken::new();
         attempts.last_fence = attempts.last_fence.max(fence);
-        let attempt = Attempt {
+        let attempt = RunningAttempt {
             stop: stop.clone(),
             since: Some(Instant::now()),
             progress: None,
@@ -135,7 +135,7 @@ impl Running {
     /// Returns the attempts that a move names, and the highest fence that there ever was.
     pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
         let attempts = self.attempts.lock();
-        let held = |(&fence, attempt): (&u64, &Attempt)| HeldAttempt {
+        let held = |(&fence, attempt): (&u64, &RunningAttempt)| HeldAttempt {
             fence,
             ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
             gpu_ids: attempt.gpu_ids.clone(),
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_move_names_an_attempt_that_was_given_up_while_its_program_has_resources() {
-        let running = Running::default();
+        let running = RunningAttempts::default();
         let resources = [("licence".to_owned(), 1)].into();
         running.add(&PolledTask { fence: 1, resources, ..PolledTask::default() }, Duration::ZERO);
         running.add(&PolledTask { fence: 2, ..PolledTask::default() }, Duration::ZERO);

@@ -44,7 +44,7 @@ async fn to_next_reply(rig: &mut Rig, host: usize) -> Result<Duration, Diagnosti
 
 /// Restarts all nodes under load, `rounds` times. The figures cover all rounds.
 pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output) -> Result<[Figure; 3], Diagnostic> {
-    let mut all = Tally::default();
+    let mut all = CallOutcomes::default();
     for round in 1..=rounds {
         let tally = rolling_restart(rig).await?;
         output.note(format!(
@@ -63,7 +63,7 @@ pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output
     ])
 }
 
-async fn rolling_restart(rig: &mut Rig) -> Result<Tally, Diagnostic> {
+async fn rolling_restart(rig: &mut Rig) -> Result<CallOutcomes, Diagnostic> {
     let is_done = Arc::new(AtomicBool::new(false));
     let callers: JoinSet<_> = (0..CALLERS).map(|_| keep_calling(rig.client.clone(), is_done.clone())).collect();
     for index in 0..NODES {
@@ -71,15 +71,15 @@ async fn rolling_restart(rig: &mut Rig) -> Result<Tally, Diagnostic> {
         bring_back(rig, index).await?;
     }
     is_done.store(true, Ordering::Relaxed);
-    Ok(callers.join_all().await.into_iter().fold(Tally::default(), Tally::merge))
+    Ok(callers.join_all().await.into_iter().fold(CallOutcomes::default(), CallOutcomes::merge))
 }
 
-async fn keep_calling(client: Client, is_done: Arc<AtomicBool>) -> Tally {
-    let mut tally = Tally::default();
+async fn keep_calling(client: Client, is_done: Arc<AtomicBool>) -> CallOutcomes {
+    let mut tally = CallOutcomes::default();
     while !is_done.load(Ordering::Relaxed) {
         let begin = Instant::now();
         let error = call(&client, rand::random_range(0..ACTORS)).await.err();
-        tally = tally.merge(Tally { calls: 1, failed: error.is_some().into(), slowest: begin.elapsed(), error });
+        tally = tally.merge(CallOutcomes { calls: 1, failed: error.is_some().into(), slowest: begin.elapsed(), error });
     }
     tally
 }
@@ -106,7 +106,7 @@ async fn bring_back(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
 
 /// The outcomes of some calls.
 #[derive(Default)]
-struct Tally {
+struct CallOutcomes {
     calls: u64,
     failed: u64,
     slowest: Duration,
@@ -114,7 +114,7 @@ struct Tally {
     error: Option<Error>,
 }
 
-impl Tally {
+impl CallOutcomes {
     fn merge(self, other: Self) -> Self {
         Self {
             calls: self.calls + other.calls,

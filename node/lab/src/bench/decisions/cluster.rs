@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use protocol::effects::{Effects, Local, Outgoing};
+use protocol::effects::{Effects, LocalInput, Outgoing};
 use protocol::master::{Input, Mastership, ToWorker};
 use protocol::message::Body;
 use protocol::state::bounds::Quota;
@@ -14,7 +14,7 @@ use protocol::worker::ToMaster;
 use protocol::{ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId, replica};
 
 /// A master and the state of its cluster. Their time stands still.
-pub(super) struct Cluster {
+pub(super) struct FrozenCluster {
     state: State,
     client: (SessionId, Seq),
     master: Mastership,
@@ -23,7 +23,7 @@ pub(super) struct Cluster {
     running: VecDeque<(NodeId, TaskId, Fence)>,
 }
 
-impl Cluster {
+impl FrozenCluster {
     /// Creates the state. There is no master yet.
     pub(super) fn new() -> Result<Self, Diagnostic> {
         let mut state = State::default();
@@ -87,7 +87,7 @@ impl Cluster {
         while !self.effects.local.is_empty() {
             let mut changes = Vec::new();
             for local in std::mem::take(&mut self.effects.local) {
-                let Local::Replica(replica::Input::Propose { commands, .. }) = local else { continue };
+                let LocalInput::Replica(replica::Input::Propose { commands, .. }) = local else { continue };
                 for command in &commands {
                     self.state.apply(TIME, command, &mut changes);
                 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::output::Output;
 
-use self::cluster::Cluster;
+use self::cluster::FrozenCluster;
 use self::workload::Workload;
 use super::figure::{Figure, median};
 
@@ -33,7 +33,7 @@ pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> 
 
 /// The decisions of one workload.
 #[derive(Default)]
-struct Sample {
+struct DecisionSample {
     /// Their times. In ascending order after the last round.
     spans: Vec<Duration>,
     /// The number of their grants. With resources, a result makes room for any number of tasks.
@@ -42,8 +42,8 @@ struct Sample {
     rounds_us: Vec<f64>,
 }
 
-impl Sample {
-    fn add_round(&mut self, cluster: &mut Cluster, decisions: usize) {
+impl DecisionSample {
+    fn add_round(&mut self, cluster: &mut FrozenCluster, decisions: usize) {
         let mut round = Self::default();
         for _ in 0..decisions {
             let at = Instant::now();
@@ -71,13 +71,13 @@ async fn run<const N: usize>(
     waiting: u32,
     length: Duration,
     output: &Output,
-) -> Result<[Sample; N], Diagnostic> {
+) -> Result<[DecisionSample; N], Diagnostic> {
     let mut clusters = Vec::new();
     for workload in workloads {
         clusters.push(fill(workload, waiting).await?);
         output.note(format!("{waiting} tasks wait"));
     }
-    let (mut samples, begin) = (workloads.map(|_| Sample::default()), Instant::now());
+    let (mut samples, begin) = (workloads.map(|_| DecisionSample::default()), Instant::now());
     let most = (waiting as usize / 10).max(1);
     while begin.elapsed() < length && samples[0].spans.len() < most {
         for (sample, (cluster, _)) in samples.iter_mut().zip(&mut clusters) {
@@ -95,8 +95,8 @@ async fn run<const N: usize>(
 }
 
 /// Returns a cluster with busy workers, and the number of attempts that must always run there.
-async fn fill(workload: Workload, waiting: u32) -> Result<(Cluster, usize), Diagnostic> {
-    let mut cluster = Cluster::new()?;
+async fn fill(workload: Workload, waiting: u32) -> Result<(FrozenCluster, usize), Diagnostic> {
+    let mut cluster = FrozenCluster::new()?;
     workload.limits().try_for_each(|limit| cluster.write(limit))?;
     for first in (0..waiting).step_by(BATCH as usize) {
         cluster.write(workload.submission(first..waiting.min(first + BATCH)))?;

@@ -3,7 +3,7 @@
 use api::diagnostic::{Code, Diagnostic};
 
 /// The resources of a machine.
-pub(super) struct Capacity {
+pub(super) struct MachineCapacity {
     /// `None` if the system does not tell.
     memory_bytes: Option<u64>,
     processors: u64,
@@ -11,7 +11,7 @@ pub(super) struct Capacity {
     open_files: u64,
 }
 
-impl Capacity {
+impl MachineCapacity {
     pub(super) fn of_this_machine() -> Self {
         Self {
             memory_bytes: platform::system().memory_limit(),
@@ -56,11 +56,11 @@ mod tests {
 
     #[test]
     fn a_refusal_names_the_scarcest_resource() {
-        let machine = Capacity { memory_bytes: None, processors: 2, open_files: 2048 };
+        let machine = MachineCapacity { memory_bytes: None, processors: 2, open_files: 2048 };
         assert!(machine.check(250, 0).is_ok());
         assert!(machine.check(1000, 0).unwrap_err().message.ends_with("processors for 300"));
         assert!(machine.check(20, 1150).unwrap_err().message.ends_with("open files for 0"));
-        let small = Capacity { memory_bytes: Some(1 << 30), ..machine };
+        let small = MachineCapacity { memory_bytes: Some(1 << 30), ..machine };
         assert!(small.check(1000, 0).unwrap_err().message.ends_with("memory for 42"));
     }
 }

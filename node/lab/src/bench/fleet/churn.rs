@@ -7,7 +7,7 @@ use api::cluster::status;
 use api::diagnostic::Diagnostic;
 use cli::shell::output::Output;
 
-use super::cluster::{Fleet, Wait};
+use super::cluster::{ConditionWait, Fleet};
 use crate::bench::figure::Figure;
 use crate::bench::rig::NODES;
 
@@ -42,7 +42,7 @@ pub(super) async fn measure(
 async fn join_and_leave(fleet: &mut Fleet, count: usize) -> Result<(), Diagnostic> {
     let workers = fleet.grow(count).await?;
     fleet.exclude(&workers);
-    let (processes, wait) = (fleet.rig.own_mut()?, Wait::begin());
+    let (processes, wait) = (fleet.rig.own_mut()?, ConditionWait::begin());
     for &index in &workers {
         processes.ask_to_end(index);
     }

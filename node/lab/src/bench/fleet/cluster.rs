@@ -40,7 +40,7 @@ impl Fleet {
             tokio::task::yield_now().await;
         }
         self.healthy.extend(&workers);
-        let wait = Wait::begin();
+        let wait = ConditionWait::begin();
         loop {
             let missing = self.healthy.len() - self.sessions().await?.len();
             if missing == 0 {
@@ -93,9 +93,9 @@ impl Fleet {
 }
 
 /// A wait for a condition, which ends after [`TIMEOUT`].
-pub(super) struct Wait(Instant);
+pub(super) struct ConditionWait(Instant);
 
-impl Wait {
+impl ConditionWait {
     pub(super) fn begin() -> Self {
         Self(Instant::now())
     }

@@ -8,20 +8,24 @@ use cli::shell::output::{Output, ms};
 use protocol::state::{TaskSpec, TaskState};
 use protocol::{NodeId, Profile, TaskId};
 
-use super::cluster::{Fleet, SLOTS, Wait};
-use super::harm::Harm;
+use super::cluster::{ConditionWait, Fleet, SLOTS};
+use super::phase_baseline::PhaseBaseline;
 use crate::bench::figure::Figure;
 use crate::bench::tasks::batch;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fault {
+enum FleetFault {
     MasterKilled,
     ThirdFrozen,
     ThirdKilled,
 }
 
 /// Measures all phases in a cluster that has just assembled. `harm` has watched it since before its workers started.
-pub(super) async fn measure(fleet: &mut Fleet, mut harm: Harm, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+pub(super) async fn measure(
+    fleet: &mut Fleet,
+    mut harm: PhaseBaseline,
+    output: &Output,
+) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::from(harm.count(fleet, "fleet.start", 0).await?);
     output.note(BURST);
     figures.extend(burst(fleet).await?);
@@ -33,7 +37,7 @@ pub(super) async fn measure(fleet: &mut Fleet, mut harm: Harm, output: &Output) 
     for (name, fault) in FAULTS {
         output.note(name);
         figures.extend(survive(fleet, &mut harm, &tasks, name, fault).await?);
-        figures.extend(harm.count(fleet, name, u64::from(fault == Fault::MasterKilled)).await?);
+        figures.extend(harm.count(fleet, name, u64::from(fault == FleetFault::MasterKilled)).await?);
     }
     Ok(figures)
 }
@@ -49,15 +53,15 @@ async fn burst(fleet: &Fleet) -> Result<[Figure; 2], Diagnostic> {
 /// Causes a fault while `tasks` run, and waits until its consequences have ended.
 async fn survive(
     fleet: &mut Fleet,
-    harm: &mut Harm,
+    harm: &mut PhaseBaseline,
     tasks: &[TaskId],
     name: &str,
-    fault: Fault,
+    fault: FleetFault,
 ) -> Result<[Figure; 2], Diagnostic> {
     until_assigned(fleet, tasks.len()).await?;
     let victims: Vec<usize> = match fault {
-        Fault::MasterKilled => vec![fleet.rig.master().await?],
-        Fault::ThirdFrozen | Fault::ThirdKilled => fleet.workers().into_iter().skip(2).step_by(3).collect(),
+        FleetFault::MasterKilled => vec![fleet.rig.master().await?],
+        FleetFault::ThirdFrozen | FleetFault::ThirdKilled => fleet.workers().into_iter().skip(2).step_by(3).collect(),
     };
     fleet.exclude(&victims);
     let spared = attempts_on_healthy_nodes(fleet, tasks).await?;
@@ -65,8 +69,8 @@ async fn survive(
     let begin = Instant::now();
     let processes = fleet.rig.own_mut()?;
     match fault {
-        Fault::ThirdFrozen => victims.iter().for_each(|index| processes.pause(*index)),
-        Fault::MasterKilled | Fault::ThirdKilled => processes.kill_together(&victims),
+        FleetFault::ThirdFrozen => victims.iter().for_each(|index| processes.pause(*index)),
+        FleetFault::MasterKilled | FleetFault::ThirdKilled => processes.kill_together(&victims),
     }
     fleet.rig.client.kv().put("bench/fleet", "after").await?;
     until_assigned(fleet, tasks.len()).await?;
@@ -76,8 +80,8 @@ async fn survive(
     let session = fleet.sessions().await?.values().map(|view| view.ttl).max().unwrap_or_default();
     tokio::time::sleep(session + Profile::LAN.renewal).await;
     // Gossip needs as long for a false death as for a true one. A true one also proves that the logs show deaths.
-    let wait = Wait::begin();
-    while fault == Fault::ThirdFrozen && !harm.is_any_reported(fleet, &victims)? {
+    let wait = ConditionWait::begin();
+    while fault == FleetFault::ThirdFrozen && !harm.is_any_reported(fleet, &victims)? {
         wait.pause("no log reports a frozen node (TENURE_LOG must allow warnings)").await?;
     }
     until_assigned(fleet, tasks.len()).await?;
@@ -90,7 +94,7 @@ async fn survive(
 
 /// Waits until the healthy nodes hold `count` attempts.
 async fn until_assigned(fleet: &Fleet, count: usize) -> Result<(), Diagnostic> {
-    let wait = Wait::begin();
+    let wait = ConditionWait::begin();
     while fleet.sessions().await?.values().map(|view| view.assigned as usize).sum::<usize>() < count {
         let failed = fleet.rig.client.status().await?.failed;
         if failed > 0 {
@@ -121,10 +125,10 @@ fn phase_figures(name: &str, time: Duration, needless_runs: u64) -> [Figure; 2] 
     ]
 }
 
-const FAULTS: [(&str, Fault); 3] = [
-    ("fleet.master_killed", Fault::MasterKilled),
-    ("fleet.third_frozen", Fault::ThirdFrozen),
-    ("fleet.third_killed", Fault::ThirdKilled),
+const FAULTS: [(&str, FleetFault); 3] = [
+    ("fleet.master_killed", FleetFault::MasterKilled),
+    ("fleet.third_frozen", FleetFault::ThirdFrozen),
+    ("fleet.third_killed", FleetFault::ThirdKilled),
 ];
 
 const BURST: &str = "fleet.burst";

@@ -7,13 +7,13 @@ use api::cluster::status::{self, Presence};
 use api::diagnostic::Diagnostic;
 use cli::shell::output::{Output, ms};
 
-use super::cluster::{Fleet, Wait};
+use super::cluster::{ConditionWait, Fleet};
 use crate::bench::figure::Figure;
 use crate::bench::rig::NODES;
-use crate::bench::usage::Usage;
+use crate::bench::usage::ProcessUsage;
 
 /// The start of one cluster. Connections and processor time are for one worker.
-pub(super) struct Join {
+pub(super) struct StartupFigures {
     size: usize,
     time: Duration,
     connections: f64,
@@ -21,30 +21,30 @@ pub(super) struct Join {
 }
 
 /// Grows a cluster of voters to `size` nodes.
-pub(super) async fn measure(fleet: &mut Fleet, size: usize, output: &Output) -> Result<Join, Diagnostic> {
+pub(super) async fn measure(fleet: &mut Fleet, size: usize, output: &Output) -> Result<StartupFigures, Diagnostic> {
     let workers = size - NODES;
     output.note(format!("fleet.join.{size}: starting {workers} workers"));
-    let (begin, used, opened) = (Instant::now(), Usage::of_all(fleet.rig.own()?), opened_connections());
+    let (begin, used, opened) = (Instant::now(), ProcessUsage::of_all(fleet.rig.own()?), opened_connections());
     fleet.grow(workers).await?;
     // A request to every node would cost more than the joins.
     for index in [0, NODES, size - 1] {
-        let (node, wait) = (fleet.http(index)?, Wait::begin());
+        let (node, wait) = (fleet.http(index)?, ConditionWait::begin());
         while count_present(&node).await? < size {
             wait.pause("gossip has not found all nodes").await?;
         }
     }
     let time = begin.elapsed();
     let connections = (opened_connections() - opened) / workers as f64;
-    let cpu_ms = Usage::of_all(fleet.rig.own()?).since(used).cpu_us / 1000.0 / workers as f64;
+    let cpu_ms = ProcessUsage::of_all(fleet.rig.own()?).since(used).cpu_us / 1000.0 / workers as f64;
     output.note(format!(
         "fleet.join.{size}: {:.0} ms; {connections:.1} connections and {cpu_ms:.0} ms of CPU time per worker",
         ms(time)
     ));
-    Ok(Join { size, time, connections, cpu_ms })
+    Ok(StartupFigures { size, time, connections, cpu_ms })
 }
 
 /// Returns the figures of joins that are ordered by size.
-pub(super) fn figures(joins: &[Join]) -> Vec<Figure> {
+pub(super) fn figures(joins: &[StartupFigures]) -> Vec<Figure> {
     let mut figures = Vec::new();
     for join in joins {
         let name = format!("fleet.join.{}", join.size);

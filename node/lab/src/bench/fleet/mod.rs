@@ -11,8 +11,8 @@ mod capacity;
 mod churn;
 mod cluster;
 mod faults;
-mod harm;
 mod join;
+mod phase_baseline;
 mod placement;
 
 use std::collections::BTreeSet;
@@ -24,9 +24,9 @@ use clap::builder::RangedU64ValueParser;
 use cli::shell::output::{Output, ms};
 use protocol::sorting::CollectTree as _;
 
-use self::capacity::Capacity;
+use self::capacity::MachineCapacity;
 use self::cluster::Fleet;
-use self::harm::Harm;
+use self::phase_baseline::PhaseBaseline;
 use super::figure::{Figure, median_and_max};
 use super::rig::{NODES, Rig};
 use super::{SLOTS_FEW, failover, secure};
@@ -37,7 +37,7 @@ use super::{SLOTS_FEW, failover, secure};
 pub(super) struct FleetArgs {
     /// Parts to run, separated by commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PART")]
-    parts: Vec<Part>,
+    parts: Vec<FleetPart>,
     /// Cluster sizes in nodes, separated by commas; `faults` uses the largest size, and `churn` the smallest
     #[arg(long, default_value = "10,100,250", value_delimiter = ',', value_name = "N")]
     #[arg(value_parser = between(7, 4096))]
@@ -55,7 +55,7 @@ pub(super) struct FleetArgs {
 
 /// The parts of the benchmark.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Part {
+enum FleetPart {
     /// Connections and CPU time per worker when all workers start at the same time
     Join,
     /// Effects on healthy nodes of a mass start, a burst, a killed master, and frozen and killed workers
@@ -69,8 +69,8 @@ enum Part {
 }
 
 impl FleetArgs {
-    fn wants(&self, part: Part) -> bool {
-        let needs_linux = matches!(part, Part::Placement | Part::Churn);
+    fn wants(&self, part: FleetPart) -> bool {
+        let needs_linux = matches!(part, FleetPart::Placement | FleetPart::Churn);
         (self.parts.is_empty() || self.parts.contains(&part)) && !(needs_linux && platform::is_portable())
     }
 
@@ -84,11 +84,11 @@ impl FleetArgs {
 
     /// Refuses sizes that this machine cannot hold.
     fn check(&self) -> Result<(), Diagnostic> {
-        let capacity = Capacity::of_this_machine();
-        if self.wants(Part::Join) || self.wants(Part::Faults) {
+        let capacity = MachineCapacity::of_this_machine();
+        if self.wants(FleetPart::Join) || self.wants(FleetPart::Faults) {
             capacity.check(self.largest(), 0)?;
         }
-        if self.wants(Part::Churn) {
+        if self.wants(FleetPart::Churn) {
             capacity.check(self.smallest() + churn::AT_ONCE, self.departures)?;
         }
         Ok(())
@@ -103,13 +103,13 @@ pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output)
     }
     let (_folder, secret) = secure::new_secret()?;
     let mut figures = joins_and_faults(args, &secret, output).await?;
-    if args.wants(Part::Placement) {
+    if args.wants(FleetPart::Placement) {
         figures.extend(placement::measure(&secret, args.idle_workers, length, output).await?);
     }
-    if args.wants(Part::Churn) {
+    if args.wants(FleetPart::Churn) {
         figures.extend(churn::measure(&secret, args.smallest(), args.departures, length, output).await?);
     }
-    if args.wants(Part::Failover) {
+    if args.wants(FleetPart::Failover) {
         figures.extend(killed_masters(&secret, args.kills, output).await?);
     }
     Ok(figures)
@@ -119,18 +119,18 @@ pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output)
 async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let (mut joins, mut of_faults) = (Vec::new(), Vec::new());
     for size in args.sizes.iter().copied().collect_tree::<BTreeSet<usize>>() {
-        let has_faults = args.wants(Part::Faults) && size == args.largest();
-        if !has_faults && !args.wants(Part::Join) {
+        let has_faults = args.wants(FleetPart::Faults) && size == args.largest();
+        if !has_faults && !args.wants(FleetPart::Join) {
             continue;
         }
         let mut fleet = Fleet::start(secret).await?;
-        let harm = Harm::watch(&fleet).await?;
+        let harm = PhaseBaseline::watch(&fleet).await?;
         joins.push(join::measure(&mut fleet, size, output).await?);
         if has_faults {
             of_faults = faults::measure(&mut fleet, harm, output).await?;
         }
     }
-    let mut figures = if args.wants(Part::Join) { join::figures(&joins) } else { Vec::new() };
+    let mut figures = if args.wants(FleetPart::Join) { join::figures(&joins) } else { Vec::new() };
     figures.extend(of_faults);
     Ok(figures)
 }

@@ -12,7 +12,7 @@ use sdk::client::Client;
 use super::cluster::Fleet;
 use crate::bench::figure::{Figure, median};
 use crate::bench::rig::NODES;
-use crate::bench::usage::Usage;
+use crate::bench::usage::ProcessUsage;
 
 /// Measures a task before and after `idle` outside workers have registered.
 pub(super) async fn measure(
@@ -44,14 +44,14 @@ pub(super) async fn measure(
 async fn task_cpu_us(client: &Client, pid: u32, length: Duration) -> Result<f64, Diagnostic> {
     let mut samples = Vec::new();
     for _ in 0..SAMPLES {
-        let (begin, before, mut count) = (Instant::now(), Usage::of(pid), 0_u32);
+        let (begin, before, mut count) = (Instant::now(), ProcessUsage::of(pid), 0_u32);
         while count == 0 || begin.elapsed() < length.min(LENGTH_MAX) / SAMPLES {
             client.submit_raw("tenure.noop", "").await?.result().await?;
             count += 1;
         }
-        let after = Usage::of(pid);
+        let after = ProcessUsage::of(pid);
         tokio::time::sleep(begin.elapsed()).await;
-        samples.push((after.since(before).cpu_us - Usage::of(pid).since(after).cpu_us) / f64::from(count));
+        samples.push((after.since(before).cpu_us - ProcessUsage::of(pid).since(after).cpu_us) / f64::from(count));
     }
     Ok(median(samples))
 }

@@ -21,7 +21,7 @@ use super::TIMEOUT;
 
 /// `tenure hold CLUSTER LINK,LINK… --lock NAME --ttl MS`: the process that is killed or frozen.
 #[derive(Debug, clap::Args)]
-pub struct Holder {
+pub struct HoldArgs {
     /// The cluster's name
     cluster: String,
     /// Link addresses of the cluster's nodes
@@ -47,8 +47,8 @@ pub const VERB: &str = "hold";
 /// # Errors
 ///
 /// If the session or the lock is refused.
-pub(crate) async fn hold(args: Holder, Frame { output, .. }: &Frame) -> Result<Exit, Diagnostic> {
-    let Holder { cluster, links: nodes, insecure, .. } = args;
+pub(crate) async fn hold(args: HoldArgs, Frame { output, .. }: &Frame) -> Result<Exit, Diagnostic> {
+    let HoldArgs { cluster, links: nodes, insecure, .. } = args;
     let settings = ClientSettings { cluster, nodes, profile: Profile::LAN, insecure };
     let client = rig::open(settings).await?;
     let session = client.session(Duration::from_millis(args.ttl)).label("holder").await?;
@@ -67,9 +67,9 @@ pub(super) async fn measure(rig: &Rig, rounds: u32, output: &Output) -> Result<V
         let mut spans = Vec::new();
         for round in 1..=rounds {
             let span = match case {
-                Case::Gone => to_the_end_of_the_session(rig).await?,
-                Case::Killed => to_the_next_holder(rig, Signal::SIGKILL, HOUR).await?,
-                Case::Frozen => to_the_next_holder(rig, Signal::SIGSTOP, TTL).await?,
+                HolderCase::Gone => to_the_end_of_the_session(rig).await?,
+                HolderCase::Killed => to_the_next_holder(rig, Signal::SIGKILL, HOUR).await?,
+                HolderCase::Frozen => to_the_next_holder(rig, Signal::SIGSTOP, TTL).await?,
             };
             output.note(format!("{name} {round}/{rounds}: {:.1} ms", ms(span)));
             spans.push(span);
@@ -80,22 +80,22 @@ pub(super) async fn measure(rig: &Rig, rounds: u32, output: &Output) -> Result<V
 }
 
 #[derive(Clone, Copy)]
-enum Case {
+enum HolderCase {
     Gone,
     Killed,
     Frozen,
 }
 
-const CASES: [(&str, Case); 3] = [
-    ("session.holder_killed", Case::Gone),
-    ("lock.handover.holder_killed", Case::Killed),
-    ("lock.handover.holder_frozen", Case::Frozen),
+const CASES: [(&str, HolderCase); 3] = [
+    ("session.holder_killed", HolderCase::Gone),
+    ("lock.handover.holder_killed", HolderCase::Killed),
+    ("lock.handover.holder_frozen", HolderCase::Frozen),
 ];
 
 /// A holder process. It is killed when this value is dropped, so it does not outlive a failed measurement.
-struct Running(Child);
+struct HolderProcess(Child);
 
-impl Running {
+impl HolderProcess {
     /// Starts a holder process, and waits until it has the lock.
     async fn start(rig: &Rig, lock: &str, ttl: Duration) -> Result<(Self, SessionId), Diagnostic> {
         let links: Vec<String> = rig.own()?.links().iter().map(ToString::to_string).collect();
@@ -122,7 +122,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for HolderProcess {
     fn drop(&mut self) {
         let _ = self.0.kill();
         let _ = self.0.wait();
@@ -130,7 +130,7 @@ impl Drop for Running {
 }
 
 async fn to_the_end_of_the_session(rig: &Rig) -> Result<Duration, Diagnostic> {
-    let (holder, session) = Running::start(rig, LOCK, HOUR).await?;
+    let (holder, session) = HolderProcess::start(rig, LOCK, HOUR).await?;
     tokio::time::sleep(SETTLED).await;
     let before = SessionId(session.0.saturating_sub(1));
     let begin = Instant::now();
@@ -144,7 +144,7 @@ async fn to_the_end_of_the_session(rig: &Rig) -> Result<Duration, Diagnostic> {
 }
 
 async fn to_the_next_holder(rig: &Rig, signal: Signal, ttl: Duration) -> Result<Duration, Diagnostic> {
-    let (holder, _) = Running::start(rig, LOCK, ttl).await?;
+    let (holder, _) = HolderProcess::start(rig, LOCK, ttl).await?;
     let client = rig.client.clone();
     let next = tokio::spawn(async move { client.lock(LOCK).wait(TIMEOUT).await });
     tokio::time::sleep(SETTLED).await;

@@ -12,7 +12,7 @@ use sdk::keys::kv::Watch;
 
 use super::super::figure::Figure;
 use super::super::rig::Rig;
-use super::super::usage::{Memory, Usage};
+use super::super::usage::{Memory, ProcessUsage};
 
 /// Measures both on a fresh cluster. In a used one, memory that earlier work has freed would hide the usage.
 pub(super) async fn measure(length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
@@ -69,11 +69,11 @@ async fn watches(rig: &Rig, length: Duration, output: &Output) -> Result<Vec<Fig
 /// Returns the processor time of the node that uses most, in percent of one processor.
 async fn busiest_cpu(nodes: &Processes, length: Duration) -> f64 {
     let pids = (0..nodes.len()).filter_map(|index| nodes.pid(index));
-    let before: Vec<(u32, Usage)> = pids.map(|pid| (pid, Usage::of(pid))).collect();
+    let before: Vec<(u32, ProcessUsage)> = pids.map(|pid| (pid, ProcessUsage::of(pid))).collect();
     let begin = Instant::now();
     tokio::time::sleep(length).await;
     let seconds = begin.elapsed().as_secs_f64();
-    let used = before.iter().map(|&(pid, before)| Usage::of(pid).since(before).cpu_us);
+    let used = before.iter().map(|&(pid, before)| ProcessUsage::of(pid).since(before).cpu_us);
     used.fold(f64::NAN, f64::max) / seconds / 1e4
 }
 

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::output::Output;
 pub(crate) use holder::hold;
-pub use holder::{Holder, VERB};
+pub use holder::{HoldArgs, VERB};
 use sdk::client::Client;
 use sdk::error::Error;
 use sdk::keys::kv::{Watch, WatchEvent, put, rev_of};

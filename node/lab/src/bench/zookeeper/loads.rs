@@ -7,14 +7,14 @@ use bytes::Bytes;
 use cli::keys::zookeeper::client::{ZooKeeper, create};
 use cli::shell::output::ms;
 use futures_util::future::try_join_all;
-use zookeeper::wire::{Create, Hello, Request};
+use zookeeper::wire::{ConnectRequest, Create, Request};
 
 use super::servers::{Roles, Servers};
 use crate::bench::figure::median;
 
 /// The operation of a load.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum LoadOperation {
     Create,
     Set,
     Get,
@@ -25,16 +25,16 @@ pub(super) enum Kind {
 }
 
 /// A connection with a znode of its own.
-struct Load {
+struct LoadConnection {
     client: ZooKeeper,
     path: String,
-    kind: Kind,
+    kind: LoadOperation,
     sent: u64,
 }
 
 /// Returns the median time of one request at a time.
-pub(super) async fn latency(address: &str, kind: Kind, length: Duration) -> Result<f64, Diagnostic> {
-    let mut load = Load::begin(address, kind).await?;
+pub(super) async fn latency(address: &str, kind: LoadOperation, length: Duration) -> Result<f64, Diagnostic> {
+    let mut load = LoadConnection::begin(address, kind).await?;
     let (begin, mut times) = (Instant::now(), Vec::new());
     while begin.elapsed() < length {
         let sent = Instant::now();
@@ -46,11 +46,11 @@ pub(super) async fn latency(address: &str, kind: Kind, length: Duration) -> Resu
 }
 
 /// Returns the requests per second of several connections, each with many in flight.
-pub(super) async fn rate(roles: &Roles, kind: Kind, length: Duration) -> Result<f64, Diagnostic> {
+pub(super) async fn rate(roles: &Roles, kind: LoadOperation, length: Duration) -> Result<f64, Diagnostic> {
     let addresses = roles.followers.iter().chain([&roles.leader]).cycle().take(CONNECTIONS);
-    let mut loads = try_join_all(addresses.map(|address| Load::begin(address, kind))).await?;
+    let mut loads = try_join_all(addresses.map(|address| LoadConnection::begin(address, kind))).await?;
     let begin = Instant::now();
-    let run = async |load: &mut Load| {
+    let run = async |load: &mut LoadConnection| {
         (0..IN_FLIGHT).for_each(|_| load.send());
         while begin.elapsed() < length {
             load.receive().await?;
@@ -63,12 +63,12 @@ pub(super) async fn rate(roles: &Roles, kind: Kind, length: Duration) -> Result<
     };
     let rate =
         try_join_all(loads.iter_mut().map(run)).await?.iter().sum::<u64>() as f64 / begin.elapsed().as_secs_f64();
-    try_join_all(loads.into_iter().map(Load::end)).await.map(|_| rate)
+    try_join_all(loads.into_iter().map(LoadConnection::end)).await.map(|_| rate)
 }
 
 /// Returns the median time from a write at one follower to its event at the other.
 pub(super) async fn watch(roles: &Roles, length: Duration) -> Result<f64, Diagnostic> {
-    let mut writer = Load::begin(&roles.followers[0], Kind::Set).await?;
+    let mut writer = LoadConnection::begin(&roles.followers[0], LoadOperation::Set).await?;
     let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION).await?;
     watcher.require(&Request::Sync { path: "/".into() }).await?;
     let (begin, mut times) = (Instant::now(), Vec::new());
@@ -106,7 +106,7 @@ pub(super) async fn expiry(roles: &Roles) -> Result<f64, Diagnostic> {
 /// it loses its connection. Real clients wait up to a second before that.
 pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
     let roles = servers.roles().await?;
-    let mut load = Load::begin(&roles.followers[0], Kind::Set).await?;
+    let mut load = LoadConnection::begin(&roles.followers[0], LoadOperation::Set).await?;
     let killed = Instant::now();
     servers.kill(roles.leader_at);
     load.send();
@@ -130,10 +130,13 @@ pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
     Ok(gap)
 }
 
-impl Load {
-    async fn begin(address: &str, kind: Kind) -> Result<Self, Diagnostic> {
-        let hello =
-            Hello { timeout_ms: SESSION.as_millis() as i32, read_only: Some(kind == Kind::GetOld), ..Hello::default() };
+impl LoadConnection {
+    async fn begin(address: &str, kind: LoadOperation) -> Result<Self, Diagnostic> {
+        let hello = ConnectRequest {
+            timeout_ms: SESSION.as_millis() as i32,
+            read_only: Some(kind == LoadOperation::GetOld),
+            ..ConnectRequest::default()
+        };
         let (mut client, path) = (ZooKeeper::connect(address, hello).await?, new_path());
         client.require(&Request::Create(create(path.clone(), DATA))).await?;
         Ok(Self { client, path, kind, sent: 0 })
@@ -142,10 +145,10 @@ impl Load {
     fn send(&mut self) {
         let path = self.path.clone();
         self.client.send(&match self.kind {
-            Kind::Create => Request::Create(create(format!("{path}/{}", self.sent), DATA)),
-            Kind::Get | Kind::GetOld => Request::GetData { path, watch: false },
-            Kind::Mixed if self.sent % 2 == 1 => Request::GetData { path, watch: false },
-            Kind::Set | Kind::Mixed => Request::SetData { path, data: DATA, version: -1 },
+            LoadOperation::Create => Request::Create(create(format!("{path}/{}", self.sent), DATA)),
+            LoadOperation::Get | LoadOperation::GetOld => Request::GetData { path, watch: false },
+            LoadOperation::Mixed if self.sent % 2 == 1 => Request::GetData { path, watch: false },
+            LoadOperation::Set | LoadOperation::Mixed => Request::SetData { path, data: DATA, version: -1 },
         });
         self.sent += 1;
     }
@@ -157,8 +160,8 @@ impl Load {
 
     /// Removes the znodes, so that each load finds the same tree, and ends the session.
     async fn end(mut self) -> Result<(), Diagnostic> {
-        let children =
-            (0..if self.kind == Kind::Create { self.sent } else { 0 }).map(|number| format!("{}/{number}", self.path));
+        let children = (0..if self.kind == LoadOperation::Create { self.sent } else { 0 })
+            .map(|number| format!("{}/{number}", self.path));
         let deletes: Vec<_> =
             children.chain([self.path.clone()]).map(|path| Request::Delete { path, version: -1 }).collect();
         for part in deletes.chunks(1_000) {

@@ -28,16 +28,16 @@ use std::time::Duration;
 use api::diagnostic::Diagnostic;
 use cli::shell::output::Output;
 
-use self::loads::Kind;
+use self::loads::LoadOperation;
 use self::servers::Servers;
 use super::figure::{Figure, median};
 
 /// The name, the unit and the value of each row.
-type Rows = Vec<(String, &'static str, f64)>;
+type FigureRows = Vec<(String, &'static str, f64)>;
 
 /// Measures all figures.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    let mut both = [(Servers::tenure().await?, Rows::new()), (Servers::reference()?, Rows::new())];
+    let mut both = [(Servers::tenure().await?, FigureRows::new()), (Servers::reference()?, FigureRows::new())];
     for (servers, _) in &mut both {
         requests(servers, WARMING).await?;
     }
@@ -59,28 +59,32 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
     Ok(compare(&both.map(|(_, rows)| rows)))
 }
 
-async fn requests(servers: &mut Servers, length: Duration) -> Result<Rows, Diagnostic> {
+async fn requests(servers: &mut Servers, length: Duration) -> Result<FigureRows, Diagnostic> {
     let roles = servers.roles().await?;
-    let mut rows = Rows::new();
-    for (name, kind) in [("create", Kind::Create), ("set", Kind::Set), ("get", Kind::Get)] {
+    let mut rows = FigureRows::new();
+    for (name, kind) in [("create", LoadOperation::Create), ("set", LoadOperation::Set), ("get", LoadOperation::Get)] {
         rows.push((format!("{name}.leader"), "ms", loads::latency(&roles.leader, kind, length).await?));
         rows.push((format!("{name}.follower"), "ms", loads::latency(&roles.followers[0], kind, length).await?));
         rows.push((format!("{name}.per_s"), "1/s", loads::rate(&roles, kind, length).await?));
     }
-    rows.push(("mixed.per_s".into(), "1/s", loads::rate(&roles, Kind::Mixed, length).await?));
-    rows.push(("get_old.follower".into(), "ms", loads::latency(&roles.followers[0], Kind::GetOld, length).await?));
+    rows.push(("mixed.per_s".into(), "1/s", loads::rate(&roles, LoadOperation::Mixed, length).await?));
+    rows.push((
+        "get_old.follower".into(),
+        "ms",
+        loads::latency(&roles.followers[0], LoadOperation::GetOld, length).await?,
+    ));
     rows.push(("watch".into(), "ms", loads::watch(&roles, length).await?));
     Ok(rows)
 }
 
 /// Returns the medians of each row for both systems, and their ratio.
-fn compare(both: &[Rows; 2]) -> Vec<Figure> {
+fn compare(both: &[FigureRows; 2]) -> Vec<Figure> {
     let mut figures: Vec<Figure> = Vec::new();
     for (index, (name, unit, _)) in both[0].iter().enumerate() {
         if both[0][..index].iter().any(|(earlier, ..)| earlier == name) {
             continue;
         }
-        let of = |rows: &Rows| median(rows.iter().filter(|row| row.0 == *name).map(|row| row.2).collect());
+        let of = |rows: &FigureRows| median(rows.iter().filter(|row| row.0 == *name).map(|row| row.2).collect());
         let [ours, theirs] = both.each_ref().map(of);
         let ratio = if *unit == "ms" { theirs / ours } else { ours / theirs };
         let values = [(SYSTEMS[0], ours, *unit), (SYSTEMS[1], theirs, unit), ("ratio", ratio, "")];
@@ -100,7 +104,7 @@ mod tests {
 
     #[test]
     fn a_ratio_above_one_means_less_time_or_more_requests() {
-        let rows = |times: [f64; 3], rate: f64| -> Rows {
+        let rows = |times: [f64; 3], rate: f64| -> FigureRows {
             times
                 .into_iter()
                 .flat_map(|time| [("watch".into(), "ms", time), ("get.per_s".into(), "1/s", rate)])

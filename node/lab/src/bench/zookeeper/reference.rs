@@ -11,14 +11,14 @@ use harness::{ReservedPort, reserve_ports};
 use tempfile::TempDir;
 
 /// Three servers on loopback. Dropping them kills their processes.
-pub(super) struct Ensemble {
+pub(super) struct ReferenceEnsemble {
     servers: [Option<Child>; 3],
     /// For each server: the ports for clients, for followers and for elections.
     ports: Vec<ReservedPort>,
     folder: TempDir,
 }
 
-impl Ensemble {
+impl ReferenceEnsemble {
     pub(super) fn start() -> Result<Self, Diagnostic> {
         let (ports, folder) = (reserve_ports(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
         let mut ensemble = Self { servers: [None, None, None], ports, folder };
@@ -75,7 +75,7 @@ impl Ensemble {
     }
 }
 
-impl Drop for Ensemble {
+impl Drop for ReferenceEnsemble {
     fn drop(&mut self) {
         (0..3).for_each(|index| self.kill(index));
     }

@@ -8,12 +8,12 @@ use harness::{Processes, Settings};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use super::reference::Ensemble;
+use super::reference::ReferenceEnsemble;
 
 /// Three servers. Dropping them kills their processes.
 pub(super) enum Servers {
     Tenure(Box<Processes>),
-    Reference(Ensemble),
+    Reference(ReferenceEnsemble),
 }
 
 /// The addresses of the servers, by their roles.
@@ -32,7 +32,7 @@ impl Servers {
     }
 
     pub(super) fn reference() -> Result<Self, Diagnostic> {
-        Ensemble::start().map(Self::Reference)
+        ReferenceEnsemble::start().map(Self::Reference)
     }
 
     /// Waits until one server leads and two follow.

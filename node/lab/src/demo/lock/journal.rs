@@ -1,13 +1,13 @@
 //! The script that each attempt runs, and the journal in which the script records its progress.
 
 /// One line of the journal: an attempt, its action, and its fence.
-pub(super) struct Line {
+pub(super) struct JournalLine {
     pub(super) attempt: String,
     pub(super) what: String,
     pub(super) fence: u64,
 }
 
-impl Line {
+impl JournalLine {
     pub(super) fn read(text: &str) -> Option<Self> {
         let mut words = text.split(' ').map(str::to_owned);
         let (attempt, what) = (words.next()?, words.next()?);

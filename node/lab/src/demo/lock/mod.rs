@@ -13,7 +13,7 @@
 //! * The exit code is 0 only if the numbers of effects are as expected.
 
 mod journal;
-mod stage;
+mod story_cluster;
 
 use std::time::{Duration, Instant};
 
@@ -23,7 +23,7 @@ use api::types::millis;
 use cli::shell::output::{Output, Paint};
 use harness::Processes;
 use serde_json::{Value, json};
-use stage::Stage;
+use story_cluster::StoryCluster;
 
 /// One way to guard the effect of a task.
 struct Way {
@@ -79,7 +79,7 @@ pub(super) async fn play(
     ready: Duration,
 ) -> Result<bool, Diagnostic> {
     let begin = Instant::now();
-    let mut stage = Stage::new(processes, output, is_shown);
+    let mut stage = StoryCluster::new(processes, output, is_shown);
     let mut stories = Vec::new();
     for way in &WAYS {
         stories.push(stage.delayed(way).await?);

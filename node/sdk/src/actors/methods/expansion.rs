@@ -14,7 +14,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::MethodCall;
 pub use super::invocation::Invocation;
 use crate::actors::durable::encode;
-use crate::actors::turn::Effects;
+use crate::actors::turn::TurnEffects;
 use crate::actors::{ActorError, Address, CallError, DurableActor, MethodError, Pending};
 use crate::error::Error;
 
@@ -127,7 +127,7 @@ pub enum NoAnswer {}
 
 /// A message of a turn of the actor `A`, before its method is known.
 pub struct Outgoing<'t, A> {
-    effects: &'t mut Effects,
+    effects: &'t mut TurnEffects,
     route: Route,
     asker: PhantomData<fn(A)>,
 }
@@ -138,7 +138,7 @@ pub(super) enum Route {
 }
 
 impl<'t, A> Outgoing<'t, A> {
-    pub(super) fn new(effects: &'t mut Effects, route: Route) -> Self {
+    pub(super) fn new(effects: &'t mut TurnEffects, route: Route) -> Self {
         Self { effects, route, asker: PhantomData }
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU8;
 use protocol::Fence;
 use protocol::state::{Condition, SetId};
 
-use crate::actors::host::Member;
+use crate::actors::host::HostSession;
 use crate::client::Client;
 
 /// The context of one instance of a sharded actor or a singleton: its key, its fencing token and a client.
@@ -31,7 +31,7 @@ pub struct ActorCx {
 }
 
 impl ActorCx {
-    pub(in crate::actors) fn new(member: &Member, key: Arc<str>, fence: Fence) -> Self {
+    pub(in crate::actors) fn new(member: &HostSession, key: Arc<str>, fence: Fence) -> Self {
         Self { kind: member.kind.clone(), key, grant: fence, fence, client: member.client.clone() }
     }
 

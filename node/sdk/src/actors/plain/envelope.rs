@@ -11,22 +11,26 @@ use ractor::{Message, RpcReplyPort};
 use crate::error::Error;
 
 /// The way back of the encoded reply to a call.
-pub(in crate::actors) type Port = RpcReplyPort<Vec<u8>>;
+pub(in crate::actors) type EncodedReplyPort = RpcReplyPort<Vec<u8>>;
 
 /// The variant, the arguments and the metadata. A version other than zero follows them.
-type Envelope = (String, Vec<u8>, Option<Vec<u8>>);
+type MessageEnvelope = (String, Vec<u8>, Option<Vec<u8>>);
 
 /// Returns the encoded form of a message, which may have `limit` bytes, and its port if it is a call.
 pub(in crate::actors) fn seal<M: Message>(
     message: M,
     version: u32,
     limit: usize,
-) -> Result<(Bytes, Option<Port>), Error> {
+) -> Result<(Bytes, Option<EncodedReplyPort>), Error> {
     encode(catch_unwind(AssertUnwindSafe(|| message.serialize().ok())).ok().flatten(), version, limit)
 }
 
-fn encode(message: Option<SerializedMessage>, version: u32, limit: usize) -> Result<(Bytes, Option<Port>), Error> {
-    let (envelope, port): (Envelope, _) = match message {
+fn encode(
+    message: Option<SerializedMessage>,
+    version: u32,
+    limit: usize,
+) -> Result<(Bytes, Option<EncodedReplyPort>), Error> {
+    let (envelope, port): (MessageEnvelope, _) = match message {
         Some(SerializedMessage::Cast { variant, args, metadata }) => ((variant, args, metadata), None),
         Some(SerializedMessage::Call { variant, args, metadata, reply }) => ((variant, args, metadata), Some(reply)),
         _ => return Err(Error::Codec("ractor cannot serialize the message".into())),
@@ -47,7 +51,11 @@ fn encode(message: Option<SerializedMessage>, version: u32, limit: usize) -> Res
 }
 
 /// Returns the message of an encoded form, if it has this version.
-pub(in crate::actors) fn open<M: Message>(body: &[u8], version: u32, port: Option<Port>) -> Result<M, ActorFailure> {
+pub(in crate::actors) fn open<M: Message>(
+    body: &[u8],
+    version: u32,
+    port: Option<EncodedReplyPort>,
+) -> Result<M, ActorFailure> {
     let unreadable = || ActorFailure::UnreadableMessage(format!("it is not a `{}`", std::any::type_name::<M>()));
     let (serialized, found) = parse(body, port).ok_or_else(unreadable)?;
     if found != version {
@@ -56,7 +64,7 @@ pub(in crate::actors) fn open<M: Message>(body: &[u8], version: u32, port: Optio
     decode(serialized).ok_or_else(unreadable)
 }
 
-fn parse(body: &[u8], port: Option<Port>) -> Option<(SerializedMessage, u32)> {
+fn parse(body: &[u8], port: Option<EncodedReplyPort>) -> Option<(SerializedMessage, u32)> {
     let ((variant, args, metadata), version): ((String, Bytes, Option<Vec<u8>>), u32) =
         wire::decode(body, wire::MAX_MESSAGE)
             .map(|it| (it, 0))
@@ -90,7 +98,7 @@ pub(in crate::actors) fn unreadable_reply<R>() -> Error {
 }
 
 /// Returns a call without a variant. `None` if `M` has a decoder of its own that accepts even that.
-pub(super) fn undecodable<M: Message>(port: Port) -> Option<SerializedMessage> {
+pub(super) fn undecodable<M: Message>(port: EncodedReplyPort) -> Option<SerializedMessage> {
     let call = |reply| SerializedMessage::Call { variant: String::new(), args: Vec::new(), metadata: None, reply };
     decode::<M>(call(tokio::sync::oneshot::channel().0.into())).is_none().then(|| call(port))
 }

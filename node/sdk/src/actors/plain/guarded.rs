@@ -14,39 +14,43 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use super::ActorCx;
 use super::family::KillOnDrop;
-use super::life::{CURRENT, Life};
-use crate::actors::host::Member;
+use super::life::{ActorLifecycle, CURRENT};
+use crate::actors::host::HostSession;
 use crate::coordination::guard::run_under;
 
 /// The application's closure that makes an actor and its arguments.
 pub(in crate::actors) type Make<A> = Arc<dyn Fn(ActorCx) -> (A, <A as Actor>::Arguments) + Send + Sync>;
 
 /// The actor. It keeps the session alive, so the next instance starts only after this one is dropped.
-pub(in crate::actors) struct Guarded<A> {
+pub(in crate::actors) struct GuardedActor<A> {
     actor: A,
-    member: Member,
+    member: HostSession,
     cx: ActorCx,
-    life: Arc<Life>,
+    life: Arc<ActorLifecycle>,
 }
 
 /// Calls the application's closure, and returns its actor under a guard.
 pub(in crate::actors) fn make<A: Actor>(
     make: &Make<A>,
-    member: &Member,
+    member: &HostSession,
     cx: ActorCx,
-    life: Arc<Life>,
-) -> Result<(Guarded<A>, A::Arguments), String> {
+    life: Arc<ActorLifecycle>,
+) -> Result<(GuardedActor<A>, A::Arguments), String> {
     let cx = cx.with_depth(life.depth.clone());
     let (actor, arguments) = catch_unwind(AssertUnwindSafe(|| make(cx.clone())))
         .map_err(|panic| format!("its closure panicked: {}", actors::panic_message(&*panic)))?;
-    Ok((Guarded { actor, member: member.clone(), cx, life }, arguments))
+    Ok((GuardedActor { actor, member: member.clone(), cx, life }, arguments))
 }
 
-type Outcome<T> = Result<T, ActorProcessingErr>;
+type GuardedOutcome<T> = Result<T, ActorProcessingErr>;
 
-impl<A> Guarded<A> {
+impl<A> GuardedActor<A> {
     /// Runs a callback after which the actor continues, unless it fails or is interrupted.
-    async fn guard<T>(&self, myself: ActorCell, callback: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    async fn guard<T>(
+        &self,
+        myself: ActorCell,
+        callback: impl Future<Output = GuardedOutcome<T>>,
+    ) -> GuardedOutcome<T> {
         let mut children = KillOnDrop(Some(myself));
         self.run_guarded(false, callback).await.inspect(|_| children.0 = None)
     }
@@ -55,10 +59,14 @@ impl<A> Guarded<A> {
     ///
     /// While the whole cluster shuts down, no session is renewed, but no successor can start either until the other voters
     /// return. A callback that has begun may then finish, and `post_stop` may begin.
-    async fn run_guarded<T>(&self, is_post_stop: bool, callback: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    async fn run_guarded<T>(
+        &self,
+        is_post_stop: bool,
+        callback: impl Future<Output = GuardedOutcome<T>>,
+    ) -> GuardedOutcome<T> {
         let has_begun = AtomicBool::new(is_post_stop);
         let is_exempt = || has_begun.load(Ordering::Relaxed) && self.member.signals.no_quorum.is_cancelled();
-        let Member { kind, session, .. } = &self.member;
+        let HostSession { kind, session, .. } = &self.member;
         let mut failure = self.life.failure.lock().await;
         let check = || {
             let validity = session.step(false).inspect(|_| has_begun.store(true, Ordering::Relaxed));
@@ -93,22 +101,22 @@ impl<A> Guarded<A> {
 
 /// The blocks delay the calls, because a callback may do work before it returns its future.
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
-impl<A: Actor> Actor for Guarded<A> {
+impl<A: Actor> Actor for GuardedActor<A> {
     type Msg = A::Msg;
     type State = A::State;
     type Arguments = A::Arguments;
 
-    async fn pre_start(&self, myself: ActorRef<A::Msg>, arguments: A::Arguments) -> Outcome<A::State> {
+    async fn pre_start(&self, myself: ActorRef<A::Msg>, arguments: A::Arguments) -> GuardedOutcome<A::State> {
         self.guard(myself.get_cell(), async { self.actor.pre_start(myself, arguments).await }).await
     }
 
-    async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
+    async fn post_start(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> GuardedOutcome<()> {
         self.guard(myself.get_cell(), async { self.actor.post_start(myself, state).await }).await?;
         self.life.started.notify_one();
         Ok(())
     }
 
-    async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> Outcome<()> {
+    async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> GuardedOutcome<()> {
         let _children = KillOnDrop(Some(myself.get_cell()));
         self.end();
         self.run_guarded(true, async { self.actor.post_stop(myself, state).await }).await?;
@@ -116,7 +124,7 @@ impl<A: Actor> Actor for Guarded<A> {
         Ok(())
     }
 
-    async fn handle(&self, myself: ActorRef<A::Msg>, message: A::Msg, state: &mut A::State) -> Outcome<()> {
+    async fn handle(&self, myself: ActorRef<A::Msg>, message: A::Msg, state: &mut A::State) -> GuardedOutcome<()> {
         let cell = myself.get_cell();
         let handle = async {
             self.life.on_handler();
@@ -130,7 +138,7 @@ impl<A: Actor> Actor for Guarded<A> {
         myself: ActorRef<A::Msg>,
         event: SupervisionEvent,
         state: &mut A::State,
-    ) -> Outcome<()> {
+    ) -> GuardedOutcome<()> {
         self.guard(myself.get_cell(), async { self.actor.handle_supervisor_evt(myself, event, state).await }).await
     }
 }

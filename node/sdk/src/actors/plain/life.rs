@@ -5,20 +5,20 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use protocol::sharding::Outcome;
+use protocol::sharding::MessageOutcome;
 use protocol::state::ActorFailure;
 use ractor::ActorCell;
 use tokio::sync::{Notify, oneshot};
 
-use super::handover::{Handover, Mark};
+use super::message_in_flight::{MailboxMarker, MessageInFlight};
 
 tokio::task_local! {
     /// The instance whose callback the present task runs.
-    pub(super) static CURRENT: Arc<Life>;
+    pub(super) static CURRENT: Arc<ActorLifecycle>;
 }
 
 #[derive(Default)]
-pub(in crate::actors) struct Life {
+pub(in crate::actors) struct ActorLifecycle {
     /// Notified when `post_start` has succeeded.
     pub(in crate::actors) started: Notify,
     /// Notified when a singleton fails, or begins its `post_stop`.
@@ -36,10 +36,10 @@ pub(in crate::actors) struct Life {
 struct Intake {
     /// True if the instance takes no more messages. ractor drops the mailbox before it changes the actor's status.
     is_closed: bool,
-    handover: Option<Arc<Handover>>,
+    handover: Option<Arc<MessageInFlight>>,
 }
 
-impl Life {
+impl ActorLifecycle {
     /// Returns the instance whose callback the present task runs.
     pub(in crate::actors) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
@@ -71,12 +71,15 @@ impl Life {
     pub(in crate::actors) fn hand_over(
         &self,
         actor: &ActorCell,
-        mark: Mark,
+        mark: MailboxMarker,
         send: impl FnOnce() -> bool,
-    ) -> Arc<Handover> {
+    ) -> Arc<MessageInFlight> {
         let mut intake = self.intake.lock();
-        let new =
-            if intake.is_closed { Handover::finished(Outcome::NotTaken) } else { Handover::begin(actor, mark, send) };
+        let new = if intake.is_closed {
+            MessageInFlight::finished(MessageOutcome::NotTaken)
+        } else {
+            MessageInFlight::begin(actor, mark, send)
+        };
         intake.handover.insert(Arc::new(new)).clone()
     }
 

@@ -4,8 +4,8 @@ mod context;
 pub(super) mod envelope;
 pub(super) mod family;
 pub(super) mod guarded;
-pub(super) mod handover;
 pub(super) mod life;
+pub(super) mod message_in_flight;
 
 pub use context::ActorCx;
 pub use ractor;

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use protocol::sharding::{Failure, MESSAGE_MAX};
+use protocol::sharding::{DeliveryFailure, MESSAGE_MAX};
 use protocol::state::bounds::MAX_KEY;
 use ractor::{ActorRef, Message, RpcReplyPort};
 use tokio::sync::oneshot;
@@ -15,10 +15,10 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Sharded;
-use super::outgoing::{Caller, Outgoing};
+use super::outgoing::{OutcomeReceiver, OutgoingMessages};
 use super::reference::References;
 use crate::actors::plain::envelope;
-use crate::actors::plain::life::Life;
+use crate::actors::plain::life::ActorLifecycle;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
@@ -47,16 +47,16 @@ use crate::error::Error;
 /// that it was handling. Messages can also be lost if its node dies or is cut off, but not when it moves or stops.
 pub struct ShardedActors<M> {
     client: Client,
-    kind: Arc<Kind>,
+    kind: Arc<ShardedKind>,
     message: PhantomData<fn(M)>,
 }
 
 /// The kinds that a client has used, by name and version.
-pub(crate) type Kinds = Mutex<HashMap<(String, u32), Arc<Kind>>>;
+pub(crate) type ShardedKinds = Mutex<HashMap<(String, u32), Arc<ShardedKind>>>;
 
 /// The part of the handles of one kind that all clones of a client share.
-pub(crate) struct Kind {
-    pub(super) outgoing: Arc<Outgoing>,
+pub(crate) struct ShardedKind {
+    pub(super) outgoing: Arc<OutgoingMessages>,
     pub(super) references: References,
     /// The task that drives `outgoing`. It ends with the last clone of the client.
     _driver: JoinSet<()>,
@@ -75,14 +75,14 @@ impl Client {
         Ok(ShardedActors { client: self.clone(), kind: self.sharded_kind(&kind.into())?, message: PhantomData })
     }
 
-    fn sharded_kind(&self, spec: &Sharded) -> Result<Arc<Kind>, Error> {
+    fn sharded_kind(&self, spec: &Sharded) -> Result<Arc<ShardedKind>, Error> {
         let mut kinds = self.sharded_kinds().lock();
         let name = (spec.name.to_string(), spec.settings.version);
         if let Some(kind) = kinds.get(&name) {
             return Ok(kind.clone());
         }
-        let (outgoing, driver) = Outgoing::start(self, spec)?;
-        let kind = Arc::new(Kind { outgoing, references: References::default(), _driver: driver });
+        let (outgoing, driver) = OutgoingMessages::start(self, spec)?;
+        let kind = Arc::new(ShardedKind { outgoing, references: References::default(), _driver: driver });
         kinds.insert(name, kind.clone());
         Ok(kind)
     }
@@ -159,10 +159,10 @@ impl<M: Message> ShardedActors<M> {
     }
 }
 
-impl Kind {
+impl ShardedKind {
     async fn room(&self, key: &str, depth: u8, timeout: Duration) -> Result<(), Error> {
         let room = tokio::time::timeout(timeout, self.outgoing.room(key, depth)).await;
-        room.map_err(|_| self.outgoing.error(key, Failure::Expired, timeout))
+        room.map_err(|_| self.outgoing.error(key, DeliveryFailure::Expired, timeout))
     }
 
     async fn call(
@@ -175,10 +175,10 @@ impl Kind {
         let (began, (caller, outcome)) = (Instant::now(), oneshot::channel());
         self.room(&key, depth, timeout).await?;
         let left = timeout.saturating_sub(began.elapsed());
-        self.outgoing.submit(&key, body, Some((Caller::Waiting(caller), depth)), left)?;
+        self.outgoing.submit(&key, body, Some((OutcomeReceiver::Waiting(caller), depth)), left)?;
         // The sender reports a call that it has not sent, but only at its next review.
         let outcome = tokio::time::timeout(left.saturating_add(LATE_FAILURE), outcome).await;
-        let outcome = outcome.ok().and_then(Result::ok).unwrap_or(Err(Failure::Unknown));
+        let outcome = outcome.ok().and_then(Result::ok).unwrap_or(Err(DeliveryFailure::Unknown));
         outcome.map_err(|why| self.outgoing.error(&key, why, began.elapsed()))
     }
 }
@@ -197,7 +197,7 @@ impl<M> std::fmt::Debug for ShardedActors<M> {
 
 /// Returns the [depth](protocol::sharding::Callers::depth) of a call that the present task makes, if it runs a callback.
 fn handler_depth() -> Option<u8> {
-    Life::current().map(|life| life.call_depth())
+    ActorLifecycle::current().map(|life| life.call_depth())
 }
 
 fn checked(key: &str) -> Result<Arc<str>, Error> {

@@ -9,21 +9,23 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::router::{Deliveries, Delivery, Port};
+use actors::router::{Deliveries, Port, RouterDelivery};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use protocol::client::{Consistency, Work};
-use protocol::sharding::{End, Frame, Host, HostInput, HostOrder, HostSettings, Outcome, Passed};
+use protocol::client::{CallWork, Consistency};
+use protocol::sharding::{
+    HostSettings, InstanceEnd, MessageOutcome, Passed, ShardFrame, ShardHost, ShardHostInput, ShardHostOrder,
+};
 use protocol::state::{Holding, Query, ShardAction, ShardQuery};
 use protocol::{Fence, Revision};
 use ractor::{Actor, ActorId};
 
 use super::Sharded;
-use super::instance::{Code, Instance};
+use super::instance::{ErasedActor, ShardedInstance};
 use super::quiescing::Quiescing;
-use super::trouble::Reporter;
-use crate::actors::host::{Hosted, Jobs, Member, has_left, join_all};
+use super::trouble::TroubleReporter;
+use crate::actors::host::{HostFutures, HostSession, Hosted, has_left, join_all};
 use crate::actors::plain::ActorCx;
 use crate::actors::plain::guarded::Make;
 use crate::client::ClientInternals as _;
@@ -31,42 +33,42 @@ use crate::error::Error;
 
 /// Returns a kind of sharded actor, as a node hosts it.
 pub fn hosted<A: Actor>(kind: Sharded, make: impl Fn(ActorCx) -> (A, A::Arguments) + Send + Sync + 'static) -> Hosted {
-    let (code, settings): (Arc<dyn Code>, _) = (Arc::new(Arc::new(make) as Make<A>), kind.settings);
+    let (code, settings): (Arc<dyn ErasedActor>, _) = (Arc::new(Arc::new(make) as Make<A>), kind.settings);
     let serve = move |member| serve(member, code.clone(), settings).boxed();
     Hosted::sharded(kind.set(), settings, kind.fast_release, serve)
 }
 
-struct Driver {
-    member: Member,
-    code: Arc<dyn Code>,
-    host: Host,
+struct ShardHostDriver {
+    member: HostSession,
+    code: Arc<dyn ErasedActor>,
+    host: ShardHost,
     port: Port,
-    reporter: Reporter,
-    instances: HashMap<Arc<str>, Instance>,
+    reporter: TroubleReporter,
+    instances: HashMap<Arc<str>, ShardedInstance>,
     /// The starts, messages, replies and ends that the host waits for.
-    pending: FuturesUnordered<BoxFuture<'static, Option<Event>>>,
-    requests: Jobs,
+    pending: FuturesUnordered<BoxFuture<'static, Option<HostingEvent>>>,
+    requests: HostFutures,
 }
 
-enum Event {
+enum HostingEvent {
     Started(Arc<str>, ActorId),
     /// The instance with this key may have the outcome of its message.
     Finished(Arc<str>),
-    Ended(Arc<str>, End),
-    Input(HostInput),
+    Ended(Arc<str>, InstanceEnd),
+    Input(ShardHostInput),
 }
 
 /// Hosts the actors until the session has left the set, and returns the reason for the end.
-async fn serve(member: Member, code: Arc<dyn Code>, settings: HostSettings) -> Error {
+async fn serve(member: HostSession, code: Arc<dyn ErasedActor>, settings: HostSettings) -> Error {
     let Some(router) = member.client.backend().router() else { return super::outgoing::no_links() };
     let (port, deliveries) = router.open(member.session.id().0);
-    let (host, reporter) = (Host::new(settings, actors::now()), Reporter::new(&member));
+    let (host, reporter) = (ShardHost::new(settings, actors::now()), TroubleReporter::new(&member));
     let (instances, pending, requests) = Default::default();
-    let driver = Driver { member, code, host, port, reporter, instances, pending, requests };
+    let driver = ShardHostDriver { member, code, host, port, reporter, instances, pending, requests };
     driver.run(deliveries, settings).await.err().unwrap_or(Error::NotFound)
 }
 
-impl Driver {
+impl ShardHostDriver {
     async fn run(mut self, mut deliveries: Deliveries, settings: HostSettings) -> Result<(), Error> {
         let signals = self.member.signals.clone();
         let mut quiescing = Quiescing::new(self.port.node(), signals.quiescing.subscribe());
@@ -82,18 +84,18 @@ impl Driver {
                     let Some(news) = news? else { break };
                     holding = self.next_holding(news.revision);
                     quiescing.is_only_host = news.grants.len() == settings.shards as usize;
-                    self.step(HostInput::Holding(news));
+                    self.step(ShardHostInput::Holding(news));
                 }
                 input = quiescing.next_input() => self.step(input),
                 () = no_quorum.cancelled(), if !is_closed => {
                     is_closed = true;
-                    self.step(HostInput::Close);
+                    self.step(ShardHostInput::Close);
                 }
                 Some(delivery) = deliveries.recv() => self.receive(delivery),
                 Some(event) = self.pending.next() => self.on_event(event),
                 () = &mut timer => {
                     deadline = None;
-                    self.step(HostInput::Tick);
+                    self.step(ShardHostInput::Tick);
                     self.reporter.report(self.host.trouble(), &mut self.requests);
                 }
             }
@@ -107,7 +109,7 @@ impl Driver {
             self.carry_out();
             if let Some(receiver) = quiescing.take_request_if(|| self.host.has_quiesced()) {
                 // The handlers of timers are not known to the host, and slow handlers outlast its refusal.
-                let callbacks = Vec::from_iter(self.instances.values().filter_map(Instance::present_callback));
+                let callbacks = Vec::from_iter(self.instances.values().filter_map(ShardedInstance::present_callback));
                 self.pending
                     .push(futures_util::future::join_all(callbacks).map(|_| drop(receiver)).map(|()| None).boxed());
             }
@@ -148,11 +150,11 @@ impl Driver {
         }
         self.reporter.ended(self.instances.len());
         self.instances.clear();
-        self.step(HostInput::Abort);
+        self.step(ShardHostInput::Abort);
         // The shards stay with the session, because a killed actor may not have ended yet.
         for order in self.host.take_orders() {
-            if let HostOrder::Respond(to, responses) = order {
-                self.port.send(to, Frame::Responses(responses));
+            if let ShardHostOrder::Respond(to, responses) = order {
+                self.port.send(to, ShardFrame::Responses(responses));
             }
         }
     }
@@ -160,81 +162,85 @@ impl Driver {
     /// Waits until the session's grants differ from those at this revision. `None` if the session is no member.
     fn next_holding(&self, known: Revision) -> BoxFuture<'static, Result<Option<Holding>, Error>> {
         let query = ShardQuery::Holding { set: self.member.kind.clone(), session: self.member.session.id(), known };
-        self.member.request(Work::Read(Query::Shards(query), Consistency::Linearizable)).boxed()
+        self.member.request(CallWork::Read(Query::Shards(query), Consistency::Linearizable)).boxed()
     }
 
-    fn receive(&mut self, delivery: Delivery) {
-        if let Delivery::Frame(from, Frame::Request(request), _) = delivery {
-            self.step(HostInput::Request(from, request));
+    fn receive(&mut self, delivery: RouterDelivery) {
+        if let RouterDelivery::Frame(from, ShardFrame::Request(request), _) = delivery {
+            self.step(ShardHostInput::Request(from, request));
         }
     }
 
-    fn on_event(&mut self, event: Option<Event>) {
+    fn on_event(&mut self, event: Option<HostingEvent>) {
         match event {
-            Some(Event::Started(key, id)) if self.instances.get(&key).is_some_and(|it| it.id() == id) => {
-                self.step(HostInput::Started(key));
+            Some(HostingEvent::Started(key, id)) if self.instances.get(&key).is_some_and(|it| it.id() == id) => {
+                self.step(ShardHostInput::Started(key));
             }
-            Some(Event::Finished(key)) => self.pass_on_outcome(key),
-            Some(Event::Ended(key, end)) => {
+            Some(HostingEvent::Finished(key)) => self.pass_on_outcome(key),
+            Some(HostingEvent::Ended(key, end)) => {
                 self.pass_on_outcome(key.clone());
                 // An order for this instance must not reach the next one.
                 self.carry_out();
                 self.reporter.ended(usize::from(self.instances.remove(&key).is_some()));
-                if let End::Failed(why) = &end {
+                if let InstanceEnd::Failed(why) = &end {
                     self.reporter.failed(&key, why);
                 }
-                self.step(HostInput::Stopped(key, end));
+                self.step(ShardHostInput::Stopped(key, end));
             }
-            Some(Event::Input(input)) => self.step(input),
-            Some(Event::Started(..)) | None => {}
+            Some(HostingEvent::Input(input)) => self.step(input),
+            Some(HostingEvent::Started(..)) | None => {}
         }
     }
 
     fn pass_on_outcome(&mut self, key: Arc<str>) {
-        let Some(outcome) = self.instances.get_mut(&key).and_then(Instance::take_outcome) else { return };
-        if let Outcome::Unreadable(why) = &outcome {
+        let Some(outcome) = self.instances.get_mut(&key).and_then(ShardedInstance::take_outcome) else { return };
+        if let MessageOutcome::Unreadable(why) = &outcome {
             self.reporter.cannot_read(&key, why);
         }
-        self.step(HostInput::Finished(key, outcome));
+        self.step(ShardHostInput::Finished(key, outcome));
     }
 
-    fn step(&mut self, input: HostInput) {
+    fn step(&mut self, input: ShardHostInput) {
         self.host.step(actors::now(), input);
     }
 
     fn carry_out(&mut self) {
         for order in self.host.take_orders() {
             match order {
-                HostOrder::Start { key, grant, token, depth } => self.start(key, (grant, token), depth),
-                HostOrder::Pass(key, passed) => self.pass(key, &passed),
-                HostOrder::Stop(key) => {
+                ShardHostOrder::Start { key, grant, token, depth } => self.start(key, (grant, token), depth),
+                ShardHostOrder::Pass(key, passed) => self.pass(key, &passed),
+                ShardHostOrder::Stop(key) => {
                     let stop = self.instances.get(&key).map(|instance| instance.stop(&*self.code));
                     self.pending.extend(stop.map(|stop| stop.map(|()| None).boxed()));
                 }
-                HostOrder::Kill(key) => {
+                ShardHostOrder::Kill(key) => {
                     self.reporter.warn(&key, "has not stopped in time, and is killed");
-                    self.instances.get(&key).into_iter().for_each(Instance::kill);
+                    self.instances.get(&key).into_iter().for_each(ShardedInstance::kill);
                 }
-                HostOrder::Warn(key, trouble) => self.reporter.is_stuck(&key, &trouble),
-                HostOrder::Release(fences) => {
+                ShardHostOrder::Warn(key, trouble) => self.reporter.is_stuck(&key, &trouble),
+                ShardHostOrder::Release(fences) => {
                     let member = self.member.clone();
                     self.requests
                         .spawn(async move { member.change(ShardAction::Release(fences)).await.or_else(has_left) });
                 }
-                HostOrder::Respond(to, responses) => self.port.send(to, Frame::Responses(responses)),
+                ShardHostOrder::Respond(to, responses) => self.port.send(to, ShardFrame::Responses(responses)),
             }
         }
     }
 
     fn start(&mut self, key: Arc<str>, (grant, token): (Fence, Fence), depth: u8) {
         let cx = ActorCx::new(&self.member, key.clone(), grant).with_token(token);
-        let (instance, end) = match Instance::start(&*self.code, &self.member, cx, depth) {
+        let (instance, end) = match ShardedInstance::start(&*self.code, &self.member, cx, depth) {
             Ok(started) => started,
-            Err(why) => return self.pending.push(async move { Some(Event::Ended(key, End::Failed(why))) }.boxed()),
+            Err(why) => {
+                return self
+                    .pending
+                    .push(async move { Some(HostingEvent::Ended(key, InstanceEnd::Failed(why))) }.boxed());
+            }
         };
         let (started_key, ended_key) = (key.clone(), key.clone());
-        self.pending.push(instance.started().map(|id| Some(Event::Started(started_key, id))).boxed());
-        self.pending.push(end.map(|end| Some(Event::Ended(ended_key, end))).boxed());
+        self.pending.push(instance.started().map(|id| Some(HostingEvent::Started(started_key, id))).boxed());
+        self.pending.push(end.map(|end| Some(HostingEvent::Ended(ended_key, end))).boxed());
         self.reporter.started();
         self.instances.insert(key, instance);
     }
@@ -242,13 +248,14 @@ impl Driver {
     fn pass(&mut self, key: Arc<str>, &Passed { from, ref message, timeout, depth }: &Passed) {
         let Some(instance) = self.instances.get_mut(&key) else { return };
         let ((finished, reply), id) = (instance.pass(&*self.code, message, (timeout, depth)), message.id);
-        let replied = move |outcome: Option<_>| outcome.map(|it| Event::Input(HostInput::Replied(from, id, it)));
+        let replied =
+            move |outcome: Option<_>| outcome.map(|it| HostingEvent::Input(ShardHostInput::Replied(from, id, it)));
         self.pending.extend(reply.map(|reply| reply.map(replied).boxed()));
-        self.pending.push(finished.map(|()| Some(Event::Finished(key))).boxed());
+        self.pending.push(finished.map(|()| Some(HostingEvent::Finished(key))).boxed());
     }
 }
 
-impl Drop for Driver {
+impl Drop for ShardHostDriver {
     fn drop(&mut self) {
         self.abort();
     }

@@ -7,51 +7,56 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use protocol::sharding::{End, Failure, MESSAGE_MAX, Message, Outcome};
+use protocol::sharding::{DeliveryFailure, InstanceEnd, MESSAGE_MAX, Message, MessageOutcome};
 use protocol::state::ActorFailure;
 use ractor::{Actor, ActorCell};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::actors::host::Member;
+use crate::actors::host::HostSession;
 use crate::actors::plain::guarded::{self, Make};
-use crate::actors::plain::handover::{self, Handover, Mark, Unmarked};
-use crate::actors::plain::life::Life;
+use crate::actors::plain::life::ActorLifecycle;
+use crate::actors::plain::message_in_flight::{self, MailboxMarker, MessageInFlight, Unmarked};
 use crate::actors::plain::{ActorCx, envelope, family};
 
 /// The code of the application, without its types. So the host is compiled once, in this crate.
-pub(super) trait Code: Send + Sync {
+pub(super) trait ErasedActor: Send + Sync {
     /// Spawns an actor. Returns it with a future for its end.
     fn spawn(
         &self,
-        member: &Member,
+        member: &HostSession,
         cx: ActorCx,
-        life: Arc<Life>,
+        life: Arc<ActorLifecycle>,
     ) -> Result<(ActorCell, BoxFuture<'static, ()>), String>;
 
     /// Decodes a message and hands it over.
-    fn pass(&self, to: &Instance, body: &[u8], port: Option<envelope::Port>) -> Result<Arc<Handover>, ActorFailure>;
+    fn pass(
+        &self,
+        to: &ShardedInstance,
+        body: &[u8],
+        port: Option<envelope::EncodedReplyPort>,
+    ) -> Result<Arc<MessageInFlight>, ActorFailure>;
 
-    fn mark(&self) -> Mark;
+    fn mark(&self) -> MailboxMarker;
 }
 
 /// A running actor. It is killed when this is dropped.
-pub(super) struct Instance {
+pub(super) struct ShardedInstance {
     actor: ActorCell,
-    life: Arc<Life>,
+    life: Arc<ActorLifecycle>,
     /// The message whose outcome the host has not heard yet.
-    handover: Option<Arc<Handover>>,
+    handover: Option<Arc<MessageInFlight>>,
 }
 
 /// The outcome of a call. `None` if the instance has not taken it, so that it stays with the host.
-type Reply = BoxFuture<'static, Option<Result<Bytes, Failure>>>;
+type InstanceReply = BoxFuture<'static, Option<Result<Bytes, DeliveryFailure>>>;
 
-impl<A: Actor> Code for Make<A> {
+impl<A: Actor> ErasedActor for Make<A> {
     fn spawn(
         &self,
-        member: &Member,
+        member: &HostSession,
         cx: ActorCx,
-        life: Arc<Life>,
+        life: Arc<ActorLifecycle>,
     ) -> Result<(ActorCell, BoxFuture<'static, ()>), String> {
         let (guarded, arguments) = guarded::make(self, member, cx, life)?;
         let (actor, starting) =
@@ -64,25 +69,30 @@ impl<A: Actor> Code for Make<A> {
         Ok((actor.get_cell(), end.boxed()))
     }
 
-    fn pass(&self, to: &Instance, body: &[u8], port: Option<envelope::Port>) -> Result<Arc<Handover>, ActorFailure> {
+    fn pass(
+        &self,
+        to: &ShardedInstance,
+        body: &[u8],
+        port: Option<envelope::EncodedReplyPort>,
+    ) -> Result<Arc<MessageInFlight>, ActorFailure> {
         let message = envelope::open::<A::Msg>(body, 0, port)?;
         Ok(to.life.hand_over(&to.actor, self.mark(), || to.actor.send_message(message).is_ok()))
     }
 
-    fn mark(&self) -> Mark {
-        handover::mark::<A::Msg>
+    fn mark(&self) -> MailboxMarker {
+        message_in_flight::mark::<A::Msg>
     }
 }
 
-impl Instance {
+impl ShardedInstance {
     /// Starts an instance for a batch of this depth. Returns it with a future for its end.
     pub(super) fn start(
-        code: &dyn Code,
-        member: &Member,
+        code: &dyn ErasedActor,
+        member: &HostSession,
         cx: ActorCx,
         depth: u8,
-    ) -> Result<(Self, impl Future<Output = End> + use<>), String> {
-        let life = Arc::<Life>::default();
+    ) -> Result<(Self, impl Future<Output = InstanceEnd> + use<>), String> {
+        let life = Arc::<ActorLifecycle>::default();
         life.set_depth(depth);
         let (actor, task) = code.spawn(member, cx, life.clone())?;
         let instance = Self { actor, life: life.clone(), handover: None };
@@ -92,8 +102,10 @@ impl Instance {
             // The start is awaited even if it never completes.
             life.started.notify_one();
             match life.failure().await {
-                None if life.has_stopped_in_order() => End::Orderly,
-                why => End::Failed(why.unwrap_or_else(|| "it was killed, or its node has lost its session".into())),
+                None if life.has_stopped_in_order() => InstanceEnd::Orderly,
+                why => {
+                    InstanceEnd::Failed(why.unwrap_or_else(|| "it was killed, or its node has lost its session".into()))
+                }
             }
         };
         Ok((instance, end))
@@ -116,10 +128,10 @@ impl Instance {
     /// and one for the reply if it is a call.
     pub(super) fn pass(
         &mut self,
-        code: &dyn Code,
+        code: &dyn ErasedActor,
         message: &Message,
         (timeout, depth): (Option<Duration>, u8),
-    ) -> (impl Future<Output = ()> + use<>, Option<Reply>) {
+    ) -> (impl Future<Output = ()> + use<>, Option<InstanceReply>) {
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         let (sender, receiver) = message.is_call.then(oneshot::channel).unzip();
         let port = sender.map(|sender| match timeout {
@@ -128,7 +140,8 @@ impl Instance {
         });
         self.life.set_depth(depth);
         let passed = code.pass(self, &message.body, port);
-        let handover = passed.clone().unwrap_or_else(|why| Arc::new(Handover::finished(Outcome::Unreadable(why))));
+        let handover =
+            passed.clone().unwrap_or_else(|why| Arc::new(MessageInFlight::finished(MessageOutcome::Unreadable(why))));
         let reply = receiver.map(|receiver| {
             let (reply, handover) = (self.life.clone().reply(passed.map(drop), receiver), handover.clone());
             reply.map(move |reply| outcome_of_call(reply, deadline, &handover)).boxed()
@@ -139,14 +152,14 @@ impl Instance {
     }
 
     /// Returns the outcome of the last message, once.
-    pub(super) fn take_outcome(&mut self) -> Option<Outcome> {
+    pub(super) fn take_outcome(&mut self) -> Option<MessageOutcome> {
         let outcome = self.handover.as_ref()?.outcome()?;
         self.handover = None;
         Some(outcome)
     }
 
     /// Stops the instance after the messages that it has sent itself so far.
-    pub(super) fn stop(&self, code: &dyn Code) -> impl Future<Output = ()> + use<> {
+    pub(super) fn stop(&self, code: &dyn ErasedActor) -> impl Future<Output = ()> + use<> {
         let (actor, marker) = (self.actor.clone(), code.mark()(&self.actor));
         async move {
             match marker {
@@ -172,7 +185,7 @@ impl Instance {
     }
 }
 
-impl Drop for Instance {
+impl Drop for ShardedInstance {
     fn drop(&mut self) {
         self.kill();
     }
@@ -181,18 +194,18 @@ impl Drop for Instance {
 fn outcome_of_call(
     reply: Result<Bytes, ActorFailure>,
     deadline: Option<Instant>,
-    handover: &Handover,
-) -> Option<Result<Bytes, Failure>> {
+    handover: &MessageInFlight,
+) -> Option<Result<Bytes, DeliveryFailure>> {
     match reply {
         Ok(reply) if reply.len() <= MESSAGE_MAX => Some(Ok(reply)),
         Ok(reply) => {
             let why = format!("its reply of {} bytes exceeds the limit of {MESSAGE_MAX}", reply.len());
-            Some(Err(Failure::Actor(ActorFailure::Failed(why))))
+            Some(Err(DeliveryFailure::Actor(ActorFailure::Failed(why))))
         }
         // The port has closed by itself.
         Err(ActorFailure::Failed(_)) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
-            Some(Err(Failure::Unknown))
+            Some(Err(DeliveryFailure::Unknown))
         }
-        Err(why) => handover.is_taken().then_some(Err(Failure::Actor(why))),
+        Err(why) => handover.is_taken().then_some(Err(DeliveryFailure::Actor(why))),
     }
 }

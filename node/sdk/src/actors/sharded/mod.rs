@@ -15,8 +15,8 @@ mod shutdown;
 mod spec;
 mod trouble;
 
-pub(crate) use handle::Kinds;
 pub use handle::ShardedActors;
+pub(crate) use handle::ShardedKinds;
 pub use hosting::hosted;
 pub(super) use outgoing::no_links;
 pub use shutdown::{finish_work, flush_all, hurry_after};

@@ -10,12 +10,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actors::Throttle;
-use actors::router::{Deliveries, Delivery, Port};
+use actors::router::{Deliveries, Port, RouterDelivery};
 use bytes::Bytes;
 use metrics::{Counter, Gauge};
 use parking_lot::Mutex;
 use protocol::Nanos;
-use protocol::sharding::{CAST_TIMEOUT, Failure, Frame, Placement, Sender, SenderInput, SenderOrder, Submission};
+use protocol::sharding::{
+    CAST_TIMEOUT, DeliveryFailure, MessageToSend, SenderInput, SenderOrder, ShardFrame, ShardPlacement, ShardSender,
+};
 use protocol::state::{ActorFailure, SetId};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinSet;
@@ -26,7 +28,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
 /// The outgoing messages for one kind.
-pub(super) struct Outgoing {
+pub(super) struct OutgoingMessages {
     set: SetId,
     version: u32,
     port: Port,
@@ -41,8 +43,8 @@ pub(super) struct Outgoing {
 
 #[derive(Default)]
 struct State {
-    sender: Sender,
-    callers: HashMap<u64, Caller>,
+    sender: ShardSender,
+    callers: HashMap<u64, OutcomeReceiver>,
     /// True if the links have ended, so that no message can be sent any more.
     has_ended: bool,
     /// The reason why the cluster does not name the hosts at the moment.
@@ -59,16 +61,16 @@ struct State {
 }
 
 /// The receiver of the outcome of a call.
-pub(super) enum Caller {
+pub(super) enum OutcomeReceiver {
     /// The port of a ractor call, which can only be dropped if the call fails.
-    Port(envelope::Port),
-    Waiting(oneshot::Sender<Result<Bytes, Failure>>),
+    Port(envelope::EncodedReplyPort),
+    Waiting(oneshot::Sender<Result<Bytes, DeliveryFailure>>),
 }
 
 /// Ends the sender when its task is dropped, which a runtime does when it shuts down.
-struct Ending(Arc<Outgoing>);
+struct EndSenderOnDrop(Arc<OutgoingMessages>);
 
-impl Outgoing {
+impl OutgoingMessages {
     /// Returns the sender, and the task that drives it.
     pub(super) fn start(client: &Client, kind: &Sharded) -> Result<(Arc<Self>, JoinSet<()>), Error> {
         let (set, version) = (kind.set(), kind.settings.version);
@@ -82,14 +84,14 @@ impl Outgoing {
             set,
             version,
             port,
-            state: Mutex::new(State { sender: Sender::new(version), ..State::default() }),
+            state: Mutex::new(State { sender: ShardSender::new(version), ..State::default() }),
             progress: Notify::new(),
             awake: Notify::new(),
             buffered_metric: metrics::gauge!("tenure_sharded_buffered_messages", &labels),
             dropped_metric: metrics::counter!("tenure_sharded_dropped_total", &labels),
         });
         let mut task = JoinSet::new();
-        task.spawn_on(Ending(outgoing.clone()).run(client.detached(), deliveries), &runtime);
+        task.spawn_on(EndSenderOnDrop(outgoing.clone()).run(client.detached(), deliveries), &runtime);
         Ok((outgoing, task))
     }
 
@@ -136,7 +138,7 @@ impl Outgoing {
         &self,
         key: &Arc<str>,
         body: Bytes,
-        call: Option<(Caller, u8)>,
+        call: Option<(OutcomeReceiver, u8)>,
         timeout: Duration,
     ) -> Result<(), Error> {
         let (mut state, mut orders) = (self.state.lock(), Vec::new());
@@ -144,7 +146,7 @@ impl Outgoing {
             return Err(Error::Invalid("the node of this client has stopped".into()));
         }
         let ((caller, call_depth), deadline) = (call.unzip(), state.sender.next_deadline());
-        let submission = Submission { body, call_depth, timeout: timeout.min(WAIT_MAX) };
+        let submission = MessageToSend { body, call_depth, timeout: timeout.min(WAIT_MAX) };
         let id = state.sender.submit(actors::now(), key, submission, &mut orders);
         if state.sender.next_deadline() != deadline {
             self.awake.notify_one();
@@ -159,11 +161,11 @@ impl Outgoing {
         &self,
         key: &Arc<str>,
         body: Bytes,
-        port: Option<envelope::Port>,
+        port: Option<envelope::EncodedReplyPort>,
         depth: u8,
     ) -> Result<(), Error> {
         let timeout = port.as_ref().map_or(CAST_TIMEOUT, |port| port.get_timeout().unwrap_or(WAIT_MAX));
-        self.submit(key, body, port.map(|port| (Caller::Port(port), depth)), timeout)
+        self.submit(key, body, port.map(|port| (OutcomeReceiver::Port(port), depth)), timeout)
     }
 
     /// Counts a message whose sender cannot be told of its failure. The log names each key at most once per second.
@@ -196,7 +198,7 @@ impl Outgoing {
     }
 
     /// Returns the error for a caller whose message has failed after this time.
-    pub(super) fn error(&self, key: &str, failure: Failure, waited: Duration) -> Error {
+    pub(super) fn error(&self, key: &str, failure: DeliveryFailure, waited: Duration) -> Error {
         let mut state = self.state.lock();
         let error = self.explain(&state, key, failure, waited);
         // These variants have no field for the key.
@@ -207,7 +209,7 @@ impl Outgoing {
         error
     }
 
-    fn explain(&self, state: &State, key: &str, failure: Failure, waited: Duration) -> Error {
+    fn explain(&self, state: &State, key: &str, failure: DeliveryFailure, waited: Duration) -> Error {
         let Self { set: SetId { name, .. }, version, .. } = self;
         let named = |why: &str| format!("{why} (kind `{}`, key `{}`)", name.escape_debug(), key.escape_debug());
         let actor = |failure| match failure {
@@ -216,21 +218,21 @@ impl Outgoing {
             other => Error::Actor(other),
         };
         match failure {
-            Failure::NoHost => Error::NoHost(name.to_string()),
-            Failure::Expired => state.refusal.clone().unwrap_or(Error::ActorUnavailable { waited }),
-            Failure::Unknown => Error::NoReply { waited },
-            Failure::OtherVersion { host } => actor(envelope::other_version(*version, host)),
-            Failure::TooManyActors { limit } => {
+            DeliveryFailure::NoHost => Error::NoHost(name.to_string()),
+            DeliveryFailure::Expired => state.refusal.clone().unwrap_or(Error::ActorUnavailable { waited }),
+            DeliveryFailure::Unknown => Error::NoReply { waited },
+            DeliveryFailure::OtherVersion { host } => actor(envelope::other_version(*version, host)),
+            DeliveryFailure::TooManyActors { limit } => {
                 Error::Quota(named(&format!("a host runs {limit} actors already; raise `max_actors`")))
             }
-            Failure::Actor(why) => actor(why),
-            Failure::NotStarted(why) => {
+            DeliveryFailure::Actor(why) => actor(why),
+            DeliveryFailure::NotStarted(why) => {
                 Error::Actor(ActorFailure::Failed(named(&format!("the actor has failed to start: {why}"))))
             }
         }
     }
 
-    async fn until(&self, is_met: impl Fn(&Sender) -> bool) {
+    async fn until(&self, is_met: impl Fn(&ShardSender) -> bool) {
         let is_over = || {
             let state = self.state.lock();
             state.has_ended || is_met(&state.sender)
@@ -258,9 +260,11 @@ impl Outgoing {
                 () = self.awake.notified() => {}
             }
             let next = self.step(arrived.drain(..).filter_map(|delivery| match delivery {
-                Delivery::Frame(from, Frame::Responses(responses), _) => Some(SenderInput::Responses(from, responses)),
-                Delivery::Frame(_, Frame::Request(_), _) => None,
-                Delivery::Disconnected(node) => Some(SenderInput::Disconnected(node)),
+                RouterDelivery::Frame(from, ShardFrame::Responses(responses), _) => {
+                    Some(SenderInput::Responses(from, responses))
+                }
+                RouterDelivery::Frame(_, ShardFrame::Request(_), _) => None,
+                RouterDelivery::Disconnected(node) => Some(SenderInput::Disconnected(node)),
             }));
             if let Some(next) = next.filter(|next| deadline != Some(*next)) {
                 timer.set(tokio::time::sleep(next.since(actors::now())));
@@ -269,7 +273,7 @@ impl Outgoing {
         }
     }
 
-    fn place(&self, placement: Result<Placement, Error>) {
+    fn place(&self, placement: Result<ShardPlacement, Error>) {
         self.state.lock().refusal = placement.as_ref().err().cloned();
         self.step([placement.map_or(SenderInput::Refused, SenderInput::Placed)]);
     }
@@ -298,14 +302,14 @@ impl Outgoing {
         for order in orders {
             // A caller that has stopped waiting needs no outcome.
             match order {
-                SenderOrder::Send(to, request) => self.port.send(to, Frame::Request(request)),
+                SenderOrder::Send(to, request) => self.port.send(to, ShardFrame::Request(request)),
                 SenderOrder::Replied(id, reply) => match state.callers.remove(&id) {
-                    Some(Caller::Waiting(caller)) => drop(caller.send(Ok(reply))),
-                    Some(Caller::Port(port)) => drop(port.send(reply.into())),
+                    Some(OutcomeReceiver::Waiting(caller)) => drop(caller.send(Ok(reply))),
+                    Some(OutcomeReceiver::Port(port)) => drop(port.send(reply.into())),
                     None => {}
                 },
                 SenderOrder::Failed(id, key, why) => match state.callers.remove(&id) {
-                    Some(Caller::Waiting(caller)) => drop(caller.send(Err(why))),
+                    Some(OutcomeReceiver::Waiting(caller)) => drop(caller.send(Err(why))),
                     _ => {
                         let why = self.explain(state, &key, why, CAST_TIMEOUT);
                         self.count_dropped(state, &key, &why);
@@ -323,7 +327,7 @@ impl Outgoing {
     }
 }
 
-impl Ending {
+impl EndSenderOnDrop {
     async fn run(self, client: Client, deliveries: Deliveries) {
         let outgoing = &*self.0;
         tokio::select! {
@@ -333,7 +337,7 @@ impl Ending {
     }
 }
 
-impl Drop for Ending {
+impl Drop for EndSenderOnDrop {
     fn drop(&mut self) {
         let (outgoing, mut state) = (&self.0, self.0.state.lock());
         let casts = std::mem::take(&mut state.sender).casts() as u64;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::time::Duration;
 
-use protocol::sharding::{Endpoint, Placement};
+use protocol::sharding::{Endpoint, ShardPlacement};
 use protocol::state::SetId;
 use protocol::version::Version;
 use protocol::{Revision, SessionId};
@@ -14,21 +14,21 @@ use crate::coordination::shards::look;
 use crate::error::Error;
 
 /// Reports each placement, and each error that a retry may not cure. It keeps trying, because a secret can be corrected.
-pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<Placement, Error>)) -> Infallible {
-    let mut known = Known::default();
+pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<ShardPlacement, Error>)) -> Infallible {
+    let mut known = PlacementInputs::default();
     loop {
         let (cluster, version) = (client.backend().cluster(), known.version);
         let result = tokio::select! {
             result = known.next(client, set) => result,
             () = outdated(client, cluster, version) => {
-                known = Known::default();
+                known = PlacementInputs::default();
                 continue;
             }
         };
         // A new cluster repeats the revisions and the session ids of the one that it has replaced.
         let is_replaced = cluster.is_some() && cluster != client.backend().cluster();
         if result.is_err() || is_replaced {
-            known = Known::default();
+            known = PlacementInputs::default();
         }
         match result {
             Ok(_) if is_replaced => {}
@@ -44,15 +44,15 @@ pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<
 
 /// The facts from which the last placement was made.
 #[derive(Default)]
-struct Known {
+struct PlacementInputs {
     revision: Option<Revision>,
     version: Option<Version>,
     hosts: BTreeMap<SessionId, Option<Endpoint>>,
 }
 
-impl Known {
+impl PlacementInputs {
     /// Waits for a change of the set, and looks up the nodes of its new holders.
-    async fn next(&mut self, client: &Client, set: &SetId) -> Result<Placement, Error> {
+    async fn next(&mut self, client: &Client, set: &SetId) -> Result<ShardPlacement, Error> {
         let set = look(client, set, self.revision).await?;
         let version = crate::compat::sharding::version_of_frames(client).await?;
         let holders = set.members.iter().filter(|member| !member.holding.grants.is_empty());
@@ -62,19 +62,19 @@ impl Known {
         let found = futures_util::future::try_join_all(new.map(|session| host_of(client, session))).await?;
         self.hosts.extend(found);
         (self.revision, self.version) = (Some(set.revision), Some(version));
-        Ok(Placement::of(&set, version, |session| *self.hosts.get(&session)?))
+        Ok(ShardPlacement::of(&set, version, |session| *self.hosts.get(&session)?))
     }
 }
 
 /// Waits until the cluster was replaced or upgraded. Neither needs to change the revision of the set.
 async fn outdated(client: &Client, cluster: Option<protocol::ClusterId>, version: Option<Version>) {
-    let is_old = version.is_some_and(|version| version < Placement::NEWEST_FRAMES_SINCE);
+    let is_old = version.is_some_and(|version| version < ShardPlacement::NEWEST_FRAMES_SINCE);
     if cluster.is_none() && !is_old {
         return std::future::pending().await;
     }
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_upgraded = is_old && client.speaks(Placement::NEWEST_FRAMES_SINCE).await == Ok(true);
+        let is_upgraded = is_old && client.speaks(ShardPlacement::NEWEST_FRAMES_SINCE).await == Ok(true);
         if is_upgraded || cluster != client.backend().cluster() {
             return;
         }

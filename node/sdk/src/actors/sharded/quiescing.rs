@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use protocol::NodeId;
-use protocol::sharding::HostInput;
+use protocol::sharding::ShardHostInput;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
@@ -28,7 +28,7 @@ impl Quiescing {
     }
 
     /// Waits until the host must begin or cease to refuse new work. Cancellation safe.
-    pub(super) async fn next_input(&mut self) -> HostInput {
+    pub(super) async fn next_input(&mut self) -> ShardHostInput {
         match (self.began, &mut self.request) {
             (None, Some(request)) => {
                 // The sender lives as long as the host.
@@ -40,7 +40,7 @@ impl Quiescing {
             _ => std::future::pending().await,
         }
         self.is_refusing = !self.is_refusing;
-        if self.is_refusing { HostInput::Quiesce(self.node) } else { HostInput::Reopen }
+        if self.is_refusing { ShardHostInput::Quiesce(self.node) } else { ShardHostInput::Reopen }
     }
 
     /// Returns the node's request once, when it has been made and the host has quiesced.

@@ -22,19 +22,19 @@ use protocol::sharding::MESSAGE_MAX;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::handle::Kind;
+use super::handle::ShardedKind;
 use crate::actors::plain::envelope;
-use crate::actors::plain::handover::{self, Mark, Unmarked};
-use crate::actors::plain::life::Life;
+use crate::actors::plain::life::ActorLifecycle;
+use crate::actors::plain::message_in_flight::{self, MailboxMarker, Unmarked};
 use crate::client::Client;
 use crate::error::Error;
 
 /// The references of one client to the actors of one kind.
 #[derive(Default)]
-pub(super) struct References(Mutex<Table>);
+pub(super) struct References(Mutex<ReferenceTable>);
 
 #[derive(Default)]
-struct Table {
+struct ReferenceTable {
     keys: HashMap<Arc<str>, KeyReferences>,
     /// The number of references, and the last number that one has got.
     count: usize,
@@ -45,31 +45,31 @@ struct Table {
 #[derive(Default)]
 struct KeyReferences {
     /// The references, oldest first.
-    mailboxes: Vec<Mailbox>,
+    mailboxes: Vec<ReferenceMailbox>,
     has_seen_stop: bool,
 }
 
-struct Mailbox {
+struct ReferenceMailbox {
     number: u64,
     actor: ActorCell,
-    mark: Mark,
+    mark: MailboxMarker,
     /// Cancelled when the reference forwards no more messages.
     closed: CancellationToken,
 }
 
 struct Reference<M> {
-    kind: Arc<Kind>,
+    kind: Arc<ShardedKind>,
     key: Arc<str>,
     number: u64,
     closed: CancellationToken,
     /// The actor in whose callback the reference was made. Its calls probably come from the handlers of that actor.
-    owner: Option<Arc<Life>>,
+    owner: Option<Arc<ActorLifecycle>>,
     /// Keeps the links of a client open, also if the application keeps only the reference.
     _client: Client,
     message: PhantomData<fn(M)>,
 }
 
-impl Kind {
+impl ShardedKind {
     pub(super) fn reference<M: Message>(
         self: &Arc<Self>,
         client: &Client,
@@ -82,9 +82,9 @@ impl Kind {
             }
             table.last_number += 1;
             let newest = table.keys.get(&key).and_then(|known| known.mailboxes.last());
-            (table.last_number, newest.map(Mailbox::forwarded))
+            (table.last_number, newest.map(ReferenceMailbox::forwarded))
         };
-        let (closed, owner) = (CancellationToken::new(), Life::current());
+        let (closed, owner) = (CancellationToken::new(), ActorLifecycle::current());
         let (kind, _client, message) = (self.clone(), client.clone(), PhantomData);
         let reference = Reference { kind, key: key.clone(), number, closed: closed.clone(), owner, _client, message };
         // ractor refuses to start an actor that is draining already, so the start must not wait for another task.
@@ -92,7 +92,10 @@ impl Kind {
         let started =
             start.now_or_never().ok_or_else(|| Error::Invalid("ractor did not start the reference".into()))?;
         let (new, _) = started.map_err(|why| Error::Invalid(why.to_string()))?;
-        self.references.0.lock().add(key, Mailbox { number, actor: new.get_cell(), mark: handover::mark::<M>, closed });
+        self.references
+            .0
+            .lock()
+            .add(key, ReferenceMailbox { number, actor: new.get_cell(), mark: message_in_flight::mark::<M>, closed });
         Ok(new)
     }
 }
@@ -100,12 +103,13 @@ impl Kind {
 impl References {
     /// Waits until all references have forwarded the messages that they have at this moment.
     pub(super) async fn forwarded(&self) {
-        let all = Vec::from_iter(self.0.lock().keys.values().flat_map(|key| &key.mailboxes).map(Mailbox::forwarded));
+        let all =
+            Vec::from_iter(self.0.lock().keys.values().flat_map(|key| &key.mailboxes).map(ReferenceMailbox::forwarded));
         join_all(all).await;
     }
 }
 
-impl Table {
+impl ReferenceTable {
     /// Returns an existing reference if the application does not stop the references for this key.
     fn shared<M: Message>(&mut self, key: &str) -> Option<ActorCell> {
         let known = self.keys.get(key).filter(|it| !it.has_seen_stop && self.count >= self.keys.len() + SPARE_MAX)?;
@@ -120,7 +124,7 @@ impl Table {
         is_usable.then(|| newest.clone())
     }
 
-    fn add(&mut self, key: Arc<str>, mailbox: Mailbox) {
+    fn add(&mut self, key: Arc<str>, mailbox: ReferenceMailbox) {
         // A runtime that is shutting down has dropped the reference already.
         if !mailbox.closed.is_cancelled() {
             self.keys.entry(key).or_default().mailboxes.push(mailbox);
@@ -140,7 +144,7 @@ impl Table {
     }
 }
 
-impl Mailbox {
+impl ReferenceMailbox {
     /// Returns a future for the moment at which the reference has forwarded the messages that it has now.
     fn forwarded(&self) -> BoxFuture<'static, ()> {
         match (self.mark)(&self.actor) {

@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
-use super::handle::Kind;
-use crate::actors::host::Hosts;
+use super::handle::ShardedKind;
+use crate::actors::host::ActorHosts;
 use crate::client::Client;
 
 /// Delivers the messages that are buffered, while the node still hosts its actors: it may be their last host.
@@ -27,7 +27,7 @@ async fn flush_present(client: &Client) {
 
 /// Delivers the buffered messages and lets the running handlers finish, before the node gives up its actors. Stops when
 /// `give_up` resolves.
-pub async fn finish_work(client: &Client, hosts: &Hosts, give_up: impl Future) {
+pub async fn finish_work(client: &Client, hosts: &ActorHosts, give_up: impl Future) {
     let finish = async {
         flush_present(client).await;
         hosts.quiesce(|| flush_present(client)).await;
@@ -65,7 +65,7 @@ pub async fn flush_all(client: &Client, give_up: impl Future) {
     kinds.iter().for_each(|kind| kind.outgoing.warn_of_rest());
 }
 
-fn kinds(client: &Client) -> Vec<Arc<Kind>> {
+fn kinds(client: &Client) -> Vec<Arc<ShardedKind>> {
     Vec::from_iter(client.sharded_kinds().lock().values().cloned())
 }
 

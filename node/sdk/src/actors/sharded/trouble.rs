@@ -9,12 +9,12 @@ use metrics::{Counter, Gauge};
 use protocol::sharding::Trouble;
 use protocol::state::{ActorAction, ActorFailure, ActorOperation, Operation};
 
-use crate::actors::host::{Jobs, Member};
+use crate::actors::host::{HostFutures, HostSession};
 use crate::client::ClientInternals as _;
 
 /// The reports of one host.
-pub(super) struct Reporter {
-    member: Member,
+pub(super) struct TroubleReporter {
+    member: HostSession,
     instances: Gauge,
     starts: Counter,
     failures: Counter,
@@ -26,8 +26,8 @@ pub(super) struct Reporter {
     reported: Option<Instant>,
 }
 
-impl Reporter {
-    pub(super) fn new(member: &Member) -> Self {
+impl TroubleReporter {
+    pub(super) fn new(member: &HostSession) -> Self {
         let labels = [("kind", member.kind.name.to_string())];
         Self {
             member: member.clone(),
@@ -85,7 +85,7 @@ impl Reporter {
     }
 
     /// Tells the cluster that an actor is stuck, or that none is any more.
-    pub(super) fn report(&mut self, stuck: Option<&(Arc<str>, Trouble)>, jobs: &mut Jobs) {
+    pub(super) fn report(&mut self, stuck: Option<&(Arc<str>, Trouble)>, jobs: &mut HostFutures) {
         if self.reported.map_or(stuck.is_none(), |at| stuck.is_some() && at.elapsed() < REPORT_INTERVAL) {
             return;
         }

@@ -6,7 +6,7 @@ use ractor::{Message, RpcReplyPort};
 use tokio::sync::oneshot;
 
 use super::Singleton;
-use crate::actors::call::Exchange;
+use crate::actors::call::ActorRequests;
 use crate::actors::plain::envelope;
 use crate::client::Client;
 use crate::error::Error;
@@ -43,7 +43,7 @@ impl Client {
         let (Singleton { name, version }, (sender, reply)) = (singleton.into(), oneshot::channel());
         let (body, port) = envelope::seal(message(sender.into()), version, MAX_ACTOR_VALUE)?;
         let port = port.ok_or_else(envelope::no_call)?;
-        let exchange = Exchange::begin(self.clone(), ActorId::singleton(&*name));
+        let exchange = ActorRequests::begin(self.clone(), ActorId::singleton(&*name));
         let id = exchange.send_one(NewMessage { body, is_call: true, once: None, keep: exchange.keep() }).await?;
         let _ = port.send(exchange.reply(id).await.map_err(unanswered)?.into());
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())

@@ -20,11 +20,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Singleton;
-use crate::actors::host::{Hosted, Jobs, Member, Runner};
+use crate::actors::host::{ActorRunner, HostFutures, HostSession, Hosted};
 use crate::actors::plain::STOP_TIMEOUT;
 use crate::actors::plain::guarded::{self, Make};
-use crate::actors::plain::handover::{self, Unmarked};
-use crate::actors::plain::life::Life;
+use crate::actors::plain::life::ActorLifecycle;
+use crate::actors::plain::message_in_flight::{self, Unmarked};
 use crate::actors::plain::{ActorCx, envelope, family};
 use crate::error::Error;
 
@@ -35,13 +35,13 @@ pub fn hosted<A: Actor>(
 ) -> Hosted {
     let make: Make<A> = Arc::new(make);
     Hosted::new(ActorId::singleton(&*name).kind, version, move |member| {
-        Box::new(Candidate { make: make.clone(), member, batches: None, ended: None })
+        Box::new(SingletonCandidate { make: make.clone(), member, batches: None, ended: None })
     })
 }
 
-struct Candidate<A: Actor> {
+struct SingletonCandidate<A: Actor> {
     make: Make<A>,
-    member: Member,
+    member: HostSession,
     /// The way to the instance, for one batch at a time. The instance stops when this is dropped.
     batches: Option<mpsc::UnboundedSender<MessageBatch>>,
     /// Cancelled when the last instance has ended.
@@ -49,22 +49,22 @@ struct Candidate<A: Actor> {
 }
 
 /// A running actor. It is killed when this is dropped.
-struct Instance<M> {
+struct SingletonInstance<M> {
     actor: ActorRef<M>,
-    member: Member,
-    life: Arc<Life>,
+    member: HostSession,
+    life: Arc<ActorLifecycle>,
     replies: JoinSet<()>,
 }
 
-impl<A: Actor> Runner for Candidate<A> {
-    fn start(&mut self, fence: Fence, jobs: &mut Jobs) {
+impl<A: Actor> ActorRunner for SingletonCandidate<A> {
+    fn start(&mut self, fence: Fence, jobs: &mut HostFutures) {
         let (sender, batches) = mpsc::unbounded_channel();
         self.batches = Some(sender);
         let running = self.ended.insert(CancellationToken::new()).clone().drop_guard();
         jobs.spawn(live(self.make.clone(), fence, self.member.clone(), batches, running));
     }
 
-    fn run(&mut self, batch: MessageBatch, _: &mut Jobs) {
+    fn run(&mut self, batch: MessageBatch, _: &mut HostFutures) {
         // An instance that has ended reports that itself.
         self.batches.as_ref().map(|batches| batches.send(batch));
     }
@@ -82,7 +82,7 @@ impl<A: Actor> Runner for Candidate<A> {
 async fn live<A: Actor>(
     make: Make<A>,
     fence: Fence,
-    member: Member,
+    member: HostSession,
     batches: mpsc::UnboundedReceiver<MessageBatch>,
     running: DropGuard,
 ) -> Result<(), Error> {
@@ -112,7 +112,7 @@ async fn live<A: Actor>(
 
 /// Kills an actor whose `post_stop` hangs, because no other instance can start meanwhile. During a shutdown, the drain time
 /// applies instead.
-async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<Life>, member: &Member) -> Infallible {
+async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<ActorLifecycle>, member: &HostSession) -> Infallible {
     life.ending.notified().await;
     tokio::time::sleep(STOP_TIMEOUT).await;
     if !member.signals.leaving.is_cancelled() {
@@ -126,12 +126,12 @@ async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<Life>, member: &Member) 
 async fn start<A: Actor>(
     make: Make<A>,
     fence: Fence,
-    member: &Member,
-) -> Result<(Instance<A::Msg>, JoinHandle<()>), String> {
-    let (cx, life) = (ActorCx::new(member, member.kind.name.clone(), fence), Arc::<Life>::default());
+    member: &HostSession,
+) -> Result<(SingletonInstance<A::Msg>, JoinHandle<()>), String> {
+    let (cx, life) = (ActorCx::new(member, member.kind.name.clone(), fence), Arc::<ActorLifecycle>::default());
     let (guarded, arguments) = guarded::make(&make, member, cx, life.clone())?;
     if let Ok((actor, mut task)) = Actor::spawn(None, guarded, arguments).await {
-        let instance = Instance { actor, member: member.clone(), life: life.clone(), replies: JoinSet::new() };
+        let instance = SingletonInstance { actor, member: member.clone(), life: life.clone(), replies: JoinSet::new() };
         let has_started = tokio::select! {
             biased;
             () = life.started.notified() => true,
@@ -147,7 +147,7 @@ async fn start<A: Actor>(
     Err(life.failure().await.unwrap_or_else(|| "it was stopped during its start".into()))
 }
 
-impl<M: Message> Instance<M> {
+impl<M: Message> SingletonInstance<M> {
     /// Passes batches on, and then stops the actor. The next batch stays in the log until the actor has handled one.
     async fn serve(&mut self, mut batches: mpsc::UnboundedReceiver<MessageBatch>) {
         while let Some(MessageBatch { fence, stamp, messages, .. }) = batches.recv().await {
@@ -171,7 +171,7 @@ impl<M: Message> Instance<M> {
 
     /// Waits until the actor has handled all that is in its mailbox. Returns false at once if that cannot be told.
     async fn handled(&self) -> bool {
-        match handover::mark::<M>(&self.actor.get_cell()) {
+        match message_in_flight::mark::<M>(&self.actor.get_cell()) {
             Ok(marker) => marker.await.is_err(),
             Err(why) => why == Unmarked::Closed,
         }
@@ -193,7 +193,7 @@ impl<M: Message> Instance<M> {
     }
 }
 
-impl<M> Drop for Instance<M> {
+impl<M> Drop for SingletonInstance<M> {
     fn drop(&mut self) {
         family::kill(&self.actor.get_cell());
     }

@@ -17,8 +17,8 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinHandle;
 
 use super::Singleton;
-use crate::actors::call::Exchange;
-use crate::actors::plain::envelope::{self, Port};
+use crate::actors::call::ActorRequests;
+use crate::actors::plain::envelope::{self, EncodedReplyPort};
 use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
 use crate::error::Error;
@@ -64,7 +64,7 @@ impl Client {
             return Ok(proxy.clone().into());
         }
         let proxy = Proxy {
-            sender: Sender { client: self.unshared(), singleton },
+            sender: ProxyWriter { client: self.unshared(), singleton },
             version: spec.version,
             message: PhantomData,
         };
@@ -82,24 +82,24 @@ async fn has_members(client: &Client, set: &SetId) -> Result<bool, Error> {
 }
 
 struct Proxy<M> {
-    sender: Sender,
+    sender: ProxyWriter,
     version: u32,
     message: PhantomData<fn(M)>,
 }
 
 /// The task that writes the messages of a proxy.
 #[derive(Clone)]
-struct Sender {
+struct ProxyWriter {
     client: Client,
     singleton: ActorId,
 }
 
-type Outgoing = (NewMessage, Option<Port>);
+type ProxyMessage = (NewMessage, Option<EncodedReplyPort>);
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<M: Message> Actor for Proxy<M> {
     type Msg = M;
-    type State = Option<(mpsc::Sender<Outgoing>, JoinHandle<()>)>;
+    type State = Option<(mpsc::Sender<ProxyMessage>, JoinHandle<()>)>;
     type Arguments = ();
 
     async fn pre_start(&self, _: ActorRef<M>, _: ()) -> Result<Self::State, ActorProcessingErr> {
@@ -111,7 +111,7 @@ impl<M: Message> Actor for Proxy<M> {
         let Some((queue, _)) = state else { return Ok(()) };
         match envelope::seal(message, self.version, MAX_ACTOR_VALUE) {
             Ok((body, port)) => {
-                let keep = port.as_ref().and_then(Port::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
+                let keep = port.as_ref().and_then(EncodedReplyPort::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
                 queue.send((NewMessage { body, is_call: port.is_some(), once: None, keep }, port)).await?;
             }
             Err(why) => self.sender.report_loss(1, &why),
@@ -126,8 +126,8 @@ impl<M: Message> Actor for Proxy<M> {
     }
 }
 
-impl Sender {
-    async fn run(self, mut queued: mpsc::Receiver<Outgoing>) {
+impl ProxyWriter {
+    async fn run(self, mut queued: mpsc::Receiver<ProxyMessage>) {
         while let Some(first) = queued.recv().await {
             let (mut bytes, mut batch) = (first.0.size(), vec![first]);
             while bytes < MAX_ACTOR_VALUE
@@ -142,7 +142,7 @@ impl Sender {
     }
 
     /// Stores messages, and waits for the replies in the background. A port that is dropped fails its call.
-    async fn send(&self, batch: Vec<Outgoing>) {
+    async fn send(&self, batch: Vec<ProxyMessage>) {
         let messages: Vec<_> = batch.iter().map(|(message, _)| message.clone()).collect();
         let ids = loop {
             match self.exchange(SEND_MAX).send(messages.clone()).await {
@@ -163,8 +163,8 @@ impl Sender {
         }
     }
 
-    fn exchange(&self, timeout: Duration) -> Exchange {
-        Exchange::begin(self.client.clone().timeout(timeout), self.singleton.clone())
+    fn exchange(&self, timeout: Duration) -> ActorRequests {
+        ActorRequests::begin(self.client.clone().timeout(timeout), self.singleton.clone())
     }
 
     fn report_loss(&self, count: usize, why: &Error) {

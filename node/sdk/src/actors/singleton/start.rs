@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use protocol::state::{ActorAction, ActorOperation, FAILED_START_KEEP, Operation};
 
-use crate::actors::host::Member;
+use crate::actors::host::HostSession;
 use crate::client::ClientInternals as _;
 
-impl Member {
+impl HostSession {
     /// Runs a start, and reports it while it takes long. Then reports its failure, if it fails.
     pub(super) async fn watch_start<T>(&self, start: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         let (mut start, mut waited) = (pin!(start), Duration::ZERO);

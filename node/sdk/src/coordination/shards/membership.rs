@@ -12,14 +12,14 @@ use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
 use protocol::Fence;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::hosting::{GrantEvent, Grants};
 use protocol::state::bounds::MAX_SHARDS;
 use protocol::state::{Holding, Operation, Query, SetId, ShardAction, ShardOperation, ShardQuery};
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use super::shard::{Shard, Signals};
+use super::shard::{GrantSignals, Shard};
 use crate::client::{Client, until_answered};
 use crate::coordination::Guard as _;
 use crate::coordination::session::{Lost, Session};
@@ -30,13 +30,13 @@ use crate::error::Error;
 #[must_use = "a process leaves the set when this is dropped"]
 #[derive(Debug)]
 pub struct ShardMembership {
-    news: Arc<News>,
+    news: Arc<ShardUpdate>,
     _leaves: DropGuard,
 }
 
 /// The data that the task passes to the application.
 #[derive(Debug, Default)]
-struct News {
+struct ShardUpdate {
     /// The shards that the application has not taken yet.
     granted: Mutex<BTreeMap<Fence, Shard>>,
     end: OnceLock<Lost>,
@@ -44,19 +44,19 @@ struct News {
 }
 
 // No code of the application runs under the lock.
-impl RefUnwindSafe for News {}
+impl RefUnwindSafe for ShardUpdate {}
 
-struct Follower {
+struct GrantFollower {
     client: Client,
     set: SetId,
     session: Session,
-    news: Arc<News>,
+    news: Arc<ShardUpdate>,
 }
 
 impl ShardMembership {
     pub(super) fn new(client: Client, set: SetId, session: Session) -> Self {
-        let (news, leaving) = (Arc::<News>::default(), CancellationToken::new());
-        tokio::spawn(Follower { client, set, session, news: news.clone() }.run(leaving.clone()));
+        let (news, leaving) = (Arc::<ShardUpdate>::default(), CancellationToken::new());
+        tokio::spawn(GrantFollower { client, set, session, news: news.clone() }.run(leaving.clone()));
         Self { news, _leaves: leaving.drop_guard() }
     }
 
@@ -90,7 +90,7 @@ impl ShardMembership {
     }
 }
 
-impl Follower {
+impl GrantFollower {
     async fn run(self, leaving: CancellationToken) {
         let (releases, released) = mpsc::unbounded_channel();
         let why = tokio::select! {
@@ -112,7 +112,7 @@ impl Follower {
             for event in grants.update(&holding) {
                 match event {
                     GrantEvent::Granted(grant) => {
-                        let (set, session, signals) = (self.set.clone(), self.session.clone(), Signals::default());
+                        let (set, session, signals) = (self.set.clone(), self.session.clone(), GrantSignals::default());
                         held.insert(grant.fence, (signals.revoked.clone(), signals.ended.clone().drop_guard()));
                         granted.insert(grant.fence, Shard { set, grant, session, signals, releases: releases.clone() });
                     }
@@ -133,7 +133,7 @@ impl Follower {
 
     async fn next_holding(&self, grants: &Grants) -> Result<Option<Holding>, Error> {
         let query = ShardQuery::Holding { set: self.set.clone(), session: self.session.id(), known: grants.revision() };
-        Ok(until_answered(&self.client, Work::Read(Query::Shards(query), Consistency::Linearizable))
+        Ok(until_answered(&self.client, CallWork::Read(Query::Shards(query), Consistency::Linearizable))
             .await?
             .try_into()?)
     }
@@ -154,7 +154,7 @@ impl Follower {
             };
             is_draining |= action == ShardAction::Drain;
             let operation = ShardOperation { set: self.set.clone(), session: self.session.id(), action };
-            until_answered(&self.client, Work::Write(Operation::Shards(operation))).await?;
+            until_answered(&self.client, CallWork::Write(Operation::Shards(operation))).await?;
         }
     }
 }

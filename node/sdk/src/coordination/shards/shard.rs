@@ -21,13 +21,13 @@ pub struct Shard {
     pub(super) set: SetId,
     pub(super) grant: ShardGrant,
     pub(super) session: Session,
-    pub(super) signals: Signals,
+    pub(super) signals: GrantSignals,
     pub(super) releases: mpsc::UnboundedSender<Fence>,
 }
 
 /// The news of the cluster about one grant.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Signals {
+pub(super) struct GrantSignals {
     pub(super) revoked: CancellationToken,
     pub(super) ended: CancellationToken,
 }

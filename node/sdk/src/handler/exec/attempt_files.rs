@@ -1,4 +1,4 @@
-//! The creation and removal of a command's [`Files`] on other threads, because the disk may hang.
+//! The creation and removal of a command's [`ReportFiles`] on other threads, because the disk may hang.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::handler::Files;
+use super::handler::ReportFiles;
 use crate::handler::task_error::TaskError;
 
 /// The files of one attempt on a node. They are removed when this is dropped.
-pub(super) struct AttemptFiles(Option<Files>);
+pub(super) struct AttemptFiles(Option<ReportFiles>);
 
 impl AttemptFiles {
     /// Creates the files in this data directory. Declines the attempt if that takes longer than [`CREATION_TIMEOUT`].
     pub(super) async fn create(data: Option<PathBuf>) -> Result<Self, TaskError> {
-        let creation = spawn_blocking(move || Files::create(data.as_deref()).map(|files| Self(Some(files))));
+        let creation = spawn_blocking(move || ReportFiles::create(data.as_deref()).map(|files| Self(Some(files))));
         let Ok(created) = timeout(CREATION_TIMEOUT, creation).await else {
             let why = format!("the node's disk hangs: the command's files were not created in {CREATION_TIMEOUT:?}");
             return Err(TaskError::retry(why).declining(true));
@@ -24,7 +24,7 @@ impl AttemptFiles {
         Ok(created??)
     }
 
-    pub(super) fn get(&self) -> &Files {
+    pub(super) fn get(&self) -> &ReportFiles {
         self.0.as_ref().expect("only the removal takes the files")
     }
 

@@ -18,12 +18,12 @@ use api::escaping;
 
 use super::SentName;
 use crate::handler::outputs::FILE_MAX;
-use crate::handler::tarball::{self, Label, Listing, Unpacked, Unpacker};
+use crate::handler::tarball::{self, Label, PackList, Unpacked, Unpacker};
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
 /// The state of a directory at the start of its command.
-pub(super) struct Contents {
+pub(super) struct DirectoryContents {
     pub(super) root: PathBuf,
     /// The paths that the command must create.
     returned: Vec<PathBuf>,
@@ -32,29 +32,29 @@ pub(super) struct Contents {
     /// The names in the directory itself.
     top: BTreeSet<OsString>,
     /// The state of each name in a link group.
-    linked: HashMap<PathBuf, Option<Stamp>>,
+    linked: HashMap<PathBuf, Option<ContentStamp>>,
     pub(super) unpacked: Arc<Unpacked>,
 }
 
 /// An upload, with its name if the command has one for it.
-pub(super) type Archive = (File, Option<SentName>);
+pub(super) type NamedUpload = (File, Option<SentName>);
 
 /// The state of a sent file at the start of the command.
 struct SentFile {
-    stamp: Stamp,
-    change: Change,
+    stamp: ContentStamp,
+    change: InodeChange,
     sha256: [u8; 32],
 }
 
 /// The mode of a file, its length, and the time of its last write.
-type Stamp = (u32, u64, [i64; 2]);
+type ContentStamp = (u32, u64, [i64; 2]);
 
 /// The inode of a file, and the time of its last change, which no program can set.
-type Change = (u64, [i64; 2]);
+type InodeChange = (u64, [i64; 2]);
 
-impl Contents {
+impl DirectoryContents {
     /// Fills an empty directory with the files of these archives, and with the directories for the returned paths.
-    pub(super) fn unpack(root: &Path, archives: Vec<Archive>, returned: &[Word]) -> io::Result<Self> {
+    pub(super) fn unpack(root: &Path, archives: Vec<NamedUpload>, returned: &[Word]) -> io::Result<Self> {
         let names = returned.iter().map(name_of).collect::<io::Result<Vec<_>>>()?;
         let mut unpacker = Unpacker::new(root, &names)?;
         for (archive, sent) in archives {
@@ -77,11 +77,11 @@ impl Contents {
     }
 
     /// Lists the returned files that the command has created or changed.
-    pub(super) fn list_returned(&self) -> Result<Listing, TaskError> {
+    pub(super) fn list_returned(&self) -> Result<PackList, TaskError> {
         let is_unchanged = |name: &Path, found: &Metadata| {
             self.sent.get(name).is_some_and(|sent| sent.is_unchanged(&self.root.join(name), found))
         };
-        let mut listing = Listing::new(FILE_MAX).returned_from(self.unpacked.clone());
+        let mut listing = PackList::new(FILE_MAX).returned_from(self.unpacked.clone());
         for path in &self.returned {
             let is_left_out = |name: &Path, found: &Metadata| {
                 is_unchanged(name, found) || (name != path && name.file_name().is_some_and(is_cache))
@@ -138,15 +138,15 @@ fn prepare(root: &Path, Word(path): &Word, name: &Path) -> io::Result<()> {
     directory.map_or(Ok(()), |directory| fs::create_dir_all(root.join(directory)))
 }
 
-fn stamp_of(file: &Metadata) -> Stamp {
+fn stamp_of(file: &Metadata) -> ContentStamp {
     (file.mode(), file.len(), [file.mtime(), file.mtime_nsec()])
 }
 
-fn stamp_at(path: &Path) -> Option<Stamp> {
+fn stamp_at(path: &Path) -> Option<ContentStamp> {
     fs::metadata(path).ok().as_ref().map(stamp_of)
 }
 
-fn change_of(file: &Metadata) -> Change {
+fn change_of(file: &Metadata) -> InodeChange {
     (file.ino(), [file.ctime(), file.ctime_nsec()])
 }
 

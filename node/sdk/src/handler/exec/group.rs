@@ -17,20 +17,20 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Cut;
-use super::leader::{Leader, Outputs};
-use super::meter::{Excess, Meter};
-use super::place::Place;
-use super::written::{Printed, Written};
+use super::leader::{GroupLeader, OutputPipes};
+use super::peak_usage::{MemoryExcess, PeakUsage};
+use super::working_directory::WorkingDirectory;
+use super::written::{CapturedOutput, Written};
 use crate::handler::outputs::Stream;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
 /// A child and all processes that it started.
-pub(super) struct Group {
-    pub(super) leader: Leader,
+pub(super) struct ProcessGroup {
+    pub(super) leader: GroupLeader,
     pub(super) background: Background,
     /// Its temporary directory lasts as long as the group.
-    pub(super) place: Place,
+    pub(super) place: WorkingDirectory,
     /// See [`ExecPayload::split_log`](super::ExecPayload::split_log).
     pub(super) is_split: bool,
 }
@@ -51,7 +51,7 @@ pub(super) struct Io {
     pub(super) input: Vec<u8>,
     pub(super) written: Written,
     pub(super) log: AttemptLog,
-    pub(super) meter: Meter,
+    pub(super) meter: PeakUsage,
     /// True if the task has asked for any amount.
     pub(super) has_resources: bool,
     /// True if a command whose preferred directory is missing is left to other nodes.
@@ -60,16 +60,16 @@ pub(super) struct Io {
     pub(super) hold: Option<DropGuard>,
 }
 
-impl Group {
+impl ProcessGroup {
     /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
     /// The report contains what it has printed, whatever ended it. `dropped` kills all processes at once.
     pub(super) async fn work(
         mut self,
-        (stdin, mut outputs): (PipeWriter, Outputs),
+        (stdin, mut outputs): (PipeWriter, OutputPipes),
         Io { input, mut written, log, mut meter, .. }: Io,
-        stop: impl Future<Output = Stop>,
+        stop: impl Future<Output = StopRequest>,
         dropped: CancellationToken,
-    ) -> Result<End, TaskError> {
+    ) -> Result<GroupEnd, TaskError> {
         // Without input, this closes the pipe.
         let stdin = (!input.is_empty()).then(move || pipe::Sender::from_owned_fd(stdin.into())).transpose()?;
         if meter.ignores_limit() {
@@ -139,10 +139,10 @@ impl Group {
         &self,
         stdin: Option<pipe::Sender>,
         input: &[u8],
-        open: &Open,
+        open: &OpenStreams,
         log: &AttemptLog,
-        stop: impl Future<Output = Stop>,
-    ) -> End {
+        stop: impl Future<Output = StopRequest>,
+    ) -> GroupEnd {
         let mut stop = pin!(stop);
         let feed = async move {
             if let Some(mut stdin) = stdin {
@@ -158,7 +158,7 @@ impl Group {
                 (cause, grace) = &mut stop => {
                     self.terminate(grace).await;
                     self.kill(open).await;
-                    End { cause, cut: *open.borrow(), ..End::default() }
+                    GroupEnd { cause, cut: *open.borrow(), ..GroupEnd::default() }
                 }
             }
         };
@@ -183,7 +183,7 @@ impl Group {
     }
 
     /// Gives the rest of an ended child's processes time to finish their output. Then kills all, unless they are kept.
-    async fn linger(&self, open: &Open, stop: impl Future<Output = Stop>) -> End {
+    async fn linger(&self, open: &OpenStreams, stop: impl Future<Output = StopRequest>) -> GroupEnd {
         let is_finished = tokio::select! {
             biased;
             is_drained = self.drain(open) => is_drained,
@@ -195,12 +195,12 @@ impl Group {
         if self.background != Background::Kept && self.leader.kill() {
             self.kill(open).await;
         }
-        End { cut, has_killed, ..End::default() }
+        GroupEnd { cut, has_killed, ..GroupEnd::default() }
     }
 
     /// Waits for all filters, wherever they write, and briefly for the other processes. Returns true if all have
     /// finished.
-    async fn drain(&self, open: &Open) -> bool {
+    async fn drain(&self, open: &OpenStreams) -> bool {
         let mut linger = Linger::default();
         while timeout(Linger::STEP, self.finished(open)).await.is_err() {
             if !linger.step(self.awaits_filter()) {
@@ -212,7 +212,7 @@ impl Group {
 
     /// Waits until the output is read, and no process is left. A filter cannot always be recognised: it may have
     /// closed its input, or read from a socket.
-    async fn finished(&self, open: &Open) {
+    async fn finished(&self, open: &OpenStreams) {
         closed(open).await;
         while self.has_leftovers() {
             sleep(LOOK).await;
@@ -242,7 +242,7 @@ impl Group {
     }
 
     /// Kills all processes, and waits briefly until they have ended and their output is read.
-    async fn kill(&self, open: &Open) {
+    async fn kill(&self, open: &OpenStreams) {
         let ended = async {
             while self.leader.kill() {
                 sleep(LOOK).await;
@@ -267,7 +267,7 @@ impl Group {
 
     /// Waits until the rest of the group has ended. Its output is read and dropped, because a write to a closed pipe
     /// would end it.
-    async fn keep(self, Outputs { mut stdout, mut stderr }: Outputs) {
+    async fn keep(self, OutputPipes { mut stdout, mut stderr }: OutputPipes) {
         let listen = async {
             let (mut sink, mut other_sink) = (tokio::io::sink(), tokio::io::sink());
             let _ =
@@ -293,18 +293,18 @@ impl Group {
 }
 
 /// The streams that are not read to their end yet, as the cut that a result would have at this time.
-type Open = watch::Sender<Cut>;
+type OpenStreams = watch::Sender<Cut>;
 
 /// Waits until both streams are read to their end.
-async fn closed(open: &Open) {
+async fn closed(open: &OpenStreams) {
     let _ = open.subscribe().wait_for(Cut::is_empty).await;
 }
 
 /// The end of a command.
 #[derive(Debug, Default)]
-pub(super) struct End {
+pub(super) struct GroupEnd {
     pub(super) cause: Cause,
-    pub(super) printed: Printed,
+    pub(super) printed: CapturedOutput,
     pub(super) cut: Cut,
     /// True if other processes had to be killed after the command had ended by itself.
     pub(super) has_killed: bool,
@@ -321,14 +321,14 @@ pub(super) enum Cause {
     /// The command ran for longer than `timeout_ms`.
     TimedOut(Duration),
     /// The command used more memory than its task has asked for.
-    OutOfMemory(Excess),
+    OutOfMemory(MemoryExcess),
 }
 
 /// A request to end a command: SIGTERM now, and SIGKILL after this long.
-pub(super) type Stop = (Cause, Duration);
+pub(super) type StopRequest = (Cause, Duration);
 
 /// Waits until a command must end: when its time is up, or when `stopped` gives it a grace.
-pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>) -> Stop {
+pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>) -> StopRequest {
     tokio::select! {
         // If the sender was dropped, there is no grace.
         grace = stopped => (Cause::Stopped, grace.unwrap_or_default()),

@@ -23,8 +23,8 @@ use serde::Deserialize;
 
 use super::attempt_files::AttemptFiles;
 use super::group::Io;
-use super::meter::Meter;
-use super::runner::Runner;
+use super::peak_usage::PeakUsage;
+use super::runner::CommandRunner;
 use super::variables::Variables;
 use super::workspace::Workspaces;
 use super::written::Written;
@@ -40,12 +40,12 @@ use crate::handler::task_error::TaskError;
 /// The handler of `exec` tasks.
 #[doc(hidden)]
 pub struct ExecHandler {
-    pub(super) runner: Arc<Runner>,
+    pub(super) runner: Arc<CommandRunner>,
     /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command asks the node
     /// that runs the command.
     http: Option<OsString>,
-    /// The data directory of the node, which also has the [`Files`] of commands. `None` if the node keeps no data; the
-    /// files are then in the system's directory for temporary files.
+    /// The data directory of the node, which also has the [`ReportFiles`] of commands. `None` if the node keeps no
+    /// data; the files are then in the system's directory for temporary files.
     data: Option<PathBuf>,
     /// The store for outputs that no result can hold. Without one, they are cut.
     store: Option<Arc<OutputStore>>,
@@ -53,7 +53,7 @@ pub struct ExecHandler {
 }
 
 /// The files into which a command writes what it reports.
-pub(super) struct Files {
+pub(super) struct ReportFiles {
     effects: PathBuf,
     progress: PathBuf,
     waiting: PathBuf,
@@ -66,7 +66,7 @@ impl ExecHandler {
     pub fn new(is_binary: bool, http: Option<OsString>, data: Option<PathBuf>) -> io::Result<Self> {
         let data = data.map(std::path::absolute).transpose()?;
         Ok(Self {
-            runner: Arc::new(Runner::new(is_binary, data.clone())?),
+            runner: Arc::new(CommandRunner::new(is_binary, data.clone())?),
             http,
             data,
             store: None,
@@ -90,8 +90,8 @@ impl ExecHandler {
     }
 
     /// Creates the files for one command on this thread.
-    pub(super) fn files(&self) -> io::Result<Files> {
-        Files::create(self.data.as_deref())
+    pub(super) fn files(&self) -> io::Result<ReportFiles> {
+        ReportFiles::create(self.data.as_deref())
     }
 
     /// Returns the command with its environment.
@@ -99,7 +99,7 @@ impl ExecHandler {
         &self,
         exec: &ExecPayload,
         variables: Variables,
-        files: &Files,
+        files: &ReportFiles,
     ) -> Result<Command, TaskError> {
         let (program, args) =
             exec.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
@@ -151,7 +151,7 @@ impl ExecHandler {
         &self,
         cx: &TaskCx,
         mut exec: ExecPayload,
-        files: &Files,
+        files: &ReportFiles,
         may_pass_on: bool,
     ) -> Result<Bytes, TaskError> {
         let input = exec.stdin()?;
@@ -168,7 +168,7 @@ impl ExecHandler {
             cx.grace() / 5 * 4
         };
         let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
-        let (meter, has_resources) = (Meter::new(cx.resources()), !cx.resources().is_empty());
+        let (meter, has_resources) = (PeakUsage::new(cx.resources()), !cx.resources().is_empty());
         let hold = has_resources.then(|| cx.hold_resources());
         let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
         let work = self.runner.execute(exec, command, io, stop);
@@ -204,7 +204,7 @@ impl RawHandler for ExecHandler {
     }
 }
 
-impl Files {
+impl ReportFiles {
     /// Creates the files for one command. If the node is killed, they are left, and the node removes them after its
     /// restart.
     pub(super) fn create(data: Option<&Path>) -> io::Result<Self> {
@@ -272,7 +272,7 @@ fn pass_on(error: TaskError, may_pass_on: bool) -> TaskError {
 }
 
 /// Waits for the end of a command, and passes on its progress meanwhile.
-async fn reporting<T>(work: impl Future<Output = T> + Send, files: &Files, cx: &TaskCx) -> T {
+async fn reporting<T>(work: impl Future<Output = T> + Send, files: &ReportFiles, cx: &TaskCx) -> T {
     let mut work = pin!(work);
     let mut known = None;
     loop {
@@ -288,7 +288,7 @@ async fn reporting<T>(work: impl Future<Output = T> + Send, files: &Files, cx: &
 }
 
 /// Lends the slot of the calling handler whenever its command waits for other tasks.
-async fn lend_slot(files: &Files) -> Infallible {
+async fn lend_slot(files: &ReportFiles) -> Infallible {
     let mut _lent = None;
     loop {
         tokio::time::sleep(WAITING_EVERY).await;

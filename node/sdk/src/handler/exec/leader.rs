@@ -5,7 +5,7 @@
 //! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another
 //!   one.
 //! * The janitor knows the session for the same time.
-//! * When a [`Leader`] is dropped, its session is killed, and the process is collected.
+//! * When a [`GroupLeader`] is dropped, its session is killed, and the process is collected.
 //! * If the command holds resources, it has a mark, and its inner sessions get all signals, too.
 
 use std::collections::BTreeSet;
@@ -16,19 +16,19 @@ use std::sync::Arc;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use platform::{Abort, Command, InnerSession, Launch, Mark, ProcessSession};
+use platform::{Abort, Command, InnerSession, Launch, ProcessMark, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::Receiver;
 
 use crate::handler::janitor::{Janitor, NotedMark};
 use crate::os::open_files;
-use crate::os::process_watch::Process;
+use crate::os::process_watch::WatchedProcess;
 
 /// A child that is not collected yet.
-pub(super) struct Leader {
+pub(super) struct GroupLeader {
     id: Pid,
     /// The kernel's handle for the child. It reports the end of the child without collecting it.
-    process: Arc<Process>,
+    process: Arc<WatchedProcess>,
     janitor: Option<Arc<Janitor>>,
     /// The inode of the pipe that is its stdin.
     input_pipe: u64,
@@ -40,12 +40,12 @@ pub(super) struct Leader {
 }
 
 /// The node's ends of the pipes to which a child writes.
-pub(super) struct Outputs {
+pub(super) struct OutputPipes {
     pub(super) stdout: Receiver,
     pub(super) stderr: Receiver,
 }
 
-impl Leader {
+impl GroupLeader {
     /// Starts a command, and returns it with its pipes. On Linux, it is killed when the calling thread ends.
     /// If it has resources, its inner sessions end with it, because they would keep using them.
     pub(super) fn start(
@@ -53,10 +53,10 @@ impl Leader {
         has_resources: bool,
         janitor: Option<Arc<Janitor>>,
         abort: Abort,
-    ) -> io::Result<(Self, PipeWriter, Outputs)> {
+    ) -> io::Result<(Self, PipeWriter, OutputPipes)> {
         let (stdin, stdout, stderr) = (io::pipe()?, io::pipe()?, io::pipe()?);
         let input_pipe = rustix::fs::fstat(&stdin.0)?.st_ino;
-        let outputs = Outputs { stdout: receiver(stdout.0)?, stderr: receiver(stderr.0)? };
+        let outputs = OutputPipes { stdout: receiver(stdout.0)?, stderr: receiver(stderr.0)? };
         let mut launch = Launch::new(command, [stdin.0.into(), stdout.1.into(), stderr.1.into()]);
         launch.open_files = open_files::before();
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
@@ -64,7 +64,7 @@ impl Leader {
         let mark = has_resources.then(|| NotedMark::new(janitor.clone()));
         launch.mark = mark.as_ref().map(|noted| noted.mark);
         let id = platform::system().spawn(launch)?;
-        match Process::numbered(id.as_raw()) {
+        match WatchedProcess::numbered(id.as_raw()) {
             Ok(process) => {
                 let (process, inner) = (Arc::new(process), Mutex::default());
                 Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner, mark }, stdin.1, outputs))
@@ -82,7 +82,7 @@ impl Leader {
     }
 
     /// Returns the mark of its processes, if they hold resources.
-    pub(super) fn mark(&self) -> Option<Mark> {
+    pub(super) fn mark(&self) -> Option<ProcessMark> {
         self.mark.as_ref().map(|noted| noted.mark)
     }
 
@@ -155,7 +155,7 @@ impl Leader {
     }
 }
 
-impl Drop for Leader {
+impl Drop for GroupLeader {
     fn drop(&mut self) {
         if self.is_collected {
             return;

@@ -31,9 +31,8 @@ mod cut;
 mod group;
 mod handler;
 mod leader;
-mod meter;
 mod payload;
-mod place;
+mod peak_usage;
 mod program;
 mod report;
 mod runner;
@@ -44,6 +43,7 @@ mod targets;
 mod usage;
 mod variables;
 mod waiting;
+mod working_directory;
 mod workspace;
 mod written;
 
@@ -63,10 +63,10 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use step_files::{STEP_KEY, STEP_PREFIX, StepFiles, WORKER_NODES};
 #[doc(hidden)]
-pub use targets::Targets;
+pub use targets::TargetFiles;
 pub use usage::Usage;
 #[doc(hidden)]
-pub use waiting::Waiting;
+pub use waiting::WaitGuard;
 
 use super::word;
 

@@ -14,8 +14,8 @@ use protocol::{Attempt, TaskId};
 use serde_json::Value;
 
 use super::group::Io;
-use super::handler::{ExecHandler, Files};
-use super::meter::Meter;
+use super::handler::{ExecHandler, ReportFiles};
+use super::peak_usage::PeakUsage;
 use super::variables::Variables;
 use super::written::Written;
 use super::{ExecPayload, WORKER_NODES};
@@ -39,7 +39,7 @@ pub struct Program {
 /// The reports of one attempt while its program runs.
 #[doc(hidden)]
 pub struct ProgramReports {
-    files: Files,
+    files: ReportFiles,
     logs: TaskLogs,
     log: AttemptLog,
     attempt: Attempt,
@@ -163,7 +163,7 @@ impl Program {
         };
         let command = self.handler.command(&exec, Variables::outside(task), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
-        let meter = Meter::new(&task.resources.iter().map(|(name, amount)| (name, *amount)).collect());
+        let meter = PeakUsage::new(&task.resources.iter().map(|(name, amount)| (name, *amount)).collect());
         let io = Io {
             input,
             written: Written::default(),

@@ -22,9 +22,9 @@ use tokio::sync::{Semaphore, oneshot};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::group::{self, Background, Cause, End, FOREVER, Group, Io, Stop};
-use super::leader::{Leader, Outputs};
-use super::place::Grounds;
+use super::group::{self, Background, Cause, FOREVER, GroupEnd, Io, ProcessGroup, StopRequest};
+use super::leader::{GroupLeader, OutputPipes};
+use super::working_directory::Grounds;
 use super::{ExecPayload, Report};
 use crate::handler::janitor::Janitor;
 use crate::handler::task_error::TaskError;
@@ -32,7 +32,7 @@ use crate::handler::task_logs::AttemptLog;
 use crate::os::child_signal;
 
 /// The threads and the janitor that the commands of a node or worker share.
-pub(super) struct Runner {
+pub(super) struct CommandRunner {
     /// The runtime that supervises the commands. Its threads for blocking work start them.
     runtime: Handle,
     starts: Semaphore,
@@ -49,9 +49,9 @@ pub(super) struct Runner {
 }
 
 /// A command that has started, with its pipes.
-type Started = (Group, (io::PipeWriter, Outputs));
+type StartedCommand = (ProcessGroup, (io::PipeWriter, OutputPipes));
 
-impl Runner {
+impl CommandRunner {
     /// Starts the thread that supervises the commands.
     pub(super) fn new(is_binary: bool, data: Option<PathBuf>) -> io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
@@ -79,7 +79,7 @@ impl Runner {
         command: Command,
         io: Io,
         stop: impl Future<Output = Duration> + Send,
-    ) -> Result<End, TaskError> {
+    ) -> Result<GroupEnd, TaskError> {
         let limit = if exec.timeout_ms == 0 { FOREVER } else { Duration::from_millis(exec.timeout_ms) };
         let (stopping, stopped) = oneshot::channel();
         let (has_hold, dropped) = (io.hold.is_some(), CancellationToken::new());
@@ -106,9 +106,9 @@ impl Runner {
         exec: ExecPayload,
         command: Command,
         mut io: Io,
-        stop: impl Future<Output = Stop>,
+        stop: impl Future<Output = StopRequest>,
         dropped: CancellationToken,
-    ) -> Result<End, TaskError> {
+    ) -> Result<GroupEnd, TaskError> {
         let _hold = io.hold.take();
         let mut stop = pin!(stop);
         let (group, pipes) = tokio::select! {
@@ -118,7 +118,8 @@ impl Runner {
                 let stderr =
                     b"[tenure: the command was still starting; its program or directory may be unreachable]\n".to_vec();
                 io.log.write_now(&stderr);
-                return Ok(End { cause, printed: Report { stderr, ..Report::default() }.into(), ..End::default() });
+                let printed = Report { stderr, ..Report::default() }.into();
+                return Ok(GroupEnd { cause, printed, ..GroupEnd::default() });
             }
         };
         group.work(pipes, io, stop, dropped).await
@@ -132,7 +133,7 @@ impl Runner {
         has_resources: bool,
         may_pass_on: bool,
         log: AttemptLog,
-    ) -> Result<Started, TaskError> {
+    ) -> Result<StartedCommand, TaskError> {
         let permit = self.starts.acquire().await;
         let (runner, abort) = (self.clone(), Abort::default());
         let handle = abort.clone();
@@ -155,7 +156,7 @@ impl Runner {
         may_pass_on: bool,
         log: &AttemptLog,
         abort: Abort,
-    ) -> Result<Started, TaskError> {
+    ) -> Result<StartedCommand, TaskError> {
         let grounds = || Grounds::around(self.data.as_deref()).on_node(self.node.get().cloned());
         let place = self.grounds.get_or_init(grounds).place(exec)?;
         if place.lacks_preferred && may_pass_on {
@@ -166,7 +167,7 @@ impl Runner {
             place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
         }
         let (leader, input, outputs) =
-            Leader::start(command, has_resources, self.janitor(), abort).map_err(|error| {
+            GroupLeader::start(command, has_resources, self.janitor(), abort).map_err(|error| {
                 let refusal = self.refusal(exec, &error, log);
                 if exec.folder.is_some() && !exec.has_workspace() && place.lacks_program(&exec.command[0]) {
                     refusal.declining(false)
@@ -179,7 +180,7 @@ impl Runner {
             (true, false) => Background::Kept,
             (true, true) => Background::Awaited,
         };
-        Ok((Group { leader, background, place, is_split: exec.split_log }, (input, outputs)))
+        Ok((ProcessGroup { leader, background, place, is_split: exec.split_log }, (input, outputs)))
     }
 
     /// Returns the failure of a command that could not be started.
@@ -195,7 +196,10 @@ impl Runner {
                 };
                 let stderr = format!("{}: {error}{hint}\n", escaping::line(&program)).into_bytes();
                 log.write_now(&stderr);
-                failure(End { printed: Report { exit_code, stderr, ..Report::default() }.into(), ..End::default() })
+                failure(GroupEnd {
+                    printed: Report { exit_code, stderr, ..Report::default() }.into(),
+                    ..GroupEnd::default()
+                })
             }
             _ => TaskError::retry(format!("cannot start `{program}`: {error}")).because(FailureCause::NotStarted),
         }
@@ -224,7 +228,7 @@ impl Runner {
 }
 
 /// Returns the error for a command that has not succeeded.
-fn failure(End { cause, printed, .. }: End) -> TaskError {
+fn failure(GroupEnd { cause, printed, .. }: GroupEnd) -> TaskError {
     let error = match cause {
         Cause::TimedOut(limit) => {
             TaskError::retry(format!("timed out after {limit:?}")).because(FailureCause::TimedOut)

@@ -6,8 +6,8 @@ use protocol::wire::MAX_VALUE;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::sync::CancellationToken;
 
-use super::leader::Leader;
-use crate::handler::outputs::{OutputFile, Spool, Stream};
+use super::leader::GroupLeader;
+use crate::handler::outputs::{OutputFile, OutputSpool, Stream};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
@@ -18,13 +18,13 @@ pub(super) struct Tail {
     /// Number of bytes that came before these.
     earlier: u64,
     /// The receiver of the earlier bytes. Without one, they are dropped.
-    spool: Option<Spool>,
+    spool: Option<OutputSpool>,
     /// Cancelled when the spool has failed.
     pub(super) is_lost: CancellationToken,
 }
 
 impl Tail {
-    pub(super) fn new(spool: Option<Spool>) -> Self {
+    pub(super) fn new(spool: Option<OutputSpool>) -> Self {
         Self { spool, ..Self::default() }
     }
 
@@ -33,7 +33,7 @@ impl Tail {
         &mut self,
         mut from: impl AsyncRead + Unpin,
         log: &AttemptLog,
-        leader: &Leader,
+        leader: &GroupLeader,
     ) -> io::Result<()> {
         loop {
             self.bytes.reserve(READ);
@@ -67,7 +67,7 @@ impl Tail {
         if let Some(spool) = &mut self.spool {
             spool.settle().await;
         }
-        if matches!(self.spool, Some(Spool::Failed(_))) {
+        if matches!(self.spool, Some(OutputSpool::Failed(_))) {
             self.is_lost.cancel();
         }
         let surplus = self.bytes.len() - OUTPUT_MAX;

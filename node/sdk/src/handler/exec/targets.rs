@@ -12,12 +12,12 @@ use std::path::{Path, PathBuf};
 /// Files with their states before the command started. All methods block.
 #[doc(hidden)]
 #[derive(Debug, Default)]
-pub struct Targets(Vec<(PathBuf, Option<Stamp>)>);
+pub struct TargetFiles(Vec<(PathBuf, Option<TargetStamp>)>);
 
 /// The inode, size and modification time of a regular file.
-type Stamp = (u64, u64, i64, i64);
+type TargetStamp = (u64, u64, i64, i64);
 
-impl Targets {
+impl TargetFiles {
     /// Records the present states of these files.
     pub fn watch(paths: impl IntoIterator<Item = PathBuf>) -> Self {
         Self(paths.into_iter().map(|path| (path.clone(), fresh_stamp(&path))).collect())
@@ -47,7 +47,7 @@ impl Targets {
 /// The targets of a command on its node. If this is dropped before it is settled, the command was killed or its start
 /// was abandoned, so the changed targets are removed.
 #[derive(Debug, Default)]
-pub(super) struct OpenTargets(pub(super) Targets);
+pub(super) struct OpenTargets(pub(super) TargetFiles);
 
 impl OpenTargets {
     /// Removes the changed targets if the command was interrupted. Returns a sentence about each of them.
@@ -74,7 +74,7 @@ impl Drop for OpenTargets {
 ///
 /// An NFS client caches attributes and missing names, but asks the server whenever a file or directory is opened
 /// (close-to-open consistency in nfs(5)). The directories come first, from the top, because each may be new.
-fn fresh_stamp(path: &Path) -> Option<Stamp> {
+fn fresh_stamp(path: &Path) -> Option<TargetStamp> {
     for directory in Vec::from_iter(path.ancestors().skip(1)).into_iter().rev() {
         drop(fs::read_dir(Path::new(".").join(directory)));
     }
@@ -94,7 +94,7 @@ mod tests {
         let paths = ["new", "changed", "unchanged", "directory", "missing"].map(|name| folder.path().join(name));
         let [new, changed, unchanged, directory, _] = &paths;
         fs::write(changed, "a").and_then(|()| fs::write(unchanged, "a")).unwrap();
-        let targets = Targets::watch(paths.clone());
+        let targets = TargetFiles::watch(paths.clone());
         fs::write(new, "").and_then(|()| fs::write(changed, "ab")).and_then(|()| fs::create_dir(directory)).unwrap();
         assert_eq!(targets.remove_changed().len(), 2);
         assert_eq!(paths.map(|path| path.exists()), [false, false, true, true, false]);

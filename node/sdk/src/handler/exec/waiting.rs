@@ -18,12 +18,12 @@ pub(super) const VARIABLE: &str = "TENURE_WAITING";
 /// A wait of this process for other tasks. It ends when this is dropped.
 #[doc(hidden)]
 #[must_use]
-pub struct Waiting {
+pub struct WaitGuard {
     _lock: Option<File>,
     awaited: Option<(TaskId, NamedTempFile)>,
 }
 
-impl Waiting {
+impl WaitGuard {
     /// Begins a wait. It has no effect if this process does not belong to a task.
     #[doc(hidden)]
     pub fn begin() -> Self {

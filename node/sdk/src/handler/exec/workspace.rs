@@ -22,10 +22,10 @@ use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
 use super::ExecPayload;
-use super::contents::{Archive, Contents};
-use super::written::{Printed, with_returned};
+use super::contents::{DirectoryContents, NamedUpload};
+use super::written::{CapturedOutput, with_returned};
 use crate::client::ClientInternals as _;
-use crate::handler::outputs::{OutputFile, OutputStore, ScratchDirectory, Spool, Stream, TemporaryDirectory};
+use crate::handler::outputs::{OutputFile, OutputSpool, OutputStore, ScratchDirectory, Stream, TemporaryDirectory};
 use crate::handler::reports::store_detail;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -37,7 +37,7 @@ pub(super) struct Workspaces(Arc<Mutex<Weak<TemporaryDirectory>>>);
 
 /// The working directory of one attempt. It is removed when this is dropped.
 pub(super) struct Workspace {
-    contents: Arc<Contents>,
+    contents: Arc<DirectoryContents>,
     /// The directory and its parent, until they are removed.
     directories: Option<(ScratchDirectory, Arc<TemporaryDirectory>)>,
 }
@@ -77,10 +77,10 @@ impl Workspaces {
         Ok(Some(workspace))
     }
 
-    fn create(&self, archives: Vec<Archive>, returned: &[Word]) -> io::Result<Workspace> {
+    fn create(&self, archives: Vec<NamedUpload>, returned: &[Word]) -> io::Result<Workspace> {
         let parent = self.parent()?;
         let directory = ScratchDirectory::from(tempfile::Builder::new().prefix("work-").tempdir_in(parent.path())?);
-        let contents = Arc::new(Contents::unpack(directory.path(), archives, returned)?);
+        let contents = Arc::new(DirectoryContents::unpack(directory.path(), archives, returned)?);
         Ok(Workspace { contents, directories: Some((directory, parent)) })
     }
 
@@ -100,7 +100,7 @@ impl Workspace {
     /// created a file, but neither returns nor prints anything, or if it has changed only one name of a linked file.
     pub(super) async fn finish(
         &self,
-        printed: Printed,
+        printed: CapturedOutput,
         store: Option<&Arc<OutputStore>>,
         cx: &TaskCx,
     ) -> Result<Bytes, TaskError> {
@@ -135,13 +135,13 @@ impl Workspace {
             return Ok(None);
         }
         let store = store.ok_or_else(|| TaskError::fatal("this worker cannot return files"))?;
-        Spool::of_attempt(store, cx, Stream::Returned).fill(move |out| listing.write(out)).await.map(Some)
+        OutputSpool::of_attempt(store, cx, Stream::Returned).fill(move |out| listing.write(out)).await.map(Some)
     }
 }
 
 /// Returns the warning about the directory of a command that has succeeded. `has_no_result` is true if the command
 /// neither prints nor returns anything.
-fn warning_about(contents: &Contents, has_no_result: bool) -> Option<String> {
+fn warning_about(contents: &DirectoryContents, has_no_result: bool) -> Option<String> {
     if let Some(name) = has_no_result.then(|| contents.first_new_name()).flatten() {
         return Some(format!("the command has created `{}`, which is deleted; --return brings it back", shown(name)));
     }

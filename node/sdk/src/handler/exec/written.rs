@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
 use super::{Cut, ExecPayload, Report, Usage};
-use crate::handler::outputs::{OutputFile, OutputFiles, OutputStore, Spool, Stream};
+use crate::handler::outputs::{OutputFile, OutputFiles, OutputSpool, OutputStore, Stream};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
@@ -28,7 +28,7 @@ pub(super) struct Written {
 
 /// The output of a command that has ended.
 #[derive(Debug, Default)]
-pub(super) struct Printed {
+pub(super) struct CapturedOutput {
     pub(super) report: Report,
     /// The result of the task.
     pub(super) result: Bytes,
@@ -42,7 +42,7 @@ impl Written {
     /// Prepares the output of an attempt on a node. Only a member of a job has so little room for stderr that it needs
     /// a file.
     pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx, exec: &ExecPayload) -> Self {
-        let spool = |stream| Spool::of_attempt(store, cx, stream);
+        let spool = |stream| OutputSpool::of_attempt(store, cx, stream);
         Self {
             stdout: Tail::new(Some(spool(Stream::Stdout))),
             stderr: Tail::new(cx.is_member.then(|| spool(Stream::Stderr))),
@@ -54,7 +54,7 @@ impl Written {
 
     /// Completes the output of a command that has ended with this exit code or signal. Notes in `cut` what its result
     /// lacks.
-    pub(super) async fn finish(self, status: Status, usage: Usage, cut: &mut Cut) -> Printed {
+    pub(super) async fn finish(self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> CapturedOutput {
         let mut report = self.report(status, (STDOUT_MAX, OUTPUT_MAX), cut);
         let mut failure = if report.exit_code == Some(0) { String::new() } else { report.failure() };
         if self.is_member {
@@ -69,7 +69,7 @@ impl Written {
         let stderr_file = if cut.stderr_bytes > 0 { self.stderr.store().await.unwrap_or_default() } else { None };
         let files = OutputFiles { stdout_file: stdout.clone().unwrap_or_default(), stderr_file, returned_file: None };
         let result = report.to_output(*cut, usage, &files, limit);
-        Printed { report, result, failure, loss: stdout.err() }
+        CapturedOutput { report, result, failure, loss: stdout.err() }
     }
 
     /// Returns the maximum size of the result without the name of the returned files, in bytes.
@@ -79,7 +79,7 @@ impl Written {
     }
 
     /// Returns the longest report that fits into the result of a member, beside the names of its files.
-    fn small_report(&self, status: Status, usage: Usage, cut: &mut Cut) -> Report {
+    fn small_report(&self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> Report {
         let shorter = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
         for rooms in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shorter) {
             let report = self.report(status, rooms, cut);
@@ -93,7 +93,12 @@ impl Written {
     }
 
     /// Returns a report with at most so many bytes of each stream.
-    fn report(&self, (exit_code, signal): Status, (stdout_max, stderr_max): (usize, usize), cut: &mut Cut) -> Report {
+    fn report(
+        &self,
+        (exit_code, signal): CodeOrSignal,
+        (stdout_max, stderr_max): (usize, usize),
+        cut: &mut Cut,
+    ) -> Report {
         let (stdout, stdout_bytes) = self.stdout.within(stdout_max, Stream::Stdout);
         let (stderr, stderr_bytes) = self.stderr.within(stderr_max.min(OUTPUT_MAX - stdout.len()), Stream::Stderr);
         *cut = Cut { stdout_bytes, stderr_bytes, ..*cut };
@@ -109,7 +114,7 @@ pub(super) fn with_returned(result: &[u8], file: OutputFile) -> Bytes {
     Value::Object(fields).to_string().into()
 }
 
-impl From<Report> for Printed {
+impl From<Report> for CapturedOutput {
     fn from(report: Report) -> Self {
         let result = report.to_output(Cut::default(), Usage::default(), &OutputFiles::default(), MAX_VALUE);
         Self { result, failure: report.failure(), report, loss: None }
@@ -117,7 +122,7 @@ impl From<Report> for Printed {
 }
 
 /// The exit code of a command, or the signal that has ended it.
-type Status = (Option<i32>, Option<i32>);
+type CodeOrSignal = (Option<i32>, Option<i32>);
 
 /// Maximum for stdout in a result, in bytes.
 pub(super) const STDOUT_MAX: usize = 700 * 1024;

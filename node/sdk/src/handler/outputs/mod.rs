@@ -11,7 +11,7 @@
 
 mod bounds;
 mod dirs;
-mod inbox;
+mod incoming_transfers;
 mod scratch;
 mod spool;
 mod store;
@@ -25,7 +25,7 @@ use protocol::{Attempt, NodeId, TaskId};
 pub(crate) use scratch::ScratchDirectory;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-pub(crate) use spool::Spool;
+pub(crate) use spool::OutputSpool;
 pub use store::{OutputStore, log_part};
 pub(crate) use temporary::TemporaryDirectory;
 

@@ -16,14 +16,14 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
 /// A stream that may need a file. The first write creates the file, and an error removes it.
-pub(crate) enum Spool {
-    Idle(Box<Draft>),
-    Writing(JoinHandle<Result<Box<Draft>, TaskError>>),
+pub(crate) enum OutputSpool {
+    Idle(Box<PartialFile>),
+    Writing(JoinHandle<Result<Box<PartialFile>, TaskError>>),
     Failed(TaskError),
 }
 
 /// A file that is not whole yet.
-pub(crate) struct Draft {
+pub(crate) struct PartialFile {
     store: Arc<OutputStore>,
     node: NodeId,
     attempt: Attempt,
@@ -33,9 +33,9 @@ pub(crate) struct Draft {
     hash: Sha256,
 }
 
-impl Spool {
+impl OutputSpool {
     pub(crate) fn new(store: Arc<OutputStore>, node: NodeId, attempt: Attempt, stream: Stream) -> Self {
-        Self::Idle(Box::new(Draft { store, node, attempt, stream, file: None, bytes: 0, hash: Sha256::new() }))
+        Self::Idle(Box::new(PartialFile { store, node, attempt, stream, file: None, bytes: 0, hash: Sha256::new() }))
     }
 
     /// Returns the spool for a stream of the attempt that runs with this context.
@@ -75,7 +75,7 @@ impl Spool {
     /// Appends the last bytes, and waits until the file is durable.
     pub(crate) async fn finish(mut self, rest: Vec<u8>) -> Result<OutputFile, TaskError> {
         self.settle().await;
-        let Draft { node, attempt, bytes, hash, .. } = *match self.begin(rest, true) {
+        let PartialFile { node, attempt, bytes, hash, .. } = *match self.begin(rest, true) {
             Self::Idle(draft) => draft,
             Self::Writing(write) => write.await??,
             Self::Failed(error) => return Err(error),
@@ -93,7 +93,7 @@ impl Spool {
     }
 }
 
-impl Draft {
+impl PartialFile {
     fn id(&self) -> FileId {
         FileId { attempt: self.attempt, kind: self.stream.into() }
     }
@@ -139,7 +139,7 @@ impl Draft {
     }
 }
 
-impl io::Write for Draft {
+impl io::Write for PartialFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.append(bytes, false).map(|()| bytes.len())
     }
@@ -165,9 +165,9 @@ mod tests {
     async fn a_stream_beyond_the_limit_fails_for_good_and_leaves_no_file() {
         let store = Arc::new(OutputStore::new(None));
         let attempt = Attempt { task: TaskId(7), number: 1 };
-        let mut spool = Spool::new(store.clone(), NodeId(1), attempt, Stream::Stdout).write(vec![0]);
+        let mut spool = OutputSpool::new(store.clone(), NodeId(1), attempt, Stream::Stdout).write(vec![0]);
         spool.settle().await;
-        let Spool::Idle(draft) = &mut spool else { panic!("the write has failed") };
+        let OutputSpool::Idle(draft) = &mut spool else { panic!("the write has failed") };
         draft.bytes = FILE_MAX;
         assert_eq!(store.list().count(), 1);
         let error = spool.finish(vec![0]).await.unwrap_err();

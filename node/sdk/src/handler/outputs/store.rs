@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 
 use super::bounds::{CopyBound, LogBound};
 use super::dirs::{LocalFile, OutputDir, OutputDirs};
-use super::inbox::{Inbox, invalid};
+use super::incoming_transfers::{IncomingTransfers, invalid};
 use super::{FILE_MAX, Stream, temporary};
 use crate::handler::task_logs::Part;
 use crate::mutex::lock;
@@ -24,7 +24,7 @@ use crate::mutex::lock;
 /// The files of a node. The methods wait for the disk. Any file may vanish at any time, because the disk may get short.
 #[derive(Debug)]
 pub struct OutputStore {
-    inbox: Mutex<Inbox>,
+    inbox: Mutex<IncomingTransfers>,
     dirs: OutputDirs,
     copies: Mutex<CopyBound>,
     logs: Mutex<LogBound>,
@@ -37,7 +37,7 @@ impl OutputStore {
     /// Returns the store of a node with this data directory, or of an ephemeral one. Touches no file.
     #[must_use]
     pub fn new(data: Option<PathBuf>) -> Self {
-        let (inbox, dirs) = (Mutex::new(Inbox::new()), OutputDirs::new(data));
+        let (inbox, dirs) = (Mutex::new(IncomingTransfers::new()), OutputDirs::new(data));
         let (copies, logs, scratch_shortage) = (Mutex::default(), Mutex::default(), Mutex::default());
         Self { inbox, dirs, copies, logs, shortage: Notify::new(), scratch_shortage }
     }
@@ -154,7 +154,7 @@ impl OutputStore {
 
     /// Returns true if the log lacks its reserve. Outputs never take that space, so the log or another program has.
     pub fn is_short(&self) -> bool {
-        self.dirs.root().is_ok_and(|root| spare::Shortage::of(&root, 0).exists())
+        self.dirs.root().is_ok_and(|root| spare::DiskShortage::of(&root, 0).exists())
     }
 
     /// Returns true if the working directory of a command has recently had no room. It does not wait for the disk.

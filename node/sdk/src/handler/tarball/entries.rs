@@ -6,28 +6,28 @@ use std::path::{Path, PathBuf};
 
 use tar::{Archive, EntryType};
 
-use super::note::{self, Note};
+use super::note::{self, EntryNote};
 use super::{ENTRIES_MAX, MODE_BITS, about, inner_name};
 
 /// An entry of an archive. Its name is relative, and has no `..`.
-pub(super) enum Entry<'a> {
+pub(super) enum TarEntry<'a> {
     /// The archive replaces everything under this name.
     Replacement(PathBuf),
     Directory {
         name: PathBuf,
         mode: u32,
-        note: Option<Note>,
+        note: Option<EntryNote>,
     },
     File {
         name: PathBuf,
         mode: u32,
-        note: Option<Note>,
-        content: Content<'a>,
+        note: Option<EntryNote>,
+        content: EntryContent<'a>,
     },
 }
 
 /// The content of a file in an archive.
-pub(super) struct Content<'a> {
+pub(super) struct EntryContent<'a> {
     reader: &'a mut dyn Read,
     bytes: u64,
 }
@@ -35,10 +35,11 @@ pub(super) struct Content<'a> {
 /// Passes each entry to `visit`, and adds the name of the entry to any error. Returns the unread rest.
 pub(super) fn for_each<R: Read>(
     archive: R,
-    mut visit: impl FnMut(Entry<'_>) -> io::Result<()>,
+    mut visit: impl FnMut(TarEntry<'_>) -> io::Result<()>,
 ) -> io::Result<BufReader<R>> {
     let (allowance, mut count) = (Cell::new(HEADERS_MAX), 0);
-    let mut archive = Archive::new(Metered { inner: BufReader::with_capacity(READ_BYTES, archive), left: &allowance });
+    let mut archive =
+        Archive::new(LimitedReader { inner: BufReader::with_capacity(READ_BYTES, archive), left: &allowance });
     for (number, entry) in archive.entries()?.enumerate() {
         let mut entry = entry?;
         let (path, kind, bytes) = (entry.path()?.into_owned(), entry.header().entry_type(), entry.size());
@@ -47,18 +48,19 @@ pub(super) fn for_each<R: Read>(
             entry.read_to_end(&mut content)?;
             // Other global headers, such as the commit that `git archive` notes, mean nothing here.
             if let Some(replaced) = note::replaced_name(&content) {
-                visit(Entry::Replacement(checked(&replaced)?)).map_err(about(&replaced))?;
+                visit(TarEntry::Replacement(checked(&replaced)?)).map_err(about(&replaced))?;
             }
         } else {
-            let (name, mode, note) = (checked(&path)?, entry.header().mode()? & MODE_BITS, Note::of(entry.header()));
+            let (name, mode, note) =
+                (checked(&path)?, entry.header().mode()? & MODE_BITS, EntryNote::of(entry.header()));
             allowance.set(bytes.saturating_add(HEADERS_MAX));
             count += 1;
             let visited = match kind {
                 _ if count > ENTRIES_MAX => Err(invalid("the archive has too many files")),
-                EntryType::Directory => visit(Entry::Directory { name, mode, note }),
+                EntryType::Directory => visit(TarEntry::Directory { name, mode, note }),
                 EntryType::Regular if name.as_os_str().is_empty() => Err(invalid("a file needs a name")),
                 EntryType::Regular => {
-                    visit(Entry::File { name, mode, note, content: Content { reader: &mut entry, bytes } })
+                    visit(TarEntry::File { name, mode, note, content: EntryContent { reader: &mut entry, bytes } })
                 }
                 EntryType::Link => Err(invalid("it is a hard link; pack the files with `tar --hard-dereference`")),
                 _ => Err(invalid("it is neither a file nor a directory")),
@@ -70,7 +72,7 @@ pub(super) fn for_each<R: Read>(
     Ok(archive.into_inner().inner)
 }
 
-impl Content<'_> {
+impl EntryContent<'_> {
     /// Writes the whole content, and returns its length.
     pub(super) fn copy_to(self, out: &mut dyn io::Write) -> io::Result<u64> {
         if io::copy(self.reader, out)? == self.bytes {
@@ -94,12 +96,12 @@ fn invalid(why: &str) -> io::Error {
 }
 
 /// A reader that fails beyond an allowance. The crate `tar` reads a name of any length into memory.
-struct Metered<'a, R> {
+struct LimitedReader<'a, R> {
     inner: R,
     left: &'a Cell<u64>,
 }
 
-impl<R: Read> Read for Metered<'_, R> {
+impl<R: Read> Read for LimitedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.inner.read(buffer)?;
         let left = self.left.get().checked_sub(length as u64);

@@ -1,6 +1,6 @@
 //! The tar archives in which files travel to a command and back.
 //!
-//! A [`Listing`] packs an archive. A node unpacks the sent archives into a private directory (`unpack`), and a client
+//! A [`PackList`] packs an archive. A node unpacks the sent archives into a private directory (`unpack`), and a client
 //! moves the returned files into the user's directory through a [`Staging`] directory.
 //!
 //! # Invariants
@@ -29,7 +29,7 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
 pub use self::hashing::{HashingWriter, sha256_of, short_hash};
-pub use self::pack::Listing;
+pub use self::pack::PackList;
 pub use self::sent_tree::SentTree;
 pub use self::staging::{StagedFile, Staging};
 pub(crate) use self::unpack::{Label, Unpacked, Unpacker};

@@ -15,7 +15,7 @@ use tar::Header;
 
 /// The note of a file or a directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Note {
+pub(super) struct EntryNote {
     /// The modification time, in nanoseconds since 1970.
     pub(super) modified_ns: u64,
     /// True if the time comes from the node's clock, because a command has written the file.
@@ -28,7 +28,7 @@ pub(super) struct Note {
     pub(super) link_group: Option<u64>,
 }
 
-impl Note {
+impl EntryNote {
     pub(super) fn of(header: &Header) -> Option<Self> {
         let text = header.link_name_bytes()?;
         let mut words = str::from_utf8(&text).ok()?.strip_prefix(MODIFIED)?.split(' ');

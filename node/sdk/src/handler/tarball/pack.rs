@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 
 use tar::{Builder, EntryType, Header};
 
-use super::note::{self, Note};
+use super::note::{self, EntryNote};
 use super::{
     BACKUPS, BLOCK, ENTRIES_MAX, MODE_BITS, STAGING_PREFIX, Unpacked, about, is_restricted, modified_ns, nanoseconds,
     sent_tree, short_hash,
@@ -20,26 +20,26 @@ use super::{
 
 /// The files and directories of an archive, in their order.
 #[derive(Debug)]
-pub struct Listing {
-    entries: Vec<Entry>,
+pub struct PackList {
+    entries: Vec<PackEntry>,
     /// The total length of the files.
     bytes: u64,
     bytes_max: u64,
-    notes: Notes,
+    notes: EntryNotes,
     /// The name whose earlier version is removed before the archive is unpacked.
     replaced: Option<PathBuf>,
 }
 
 /// The notes that the files of an archive get.
 #[derive(Debug)]
-enum Notes {
+enum EntryNotes {
     None,
     Sent,
     Returned(Arc<Unpacked>),
 }
 
 #[derive(Debug, Hash)]
-struct Entry {
+struct PackEntry {
     source: PathBuf,
     name: PathBuf,
     /// The device and the inode.
@@ -56,19 +56,19 @@ struct Entry {
 struct Both<'a>(&'a mut dyn Write, &'a mut dyn Write);
 
 /// A test of a file or a directory, given its name in the archive.
-type Filter<'a> = &'a dyn Fn(&Path, &fs::Metadata) -> bool;
+type PathFilter<'a> = &'a dyn Fn(&Path, &fs::Metadata) -> bool;
 
-impl Listing {
+impl PackList {
     /// Returns an empty listing whose files may have so many bytes in total.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
-        Self { entries: Vec::new(), bytes: 0, bytes_max, notes: Notes::None, replaced: None }
+        Self { entries: Vec::new(), bytes: 0, bytes_max, notes: EntryNotes::None, replaced: None }
     }
 
     /// Lets the archive keep the modification times of its files and directories.
     #[must_use]
     pub fn with_times(self) -> Self {
-        Self { notes: Notes::Sent, ..self }
+        Self { notes: EntryNotes::Sent, ..self }
     }
 
     /// Lets the archive replace the earlier version of a name as a whole. Needs cluster version 11.
@@ -79,7 +79,7 @@ impl Listing {
 
     /// Lets the archive tell a client what was sent to this directory, which files are new, and which are private.
     pub(crate) fn returned_from(self, directory: Arc<Unpacked>) -> Self {
-        Self { notes: Notes::Returned(directory), ..self }
+        Self { notes: EntryNotes::Returned(directory), ..self }
     }
 
     /// Adds a file or a whole directory under a name. A directory may have an empty name, which stands for the top.
@@ -105,7 +105,7 @@ impl Listing {
     #[must_use]
     pub fn time_of_sole_file(&self) -> Option<u64> {
         match &self.entries[..] {
-            [Entry { bytes: Some(_), modified_ns, .. }] => Some(*modified_ns),
+            [PackEntry { bytes: Some(_), modified_ns, .. }] => Some(*modified_ns),
             _ => None,
         }
     }
@@ -120,8 +120,8 @@ impl Listing {
         self.entries.iter().all(|entry| Duration::from_nanos(entry.changed_ns) < settled).then(|| hasher.finish())
     }
 
-    /// Does the same as [`Listing::add`], but leaves out some files and directories.
-    pub(crate) fn add_except(&mut self, source: &Path, name: &Path, is_left_out: Filter<'_>) -> io::Result<()> {
+    /// Does the same as [`PackList::add`], but leaves out some files and directories.
+    pub(crate) fn add_except(&mut self, source: &Path, name: &Path, is_left_out: PathFilter<'_>) -> io::Result<()> {
         let found = fs::metadata(source).map_err(about(name_or(source, name)))?;
         if !found.is_file() && !found.is_dir() {
             return Err(about(name_or(source, name))(io::Error::other("it is neither a file nor a directory")));
@@ -142,7 +142,7 @@ impl Listing {
     ///
     /// # Errors
     ///
-    /// See [`Listing::write`].
+    /// See [`PackList::write`].
     pub fn write_both(&self, out: &mut dyn Write, plain: &mut dyn Write) -> io::Result<()> {
         if let Some(name) = &self.replaced {
             let record = note::replacement(name);
@@ -157,7 +157,7 @@ impl Listing {
             entry.write_content(&mut Both(out, plain))?;
         }
         Both(out, plain).write_all(&[0; 2 * BLOCK])?;
-        if let Notes::Returned(directory) = &self.notes {
+        if let EntryNotes::Returned(directory) = &self.notes {
             out.write_all(&sent_tree::trailer(&directory.trees)?)?;
         }
         Both(out, plain).flush()
@@ -179,7 +179,7 @@ impl Listing {
         source: &Path,
         name: &Path,
         found: &fs::Metadata,
-        is_left_out: Filter<'_>,
+        is_left_out: PathFilter<'_>,
         ancestors: &mut Vec<(u64, u64)>,
     ) -> io::Result<()> {
         let identity = (found.dev(), found.ino());
@@ -190,7 +190,7 @@ impl Listing {
             return Ok(());
         }
         if !name.as_os_str().is_empty() {
-            self.push(Entry::new(source, name, found))?;
+            self.push(PackEntry::new(source, name, found))?;
         }
         if found.is_file() {
             return Ok(());
@@ -211,7 +211,7 @@ impl Listing {
         Ok(())
     }
 
-    fn push(&mut self, entry: Entry) -> io::Result<()> {
+    fn push(&mut self, entry: PackEntry) -> io::Result<()> {
         self.bytes = self.bytes.saturating_add(entry.bytes.unwrap_or_default());
         self.entries.push(entry);
         let excess = if self.bytes > self.bytes_max {
@@ -225,7 +225,7 @@ impl Listing {
     }
 }
 
-impl Entry {
+impl PackEntry {
     fn new(source: &Path, name: &Path, found: &fs::Metadata) -> Self {
         Self {
             source: source.to_owned(),
@@ -238,12 +238,12 @@ impl Entry {
         }
     }
 
-    fn note(&self, notes: &Notes, link_group: Option<u64>) -> Option<Note> {
-        let note = Note { modified_ns: self.modified_ns, ..Note::default() };
+    fn note(&self, notes: &EntryNotes, link_group: Option<u64>) -> Option<EntryNote> {
+        let note = EntryNote { modified_ns: self.modified_ns, ..EntryNote::default() };
         match notes {
-            Notes::None => None,
-            Notes::Sent => Some(Note { link_group, ..note }),
-            Notes::Returned(directory) => Some(Note {
+            EntryNotes::None => None,
+            EntryNotes::Sent => Some(EntryNote { link_group, ..note }),
+            EntryNotes::Returned(directory) => Some(EntryNote {
                 is_new: self.modified_ns >= directory.created_ns,
                 is_private: is_restricted(self.mode, directory.allowed),
                 sent: directory.files.get(&self.name).and_then(|file| file.sha256).map(short_hash),
@@ -253,7 +253,7 @@ impl Entry {
     }
 
     /// Returns the blocks before the content.
-    fn headers(&self, note: Option<Note>) -> io::Result<Vec<u8>> {
+    fn headers(&self, note: Option<EntryNote>) -> io::Result<Vec<u8>> {
         let kind = if self.bytes.is_some() { EntryType::Regular } else { EntryType::Directory };
         let mut header = new_header(kind, self.bytes.unwrap_or_default(), self.mode);
         note.map_or(Ok(()), |note| note.add_to(&mut header))?;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::{BLOCK, Listing};
+use super::{BLOCK, PackList};
 use crate::handler::word::Word;
 
 /// A file or a directory that was sent.
@@ -32,7 +32,7 @@ impl SentTree {
     /// the client's directory. A tree that cannot be listed counts as changed right after it was sent.
     #[must_use]
     pub fn changed_files(&self, root: &Path) -> Vec<(u64, PathBuf)> {
-        let mut listing = Listing::new(u64::MAX);
+        let mut listing = PackList::new(u64::MAX);
         match listing.add(&root.join(self.path()), self.path()) {
             Ok(()) => {}
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}

@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use super::entries::{self, Content, Entry, outside};
+use super::entries::{self, EntryContent, TarEntry, outside};
 use super::hashing::{HashingWriter, sha256_of};
-use super::note::Note;
+use super::note::EntryNote;
 use super::sent_tree::{self, SentTree};
 use super::{
     BACKUPS, EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, about, is_restricted, modified_ns, resolution_ns,
@@ -53,7 +53,7 @@ pub struct StagedFile {
     draft: PathBuf,
     /// The permissions that it would have without a umask.
     mode: u32,
-    note: Option<Note>,
+    note: Option<EntryNote>,
 }
 
 /// A directory of an archive.
@@ -61,7 +61,7 @@ pub struct StagedFile {
 struct StagedDirectory {
     /// The permissions that it would have without a umask.
     mode: u32,
-    note: Option<Note>,
+    note: Option<EntryNote>,
 }
 
 /// The local time for each time at which the command has written something, in nanoseconds since 1970.
@@ -84,11 +84,11 @@ impl Staging {
         let mut staging = Self { root, directories, files, trees: Vec::new(), arrival_ns: 0, _lock: lock, directory };
         let rest = entries::for_each(archive, |entry| {
             match entry {
-                Entry::Replacement(_) => {}
-                Entry::Directory { name, mode, note } => {
+                TarEntry::Replacement(_) => {}
+                TarEntry::Directory { name, mode, note } => {
                     staging.directories.insert(name, StagedDirectory { mode: mode_limit(mode, note), note });
                 }
-                Entry::File { name, mode, note, content } => staging.write(name, mode, note, content)?,
+                TarEntry::File { name, mode, note, content } => staging.write(name, mode, note, content)?,
             }
             Ok(())
         })?;
@@ -210,7 +210,13 @@ impl Staging {
         }
     }
 
-    fn write(&mut self, name: PathBuf, mode: u32, note: Option<Note>, content: Content<'_>) -> io::Result<()> {
+    fn write(
+        &mut self,
+        name: PathBuf,
+        mode: u32,
+        note: Option<EntryNote>,
+        content: EntryContent<'_>,
+    ) -> io::Result<()> {
         let (draft, mode) = (self.directory.path().join(self.files.len().to_string()), wanted_mode(mode, note));
         let file = File::options().write(true).create_new(true).mode(mode).open(&draft)?;
         let mut out = HashingWriter::new(&file);
@@ -245,7 +251,7 @@ impl Staging {
 
 impl NewTimes {
     /// Returns the local time of a file or a directory, if the command has written it and not dated it back.
-    fn of(&self, note: Note) -> Option<u64> {
+    fn of(&self, note: EntryNote) -> Option<u64> {
         self.0.get(&note.modified_ns).copied().filter(|_| note.is_new)
     }
 }
@@ -297,14 +303,14 @@ impl StagedFile {
 }
 
 /// Returns the permissions of a returned file without the node's umask. It may be executable, read-only or private.
-fn wanted_mode(mode: u32, note: Option<Note>) -> u32 {
+fn wanted_mode(mode: u32, note: Option<EntryNote>) -> u32 {
     let execute = if mode & EXECUTE_BITS == 0 { 0 } else { EXECUTE_BITS };
     let write = if mode & OWNER_WRITE == 0 { 0 } else { WRITE_BITS };
     (READ_BITS | write | execute) & mode_limit(mode, note)
 }
 
 /// Returns the most permissions that a returned file or directory may get.
-fn mode_limit(mode: u32, note: Option<Note>) -> u32 {
+fn mode_limit(mode: u32, note: Option<EntryNote>) -> u32 {
     // Without a note, the umask of the node is unknown, so a closed file may be meant to stay closed.
     let is_private = note.map_or(is_restricted(mode, COMMONLY_ALLOWED), |note| note.is_private);
     if is_private { mode | OWNER_BITS } else { MODE_BITS }

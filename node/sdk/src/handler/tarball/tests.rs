@@ -12,7 +12,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use tar::{EntryType, Header};
 use tempfile::tempdir;
 
-use super::{Label, Listing, Staging, Unpacked, Unpacker, modified_ns, set_modified};
+use super::{Label, PackList, Staging, Unpacked, Unpacker, modified_ns, set_modified};
 
 fn write(root: &Path, name: &str, content: &str, mode: u32) {
     let path = root.join(name);
@@ -22,10 +22,10 @@ fn write(root: &Path, name: &str, content: &str, mode: u32) {
 }
 
 fn pack(directory: &Path) -> Vec<u8> {
-    pack_as(Listing::new(1 << 20), directory, "")
+    pack_as(PackList::new(1 << 20), directory, "")
 }
 
-fn pack_as(mut listing: Listing, root: &Path, name: &str) -> Vec<u8> {
+fn pack_as(mut listing: PackList, root: &Path, name: &str) -> Vec<u8> {
     let mut archive = Vec::new();
     listing.add(&root.join(name), Path::new(name)).unwrap();
     listing.write(&mut archive).unwrap();
@@ -93,17 +93,17 @@ fn files_arrive_with_their_modes_and_links_as_their_targets() {
 fn a_listing_refuses_a_loop_and_a_file_beyond_its_limit_without_reading_it() {
     let from = tempdir().unwrap();
     fs::File::create(from.path().join("huge")).unwrap().set_len(1 << 36).unwrap();
-    let error = Listing::new(1 << 30).add(from.path(), Path::new("data")).unwrap_err();
+    let error = PackList::new(1 << 30).add(from.path(), Path::new("data")).unwrap_err();
     assert_eq!((error.kind(), &*error.to_string()), (ErrorKind::FileTooLarge, "the size exceeds the limit of 1GiB"));
     symlink(".", from.path().join("again")).unwrap();
-    let error = Listing::new(u64::MAX).add(from.path(), Path::new("data")).unwrap_err();
+    let error = PackList::new(u64::MAX).add(from.path(), Path::new("data")).unwrap_err();
     assert_eq!(error.to_string(), "`data/again`: it is a link to a directory that contains it");
 }
 
 #[test]
 fn a_file_that_changes_its_length_is_not_packed_in_part() {
     for content in ["", "longer"] {
-        let (from, mut listing) = (tempdir().unwrap(), Listing::new(100));
+        let (from, mut listing) = (tempdir().unwrap(), PackList::new(100));
         write(from.path(), "a", "old", 0o644);
         listing.add(from.path(), Path::new("")).unwrap();
         write(from.path(), "a", content, 0o644);
@@ -192,7 +192,7 @@ fn the_plain_archive_has_the_bytes_by_which_stored_jobs_know_their_files() {
         header.set_mtime(946_684_800);
         released.append_data(&mut header, name, content.as_bytes()).unwrap();
     }
-    let (mut listing, mut timed, mut plain) = (Listing::new(1 << 20).with_times(), Vec::new(), Vec::new());
+    let (mut listing, mut timed, mut plain) = (PackList::new(1 << 20).with_times(), Vec::new(), Vec::new());
     listing.add(from.path(), Path::new("")).unwrap();
     listing.write_both(&mut timed, &mut plain).unwrap();
     assert!(plain == released.into_inner().unwrap() && timed != plain && timed.len() == plain.len());
@@ -206,7 +206,7 @@ fn sent_times_are_kept_and_those_of_a_fast_clock_keep_their_order() {
         write(from.path(), name, "", 0o644);
         set_modified(&from.path().join(name), time).unwrap();
     }
-    unpack(&[&pack_as(Listing::new(100).with_times(), from.path(), "")], to.path()).unwrap();
+    unpack(&[&pack_as(PackList::new(100).with_times(), from.path(), "")], to.path()).unwrap();
     write(to.path(), "written", "", 0o644);
     let times = ["c", "b", "a", "written"].map(|name| time_of(to.path(), name));
     assert!(times[0] == past && times.is_sorted_by(|a, b| a < b), "{times:?}");
@@ -217,13 +217,13 @@ fn a_replacement_leaves_nothing_of_its_name_and_spares_other_names() {
     let [old, new] = [(); 2].map(|()| tempdir().unwrap());
     ["src/gone", "src/kept", "src2", "tool"].iter().for_each(|name| write(old.path(), name, "old", 0o444));
     ["src/kept", "extra"].iter().for_each(|name| write(new.path(), name, "new", 0o644));
-    let (all, tool) = (pack(old.path()), pack_as(Listing::new(100), old.path(), "tool"));
+    let (all, tool) = (pack(old.path()), pack_as(PackList::new(100), old.path(), "tool"));
     for (name, top, below, additions) in [
         ("src", &["src", "src2", "tool"][..], &["kept"][..], 0),
         ("", &["extra", "src", "tool"], &["kept"], 0),
         ("extra", &["extra", "src", "src2", "tool"], &["gone", "kept"], 1),
     ] {
-        let (to, next) = (tempdir().unwrap(), pack_as(Listing::new(100).replacing(Path::new(name)), new.path(), name));
+        let (to, next) = (tempdir().unwrap(), pack_as(PackList::new(100).replacing(Path::new(name)), new.path(), name));
         assert_eq!(unpack(&[&all, &tool, &next], to.path()).unwrap().additions.len(), additions);
         assert_eq!(names_in(to.path()), top);
         assert_eq!(names_in(&to.path().join("src")), below);
@@ -245,7 +245,7 @@ fn a_returned_file_has_the_local_mode_unless_the_command_has_closed_it() {
     for (umask, kept_private) in [(0o022, true), (0o077, false)] {
         let [from, to] = [(); 2].map(|()| tempdir().unwrap());
         fs::set_permissions(from.path(), Permissions::from_mode(0o777 & !umask)).unwrap();
-        let listing = Listing::new(100).returned_from(unpack(&[], from.path()).unwrap());
+        let listing = PackList::new(100).returned_from(unpack(&[], from.path()).unwrap());
         for (name, mode) in [("new", 0o666), ("replaced", 0o666), ("script", 0o777), ("key", 0o600)] {
             write(from.path(), name, "", mode & !umask);
         }
@@ -273,7 +273,7 @@ fn a_staging_directory_is_never_sent_and_is_removed_only_when_it_is_abandoned() 
 fn a_fingerprint_shows_a_change_and_trusts_no_recent_time() {
     let (from, before) = (tempdir().unwrap(), SystemTime::now());
     let fingerprint = |now: SystemTime| {
-        let mut listing = Listing::new(100);
+        let mut listing = PackList::new(100);
         listing.add(from.path(), Path::new("")).unwrap();
         listing.fingerprint(now)
     };
@@ -290,7 +290,7 @@ fn no_returned_file_or_directory_is_more_open_than_the_command_has_made_it() {
         let [from, to] = [(); 2].map(|()| tempdir().unwrap());
         fs::set_permissions(from.path(), Permissions::from_mode(0o755)).unwrap();
         let unpacked = unpack(&[], from.path()).unwrap();
-        let listing = if has_notes { Listing::new(100).returned_from(unpacked) } else { Listing::new(100) };
+        let listing = if has_notes { PackList::new(100).returned_from(unpacked) } else { PackList::new(100) };
         for name in ["closed/key", "team/key", "file", "script"] {
             write(from.path(), name, "", 0o644);
         }
@@ -326,13 +326,13 @@ fn a_directory_keeps_its_time_in_both_directions() {
         write(client.path(), &format!("{name}/f"), "", 0o644);
         set_modified(&client.path().join(name), past).unwrap();
     }
-    let unpacked = unpack(&[&pack_as(Listing::new(100).with_times(), client.path(), "")], node.path()).unwrap();
+    let unpacked = unpack(&[&pack_as(PackList::new(100).with_times(), client.path(), "")], node.path()).unwrap();
     assert_eq!(["built", "kept"].map(|name| time_of(node.path(), name)), [past; 2]);
 
     write(node.path(), "report", "", 0o644);
     set_modified(&node.path().join("built"), unpacked.created_ns).unwrap();
     set_modified(&node.path().join("report"), unpacked.created_ns + 4_000_000_000).unwrap();
-    deliver(&pack_as(Listing::new(100).returned_from(unpacked), node.path(), "")[..], client.path()).unwrap();
+    deliver(&pack_as(PackList::new(100).returned_from(unpacked), node.path(), "")[..], client.path()).unwrap();
     let times = ["kept", "built", "report"].map(|name| time_of(client.path(), name));
     assert!(times[0] == past && times.is_sorted_by(|a, b| a < b), "{times:?}");
 }
@@ -350,8 +350,8 @@ fn a_returned_archive_tells_which_files_have_changed_since_they_were_sent() {
     date("ahead", far_ahead);
     let mut unpacker = Unpacker::new(node.path(), &[]).unwrap();
     let label = Label { name: Some(Path::new(".")), ..Label::default() };
-    unpacker.add(&pack_as(Listing::new(100).with_times(), client.path(), "")[..], label).unwrap();
-    let archive = pack_as(Listing::new(100).returned_from(Arc::new(unpacker.finish().unwrap())), node.path(), "kept");
+    unpacker.add(&pack_as(PackList::new(100).with_times(), client.path(), "")[..], label).unwrap();
+    let archive = pack_as(PackList::new(100).returned_from(Arc::new(unpacker.finish().unwrap())), node.path(), "kept");
     assert_eq!(tar::Archive::new(&archive[..]).entries().unwrap().map(Result::unwrap).count(), 1);
 
     date("edited", sent + 4_000_000_000);

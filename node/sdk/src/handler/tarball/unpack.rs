@@ -13,9 +13,9 @@ use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
-use super::entries::{self, Content, Entry};
+use super::entries::{self, EntryContent, TarEntry};
 use super::hashing::HashingWriter;
-use super::note::Note;
+use super::note::EntryNote;
 use super::{
     EXECUTE_BITS, MODE_BITS, OWNER_BITS, SECOND_NS, SentTree, about, close_everywhere, inner_name, modified_ns,
     resolution_ns, set_modified,
@@ -92,11 +92,11 @@ impl<'a> Unpacker<'a> {
         let (mut replaced, mut tops) = (None::<PathBuf>, BTreeSet::new());
         let (mut newest_ns, mut link_groups) = (None, BTreeMap::<u64, Vec<PathBuf>>::new());
         let (time_of, future_ns) = (
-            |note: Option<Note>| note.map(|note| note.modified_ns).or(label.modified_ns),
+            |note: Option<EntryNote>| note.map(|note| note.modified_ns).or(label.modified_ns),
             self.unpacked.created_ns.saturating_add(SKEW_MAX_NS),
         );
         entries::for_each(archive, |entry| {
-            if let Entry::Directory { name, note, .. } | Entry::File { name, note, .. } = &entry {
+            if let TarEntry::Directory { name, note, .. } | TarEntry::File { name, note, .. } = &entry {
                 newest_ns = newest_ns.max(time_of(*note).filter(|time| *time < future_ns));
                 if let Some(group) = note.and_then(|note| note.link_group) {
                     link_groups.entry(group).or_default().push(name.clone());
@@ -109,13 +109,13 @@ impl<'a> Unpacker<'a> {
                 }
             }
             match entry {
-                Entry::Replacement(name) => self.make_way(replaced.insert(name)),
-                Entry::Directory { name, mode, note } => {
+                TarEntry::Replacement(name) => self.make_way(replaced.insert(name)),
+                TarEntry::Directory { name, mode, note } => {
                     self.create_directory(&name, mode)?;
                     self.directories.extend(note.map(|note| (name, note.modified_ns)));
                     Ok(())
                 }
-                Entry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
+                TarEntry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
             }
         })?;
         if replaced.is_none() && label.name.map_or(tops.len() == 1, |name| name != Path::new(".")) {
@@ -191,7 +191,7 @@ impl<'a> Unpacker<'a> {
         DirBuilder::new().recursive(true).mode(mode | OWNER_BITS).create(self.root.join(name))
     }
 
-    fn write(&mut self, name: PathBuf, mode: u32, time_ns: Option<u64>, content: Content<'_>) -> io::Result<()> {
+    fn write(&mut self, name: PathBuf, mode: u32, time_ns: Option<u64>, content: EntryContent<'_>) -> io::Result<()> {
         let path = self.root.join(&name);
         let mut file = File::create_new(&path).or_else(|error| {
             match (error.kind(), name.parent()) {

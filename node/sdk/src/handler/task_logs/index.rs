@@ -16,7 +16,7 @@ use protocol::Attempt;
 use super::shares::{LEVELS, LogOwner};
 
 /// The entries of a node.
-pub(super) enum Index {
+pub(super) enum LogIndex {
     File(PathBuf),
     /// The used slots of a node that keeps no data.
     Memory(BTreeMap<u64, [u8; SLOT]>),
@@ -24,19 +24,19 @@ pub(super) enum Index {
 
 /// The facts about the log of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct LogIndexEntry {
     /// The position after the last byte when the entry was written.
     pub(super) end: u64,
     pub(super) owner: LogOwner,
 }
 
-impl Index {
+impl LogIndex {
     pub(super) fn new(folder: Option<&Path>) -> Self {
         folder.map_or(Self::Memory(BTreeMap::new()), |folder| Self::File(folder.join(FILE)))
     }
 
     /// Writes an entry, unless the disk refuses it.
-    pub(super) fn set(&mut self, attempt: Attempt, Entry { end, owner }: Entry) {
+    pub(super) fn set(&mut self, attempt: Attempt, LogIndexEntry { end, owner }: LogIndexEntry) {
         let (slot, mut bytes) = (self.slot(attempt), [0; SLOT]);
         let mut rest = &mut bytes[..];
         rest.put_u64_le(attempt.task.0);
@@ -52,7 +52,7 @@ impl Index {
         }
     }
 
-    pub(super) fn get(&self, attempt: Attempt) -> Option<Entry> {
+    pub(super) fn get(&self, attempt: Attempt) -> Option<LogIndexEntry> {
         let (slot, mut bytes) = (self.slot(attempt), [0; SLOT]);
         match self {
             Self::File(path) => File::open(path).ok()?.read_exact_at(&mut bytes, slot * SLOT as u64).ok()?,
@@ -60,7 +60,10 @@ impl Index {
         }
         let mut rest = &bytes[..];
         let is_meant = (rest.get_u64_le(), rest.get_u32_le()) == (attempt.task.0, attempt.number);
-        is_meant.then(|| Entry { end: rest.get_u64_le(), owner: LogOwner([(); LEVELS].map(|()| rest.get_u16_le())) })
+        is_meant.then(|| LogIndexEntry {
+            end: rest.get_u64_le(),
+            owner: LogOwner([(); LEVELS].map(|()| rest.get_u16_le())),
+        })
     }
 
     /// Returns the slot of an attempt. Each retry takes that of a much older task.
@@ -92,10 +95,10 @@ mod tests {
     #[test]
     fn an_entry_lasts_until_a_much_later_task_takes_its_slot() {
         let folder = tempfile::tempdir().unwrap();
-        for mut index in [Index::new(None), Index::new(Some(folder.path()))] {
+        for mut index in [LogIndex::new(None), LogIndex::new(Some(folder.path()))] {
             let [first, retry, later] =
                 [(7, 1), (7, 2), (7 + FILE_SLOTS, 1)].map(|(task, number)| Attempt { task: TaskId(task), number });
-            let entry = |end| Entry { end, owner: LogOwner::new("photos/resize", Some("ann")) };
+            let entry = |end| LogIndexEntry { end, owner: LogOwner::new("photos/resize", Some("ann")) };
             index.set(first, entry(1));
             index.set(retry, entry(2));
             assert_eq!([first, retry, later].map(|it| index.get(it)), [Some(entry(1)), Some(entry(2)), None]);

@@ -30,35 +30,35 @@ use std::time::{Duration, Instant};
 use actors::Fatal;
 pub use actors::links::cluster::OutputPart as Part;
 use actors::links::cluster::{LogView, Stream};
-use actors::store::spare::{self, Shortage, Worth};
+use actors::store::spare::{self, DiskShortage, Worth};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::{Attempt, TaskId};
 pub use shares::LogOwner;
 pub use table::Limits;
-use table::{Found, LogId, Table};
+use table::{LogExcerpt, LogTable, TaskLogId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
 /// The output of the attempts of a node. Cheap to clone.
 #[derive(Clone)]
 pub struct TaskLogs {
-    store: Arc<Store>,
-    orders: mpsc::Sender<Order>,
+    store: Arc<TaskLogStore>,
+    orders: mpsc::Sender<WriteRequest>,
 }
 
-struct Store {
+struct TaskLogStore {
     folder: Option<PathBuf>,
     limits: Limits,
     /// Opened when it is needed first.
-    table: OnceLock<Mutex<Table>>,
+    table: OnceLock<Mutex<LogTable>>,
     /// The attempts that run, or whose last output is not stored yet.
-    running: Arc<Mutex<HashMap<Attempt, Arc<Source>>>>,
+    running: Arc<Mutex<HashMap<Attempt, Arc<WritingAttempt>>>>,
     /// The bytes that may wait for the disk.
     room: Arc<Semaphore>,
 }
 
 /// An attempt that writes.
-struct Source {
+struct WritingAttempt {
     attempt: Attempt,
     owner: LogOwner,
     state: Mutex<State>,
@@ -83,8 +83,8 @@ struct State {
 }
 
 /// Output for the thread that writes.
-struct Order {
-    source: Arc<Source>,
+struct WriteRequest {
+    source: Arc<WritingAttempt>,
     bytes: Bytes,
     /// The stream that gets the bytes, too, and their position in it.
     copy: Option<(Stream, u64)>,
@@ -94,7 +94,7 @@ struct Order {
 /// The output of one running attempt. Without a node, as in tests, it is dropped. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct AttemptLog {
-    target: Option<(TaskLogs, Arc<Source>)>,
+    target: Option<(TaskLogs, Arc<WritingAttempt>)>,
     /// The stream that gets the output, too.
     stream: Option<Stream>,
 }
@@ -102,9 +102,10 @@ pub struct AttemptLog {
 impl TaskLogs {
     /// Starts the thread that writes. It ends with the last clone of this value, and raises `fatal` if it panics.
     pub fn start(folder: Option<PathBuf>, limits: Limits, fatal: Fatal) -> io::Result<Self> {
-        let (orders, received) = mpsc::channel::<Order>();
+        let (orders, received) = mpsc::channel::<WriteRequest>();
         let (table, running) = (OnceLock::new(), Arc::default());
-        let store = Arc::new(Store { folder, limits, table, running, room: Arc::new(Semaphore::new(WAITING_MAX)) });
+        let store =
+            Arc::new(TaskLogStore { folder, limits, table, running, room: Arc::new(Semaphore::new(WAITING_MAX)) });
         let writer = Arc::clone(&store);
         let serve = move || fatal.catch("the writer of the output of tasks", || writer.serve(&received));
         std::thread::Builder::new().name("tenure-logs".into()).spawn(serve)?;
@@ -122,7 +123,7 @@ impl TaskLogs {
             return AttemptLog::default();
         }
         let (state, changed, position, streams, lost, is_slow) = Default::default();
-        let source = Arc::new(Source { attempt, owner, state, changed, position, streams, lost, is_slow });
+        let source = Arc::new(WritingAttempt { attempt, owner, state, changed, position, streams, lost, is_slow });
         self.store.running.lock().insert(attempt, Arc::clone(&source));
         AttemptLog { target: Some((self.clone(), source)), stream: None }
     }
@@ -145,8 +146,8 @@ impl TaskLogs {
             let store = Arc::clone(&self.store);
             let found = tokio::task::spawn_blocking(move || store.read(attempt, view, from)).await;
             // This fails only if the process is ending.
-            let Found { offset, bytes, is_end } =
-                found.unwrap_or(Found { offset: from, bytes: Bytes::new(), is_end: false });
+            let LogExcerpt { offset, bytes, is_end } =
+                found.unwrap_or(LogExcerpt { offset: from, bytes: Bytes::new(), is_end: false });
             if !bytes.is_empty() || has_ended || is_expired {
                 return Part { offset, bytes, is_last: has_ended && is_end };
             }
@@ -166,8 +167,9 @@ impl TaskLogs {
             let _ = tokio::time::timeout(TAIL_TIMEOUT, source.stored()).await;
         }
         let store = Arc::clone(&self.store);
-        let found =
-            tokio::task::spawn_blocking(move || store.table().tail(LogId::whole(attempt), PART_MAX)).await.ok()??;
+        let found = tokio::task::spawn_blocking(move || store.table().tail(TaskLogId::whole(attempt), PART_MAX))
+            .await
+            .ok()??;
         Some(Part { offset: found.offset, bytes: found.bytes, is_last: true })
     }
 
@@ -186,9 +188,9 @@ impl TaskLogs {
     }
 }
 
-impl Store {
+impl TaskLogStore {
     /// Stores output and watches the disk, until the last sender has ended.
-    fn serve(&self, orders: &mpsc::Receiver<Order>) {
+    fn serve(&self, orders: &mpsc::Receiver<WriteRequest>) {
         let Some(data) = self.folder.as_deref().and_then(Path::parent) else {
             return orders.iter().for_each(|order| self.write(order));
         };
@@ -210,7 +212,7 @@ impl Store {
 
     /// Frees space if the log or another program has taken so much that the disk is short. Returns true if it has room.
     fn give_way(&self, data: &Path, up_to: Worth) -> bool {
-        if Shortage::of(data, 0).exists() {
+        if DiskShortage::of(data, 0).exists() {
             spare::trim_reports(data);
             if self.table.get().is_some() {
                 self.table().give_way(data, 0);
@@ -219,13 +221,13 @@ impl Store {
         spare::make_room(data, 0, up_to)
     }
 
-    fn read(&self, attempt: Attempt, view: LogView, offset: u64) -> Found {
-        let (table, log) = (self.table(), LogId { attempt, stream: view.stream });
+    fn read(&self, attempt: Attempt, view: LogView, offset: u64) -> LogExcerpt {
+        let (table, log) = (self.table(), TaskLogId { attempt, stream: view.stream });
         table.read(log, offset.max(view.start(table.end(log))), PART_MAX)
     }
 
     /// Stores output. Called on the thread that writes.
-    fn write(&self, Order { source, bytes, copy, _room }: Order) {
+    fn write(&self, WriteRequest { source, bytes, copy, _room }: WriteRequest) {
         let lost = source.lost.swap(0, Ordering::Relaxed);
         let why = "the disk or the connection was too slow, or the disk is full";
         let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
@@ -237,17 +239,21 @@ impl Store {
         }
         if let Some((stream, at)) = copy {
             // A reader notices the gap.
-            let _ =
-                self.table().append(LogId { attempt: source.attempt, stream: Some(stream) }, source.owner, at, &bytes);
+            let _ = self.table().append(
+                TaskLogId { attempt: source.attempt, stream: Some(stream) },
+                source.owner,
+                at,
+                &bytes,
+            );
         }
         source.change(|state| state.waiting -= 1);
         self.forget(&source);
     }
 
     /// Stores bytes after a gap of this length. Returns true if that has succeeded.
-    fn append(&self, source: &Source, gap: u64, bytes: &[u8]) -> bool {
+    fn append(&self, source: &WritingAttempt, gap: u64, bytes: &[u8]) -> bool {
         let at = source.position.load(Ordering::Relaxed) + gap;
-        let stored = self.table().append(LogId::whole(source.attempt), source.owner, at, bytes);
+        let stored = self.table().append(TaskLogId::whole(source.attempt), source.owner, at, bytes);
         match &stored {
             Ok(()) => source.position.store(at + bytes.len() as u64, Ordering::Relaxed),
             Err(error) => {
@@ -258,7 +264,7 @@ impl Store {
     }
 
     /// Removes an attempt from the running ones if it has ended and all of its output is stored.
-    fn forget(&self, source: &Arc<Source>) {
+    fn forget(&self, source: &Arc<WritingAttempt>) {
         if source.state().has_ended()
             && let Entry::Occupied(known) = self.running.lock().entry(source.attempt)
             && Arc::ptr_eq(known.get(), source)
@@ -267,15 +273,15 @@ impl Store {
         }
     }
 
-    fn source(&self, attempt: Attempt) -> Option<Arc<Source>> {
+    fn source(&self, attempt: Attempt) -> Option<Arc<WritingAttempt>> {
         self.running.lock().get(&attempt).cloned()
     }
 
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, LogTable> {
         let table = self.table.get_or_init(|| {
             let running = Arc::clone(&self.running);
             let is_running = move |attempt: Attempt| running.lock().contains_key(&attempt);
-            Mutex::new(Table::open(self.folder.clone(), self.limits, is_running))
+            Mutex::new(LogTable::open(self.folder.clone(), self.limits, is_running))
         });
         // After a panic, the table may miss a piece, and is still consistent.
         table.lock()
@@ -361,7 +367,7 @@ impl TaskLogs {
     }
 }
 
-impl Source {
+impl WritingAttempt {
     fn state(&self) -> State {
         *self.state.lock()
     }
@@ -405,8 +411,12 @@ impl Source {
         });
         if is_open {
             // The thread ends only after the last sender.
-            let _ =
-                logs.orders.send(Order { source: Arc::clone(self), bytes: chunk.to_vec().into(), copy, _room: room });
+            let _ = logs.orders.send(WriteRequest {
+                source: Arc::clone(self),
+                bytes: chunk.to_vec().into(),
+                copy,
+                _room: room,
+            });
         }
     }
 }

@@ -25,7 +25,7 @@ impl LogOwner {
 }
 
 /// The pieces of all owners that begin alike. `T` names the log of a piece.
-pub(super) struct Share<T> {
+pub(super) struct LogShare<T> {
     pub(super) bytes: u64,
     /// The logs of the pieces, by the ages of the pieces, oldest first.
     pub(super) pieces: BTreeMap<u64, T>,
@@ -34,12 +34,12 @@ pub(super) struct Share<T> {
 
 /// The quantity that exceeds its limit.
 #[derive(Clone, Copy)]
-pub(super) enum Excess {
+pub(super) enum ExceededLimit {
     Bytes,
     Pieces,
 }
 
-impl<T: Copy> Share<T> {
+impl<T: Copy> LogShare<T> {
     pub(super) fn new() -> Self {
         Self { bytes: 0, pieces: BTreeMap::new(), parts: BTreeMap::new() }
     }
@@ -60,10 +60,10 @@ impl<T: Copy> Share<T> {
     }
 
     /// Returns the share that must give up a piece.
-    pub(super) fn debtor(&self, excess: Excess) -> &Self {
+    pub(super) fn debtor(&self, excess: ExceededLimit) -> &Self {
         let size = |share: &Self| match excess {
-            Excess::Bytes => share.bytes,
-            Excess::Pieces => share.pieces.len() as u64,
+            ExceededLimit::Bytes => share.bytes,
+            ExceededLimit::Pieces => share.pieces.len() as u64,
         };
         let (mut share, allowance) = (self, size(self) / FLOOD_SHARE);
         while let Some(largest) = share.parts.values().max_by_key(|part| size(part))
@@ -103,8 +103,8 @@ mod tests {
     use super::*;
 
     /// Adds pieces of these task types and lengths, the oldest first. Returns the type of the one that goes first.
-    fn first_to_go<'a>(pieces: &[(&'a str, u64)], excess: Excess) -> &'a str {
-        let mut all = Share::new();
+    fn first_to_go<'a>(pieces: &[(&'a str, u64)], excess: ExceededLimit) -> &'a str {
+        let mut all = LogShare::new();
         for (&(kind, bytes), age) in pieces.iter().zip(0..) {
             all.add(LogOwner::new(kind, None), age, kind, bytes);
         }
@@ -116,23 +116,24 @@ mod tests {
         let kinds = Vec::from_iter((0..100).map(|number| format!("org/team-a/kind{number}")));
         let mut pieces = vec![("org/team-b/close", 30)];
         pieces.extend(kinds.iter().map(|kind| (kind.as_str(), 1)));
-        assert_eq!(first_to_go(&pieces, Excess::Bytes), "org/team-a/kind0");
-        assert_eq!(first_to_go(&pieces, Excess::Pieces), "org/team-a/kind0");
+        assert_eq!(first_to_go(&pieces, ExceededLimit::Bytes), "org/team-a/kind0");
+        assert_eq!(first_to_go(&pieces, ExceededLimit::Pieces), "org/team-a/kind0");
     }
 
     #[test]
     fn without_a_flood_the_oldest_piece_goes() {
         let mut pieces = Vec::from_iter("a b c d e f g h i j".split(' ').map(|kind| (kind, 10)));
         pieces.push(("new", 12));
-        assert_eq!(first_to_go(&pieces, Excess::Bytes), "a");
+        assert_eq!(first_to_go(&pieces, ExceededLimit::Bytes), "a");
     }
 
     #[test]
     fn the_tenants_of_one_task_type_have_their_own_shares() {
-        let (mut all, [quiet, loud]) = (Share::new(), ["ann", "bob"].map(|tenant| LogOwner::new("exec", Some(tenant))));
+        let (mut all, [quiet, loud]) =
+            (LogShare::new(), ["ann", "bob"].map(|tenant| LogOwner::new("exec", Some(tenant))));
         all.add(quiet, 0, "quiet", 1);
         all.add(loud, 1, "loud", 99);
-        assert_eq!(all.debtor(Excess::Bytes).pieces, [(1, "loud")].into());
+        assert_eq!(all.debtor(ExceededLimit::Bytes).pieces, [(1, "loud")].into());
         all.remove(quiet, 0, 1);
         all.remove(loud, 1, 99);
         assert!(all.bytes == 0 && all.parts.is_empty());

@@ -21,14 +21,14 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use actors::links::cluster::Stream;
-use actors::store::spare::{self, Shortage, Worth};
+use actors::store::spare::{self, DiskShortage, Worth};
 use api::parse;
 use bytes::Bytes;
 use protocol::sorting::OrderBy as _;
 use protocol::{Attempt, TaskId};
 
-use super::index::{Entry, Index};
-use super::shares::{Excess, LogOwner, Share};
+use super::index::{LogIndex, LogIndexEntry};
+use super::shares::{ExceededLimit, LogOwner, LogShare};
 
 /// The limits for stored output, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,34 +64,34 @@ impl Limits {
 
 /// The name of a log: all output of an attempt, or one of its streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LogId {
+pub(super) struct TaskLogId {
     pub(super) attempt: Attempt,
     pub(super) stream: Option<Stream>,
 }
 
-impl LogId {
+impl TaskLogId {
     pub(super) fn whole(attempt: Attempt) -> Self {
         Self { attempt, stream: None }
     }
 }
 
 /// The output of all attempts.
-pub(super) struct Table {
+pub(super) struct LogTable {
     /// `None` if the output is kept in memory.
     folder: Option<PathBuf>,
     limits: Limits,
-    pieces: BTreeMap<LogId, VecDeque<Piece>>,
+    pieces: BTreeMap<TaskLogId, VecDeque<LogPiece>>,
     /// The share of all owners together.
-    all: Share<LogId>,
-    index: Index,
+    all: LogShare<TaskLogId>,
+    index: LogIndex,
     is_running: Box<dyn Fn(Attempt) -> bool + Send>,
     next_age: u64,
     /// The file that was written last.
-    open: Option<(LogId, File)>,
+    open: Option<(TaskLogId, File)>,
 }
 
 /// A part of a log.
-struct Piece {
+struct LogPiece {
     start: u64,
     len: u64,
     age: u64,
@@ -103,7 +103,7 @@ struct Piece {
 
 /// Output that was read.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct LogExcerpt {
     /// The position of the first byte.
     pub(super) offset: u64,
     pub(super) bytes: Bytes,
@@ -111,7 +111,7 @@ pub(super) struct Found {
     pub(super) is_end: bool,
 }
 
-impl Table {
+impl LogTable {
     /// Reads the list of the files that an earlier process of this node has left.
     pub(super) fn open(
         folder: Option<PathBuf>,
@@ -121,7 +121,7 @@ impl Table {
         let limits = if folder.is_some() { limits } else { limits.in_memory() };
         let mut found: Vec<_> = folder.as_deref().map(files).unwrap_or_default();
         found.sort();
-        let (pieces, all, index) = (BTreeMap::new(), Share::new(), Index::new(folder.as_deref()));
+        let (pieces, all, index) = (BTreeMap::new(), LogShare::new(), LogIndex::new(folder.as_deref()));
         let is_running = Box::new(is_running);
         let mut table = Self { folder, limits, pieces, all, index, is_running, next_age: 0, open: None };
         for (written, log, start, len) in found {
@@ -135,10 +135,10 @@ impl Table {
     }
 
     /// Stores output that begins at position `at`.
-    pub(super) fn append(&mut self, log: LogId, owner: LogOwner, at: u64, bytes: &[u8]) -> io::Result<()> {
+    pub(super) fn append(&mut self, log: TaskLogId, owner: LogOwner, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.make_room(bytes.len() as u64)?;
-        let exists = |last: &Piece| self.folder.as_ref().is_none_or(|folder| path(folder, log, last.start).exists());
-        let fits = |last: &Piece| last.len < self.limits.piece() && last.start + last.len == at && exists(last);
+        let exists = |last: &LogPiece| self.folder.as_ref().is_none_or(|folder| path(folder, log, last.start).exists());
+        let fits = |last: &LogPiece| last.len < self.limits.piece() && last.start + last.len == at && exists(last);
         if !self.pieces.get(&log).and_then(VecDeque::back).is_some_and(fits) {
             self.begin(log, owner, at)?;
         }
@@ -184,7 +184,8 @@ impl Table {
     /// This precedes the removal by [`spare`], which knows no owners.
     pub(super) fn give_way(&mut self, data: &Path, adding: u64) -> bool {
         while !spare::make_room(data, adding, Worth::SpareOutput) {
-            let excess = if Shortage::of(data, adding).bytes > 0 { Excess::Bytes } else { Excess::Pieces };
+            let excess =
+                if DiskShortage::of(data, adding).bytes > 0 { ExceededLimit::Bytes } else { ExceededLimit::Pieces };
             if Worth::Log.is_elsewhere(data) || !self.evict(excess) {
                 return false;
             }
@@ -195,7 +196,7 @@ impl Table {
     /// Returns the tasks whose last output is at least this old, in order.
     pub(super) fn tasks(&self, older_than: Duration) -> Vec<TaskId> {
         let now = SystemTime::now();
-        let is_old = |piece: &Piece| now.duration_since(piece.written).unwrap_or_default() >= older_than;
+        let is_old = |piece: &LogPiece| now.duration_since(piece.written).unwrap_or_default() >= older_than;
         let mut tasks = Vec::from_iter(self.pieces.keys().map(|log| log.attempt.task));
         tasks.dedup();
         tasks.retain(|&task| self.pieces_of(task).all(is_old));
@@ -208,13 +209,13 @@ impl Table {
         ages.into_iter().for_each(|age| self.remove(age));
     }
 
-    fn pieces_of(&self, task: TaskId) -> impl Iterator<Item = &Piece> {
-        let logs = self.pieces.range(LogId::whole(Attempt { task, number: 0 })..);
+    fn pieces_of(&self, task: TaskId) -> impl Iterator<Item = &LogPiece> {
+        let logs = self.pieces.range(TaskLogId::whole(Attempt { task, number: 0 })..);
         logs.take_while(move |(log, _)| log.attempt.task == task).flat_map(|(_, pieces)| pieces)
     }
 
     /// Returns the position after the last byte of a log that is stored, or that was stored before its removal.
-    pub(super) fn end(&self, log: LogId) -> u64 {
+    pub(super) fn end(&self, log: TaskLogId) -> u64 {
         match self.pieces.get(&log).and_then(VecDeque::back) {
             Some(last) => last.start + last.len,
             None if log.stream.is_none() => self.index.get(log.attempt).map_or(0, |entry| entry.end),
@@ -223,7 +224,7 @@ impl Table {
     }
 
     /// Returns the last output of a log that has no gap, if there is any. At most `max` bytes.
-    pub(super) fn tail(&self, log: LogId, max: usize) -> Option<Found> {
+    pub(super) fn tail(&self, log: TaskLogId, max: usize) -> Option<LogExcerpt> {
         let pieces = self.pieces.get(&log)?;
         let mut offset = self.end(log);
         let (first, mut bytes) = (offset.saturating_sub(max as u64), Vec::<u8>::new());
@@ -235,11 +236,11 @@ impl Table {
             let Some(earlier) = self.content(log, piece, begin - piece.start, offset - begin) else { break };
             (offset, bytes) = (begin, [&earlier[..], &bytes[..]].concat());
         }
-        (!bytes.is_empty()).then(|| Found { offset, bytes: bytes.into(), is_end: true })
+        (!bytes.is_empty()).then(|| LogExcerpt { offset, bytes: bytes.into(), is_end: true })
     }
 
     /// Returns output from this position on, or from the next one that is stored. At most `max` bytes.
-    pub(super) fn read(&self, log: LogId, offset: u64, max: usize) -> Found {
+    pub(super) fn read(&self, log: TaskLogId, offset: u64, max: usize) -> LogExcerpt {
         let mut next = offset;
         let pieces = self.pieces.get(&log).into_iter().flatten();
         let mut pieces = pieces.skip_while(|piece| piece.start + piece.len <= offset).peekable();
@@ -247,16 +248,16 @@ impl Table {
             let (begin, end) = (next.max(piece.start), piece.start + piece.len);
             let len = (end - begin).min(max as u64);
             if let Some(bytes) = self.content(log, piece, begin - piece.start, len) {
-                return Found { offset: begin, bytes, is_end: begin + len == end && pieces.peek().is_none() };
+                return LogExcerpt { offset: begin, bytes, is_end: begin + len == end && pieces.peek().is_none() };
             }
             // A cleaner may have removed the file.
             next = end;
         }
-        Found { offset: next.max(self.end(log)), bytes: Bytes::new(), is_end: true }
+        LogExcerpt { offset: next.max(self.end(log)), bytes: Bytes::new(), is_end: true }
     }
 
     /// Returns `len` bytes of a piece, or `None` if they cannot be read.
-    fn content(&self, log: LogId, piece: &Piece, begin: u64, len: u64) -> Option<Bytes> {
+    fn content(&self, log: TaskLogId, piece: &LogPiece, begin: u64, len: u64) -> Option<Bytes> {
         let Some(folder) = &self.folder else {
             let begin = usize::try_from(begin).ok()?;
             return Some(piece.bytes.get(begin..begin + usize::try_from(len).ok()?)?.to_vec().into());
@@ -269,7 +270,7 @@ impl Table {
     }
 
     /// Begins a new piece.
-    fn begin(&mut self, log: LogId, owner: LogOwner, start: u64) -> io::Result<()> {
+    fn begin(&mut self, log: TaskLogId, owner: LogOwner, start: u64) -> io::Result<()> {
         if let Some(folder) = &self.folder {
             // The data directory itself must exist. If it was removed, the node stops.
             match fs::create_dir(folder) {
@@ -284,37 +285,37 @@ impl Table {
         Ok(())
     }
 
-    fn push(&mut self, log: LogId, owner: LogOwner, start: u64, len: u64, written: SystemTime) {
+    fn push(&mut self, log: TaskLogId, owner: LogOwner, start: u64, len: u64, written: SystemTime) {
         let age = self.next_age;
         self.next_age += 1;
         self.all.add(owner, age, log, len);
-        self.pieces.entry(log).or_default().push_back(Piece { start, len, age, owner, written, bytes: Vec::new() });
+        self.pieces.entry(log).or_default().push_back(LogPiece { start, len, age, owner, written, bytes: Vec::new() });
     }
 
-    fn note_end(&mut self, log: LogId, owner: LogOwner, end: u64) {
+    fn note_end(&mut self, log: TaskLogId, owner: LogOwner, end: u64) {
         if log.stream.is_none() {
-            self.index.set(log.attempt, Entry { end, owner });
+            self.index.set(log.attempt, LogIndexEntry { end, owner });
         }
     }
 
     /// Returns the number of stored bytes of a log.
-    fn size(&self, log: LogId) -> u64 {
+    fn size(&self, log: TaskLogId) -> u64 {
         self.pieces.get(&log).into_iter().flatten().map(|piece| piece.len).sum()
     }
 
     /// Removes pieces until the limits are kept. `log` has just grown.
-    fn shrink(&mut self, log: LogId) {
+    fn shrink(&mut self, log: TaskLogId) {
         while self.size(log) > self.limits.attempt
             && let Some(age) = self.pieces.get(&log).and_then(VecDeque::front).map(|oldest| oldest.age)
         {
             self.remove(age);
         }
-        while self.all.bytes > self.limits.node && self.evict(Excess::Bytes) {}
-        while self.all.pieces.len() > PIECES_MAX && self.evict(Excess::Pieces) {}
+        while self.all.bytes > self.limits.node && self.evict(ExceededLimit::Bytes) {}
+        while self.all.pieces.len() > PIECES_MAX && self.evict(ExceededLimit::Pieces) {}
     }
 
     /// Removes one piece. Returns false if there is none.
-    fn evict(&mut self, excess: Excess) -> bool {
+    fn evict(&mut self, excess: ExceededLimit) -> bool {
         let pieces = &self.all.debtor(excess).pieces;
         let ended = pieces.iter().find(|(_, log)| !(self.is_running)(log.attempt));
         let longest = || pieces.iter().min_by_key(|(_, log)| Reverse(self.size(**log)));
@@ -349,7 +350,7 @@ impl Table {
 }
 
 /// Appends to the last piece of a log, whose file is at `path` and has `len` bytes.
-fn write(open: &mut Option<(LogId, File)>, path: &Path, log: LogId, len: u64, bytes: &[u8]) -> io::Result<()> {
+fn write(open: &mut Option<(TaskLogId, File)>, path: &Path, log: TaskLogId, len: u64, bytes: &[u8]) -> io::Result<()> {
     let file = match open {
         Some((owner, file)) if *owner == log => file,
         _ => {
@@ -365,7 +366,7 @@ fn write(open: &mut Option<(LogId, File)>, path: &Path, log: LogId, len: u64, by
 }
 
 /// Returns the files of a directory, each with its time, log, start and length. A missing directory has none.
-fn files(folder: &Path) -> Vec<(SystemTime, LogId, u64, u64)> {
+fn files(folder: &Path) -> Vec<(SystemTime, TaskLogId, u64, u64)> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let known = entries.filter_map(|entry| {
         let (log, start) = parsed(entry.file_name().to_str()?)?;
@@ -376,12 +377,12 @@ fn files(folder: &Path) -> Vec<(SystemTime, LogId, u64, u64)> {
 }
 
 /// Returns the file of a piece, for example `t42-1-0` or `t42-1-0.stdout`.
-fn path(folder: &Path, LogId { attempt, stream }: LogId, start: u64) -> PathBuf {
+fn path(folder: &Path, TaskLogId { attempt, stream }: TaskLogId, start: u64) -> PathBuf {
     let extension = stream.map(|stream| format!(".{stream}")).unwrap_or_default();
     folder.join(format!("{}-{}-{start}{extension}", attempt.task, attempt.number))
 }
 
-fn parsed(name: &str) -> Option<(LogId, u64)> {
+fn parsed(name: &str) -> Option<(TaskLogId, u64)> {
     let (name, stream) = match name.split_once('.') {
         Some((name, "stdout")) => (name, Some(Stream::Stdout)),
         Some((name, "stderr")) => (name, Some(Stream::Stderr)),
@@ -390,7 +391,7 @@ fn parsed(name: &str) -> Option<(LogId, u64)> {
     let mut parts = name.split('-');
     let (task, number, start) = (parts.next()?, parts.next()?, parts.next()?);
     let attempt = Attempt { task: parse::task(task).ok()?, number: number.parse().ok()? };
-    Some((LogId { attempt, stream }, start.parse().ok()?)).filter(|_| parts.next().is_none())
+    Some((TaskLogId { attempt, stream }, start.parse().ok()?)).filter(|_| parts.next().is_none())
 }
 
 /// Maximum number of pieces of a node. It limits the files, because most commands print little.
@@ -404,8 +405,8 @@ const FLUSH_EVERY: u64 = 4 << 20;
 mod tests {
     use super::*;
 
-    fn log(task: u64) -> LogId {
-        LogId::whole(Attempt { task: TaskId(task), number: 1 })
+    fn log(task: u64) -> TaskLogId {
+        TaskLogId::whole(Attempt { task: TaskId(task), number: 1 })
     }
 
     fn owner() -> LogOwner {
@@ -413,12 +414,12 @@ mod tests {
     }
 
     /// Opens a table in which the attempts of the tasks from t100 on are running.
-    fn table_in(folder: Option<PathBuf>, limits: Limits) -> Table {
-        Table::open(folder, limits, |attempt| attempt.task.0 >= 100)
+    fn table_in(folder: Option<PathBuf>, limits: Limits) -> LogTable {
+        LogTable::open(folder, limits, |attempt| attempt.task.0 >= 100)
     }
 
     /// Returns all output from this position on, and the position at which it begins.
-    fn all(table: &Table, log: LogId, offset: u64) -> (u64, Vec<u8>) {
+    fn all(table: &LogTable, log: TaskLogId, offset: u64) -> (u64, Vec<u8>) {
         let (mut begin, mut next, mut text) = (None, offset, Vec::new());
         loop {
             let found = table.read(log, next, 3);
@@ -456,7 +457,8 @@ mod tests {
     fn streams_outlive_a_restart_and_are_removed_with_their_task() {
         let folder = tempfile::tempdir().unwrap();
         let open = || table_in(Some(folder.path().to_owned()), Limits::default());
-        let [stdout, stderr] = [Stream::Stdout, Stream::Stderr].map(|stream| LogId { stream: Some(stream), ..log(1) });
+        let [stdout, stderr] =
+            [Stream::Stdout, Stream::Stderr].map(|stream| TaskLogId { stream: Some(stream), ..log(1) });
         for (log, text) in [(log(1), "both"), (stdout, "out"), (stderr, "err"), (log(2), "other")] {
             open().append(log, owner(), 0, text.as_bytes()).unwrap();
             assert_eq!(all(&open(), log, 0).1, text.as_bytes());
@@ -529,7 +531,7 @@ mod tests {
             .into_iter()
             .for_each(|(at, text)| table.append(log(1), owner(), at, text).unwrap());
         for (max, offset, text) in [(1, 7, "f"), (2, 6, "ef"), (3, 5, "def"), (9, 4, "cdef")] {
-            assert_eq!(table.tail(log(1), max), Some(Found { offset, bytes: text.into(), is_end: true }));
+            assert_eq!(table.tail(log(1), max), Some(LogExcerpt { offset, bytes: text.into(), is_end: true }));
         }
     }
 
@@ -544,7 +546,7 @@ mod tests {
         table.append(log(1), owner(), 0, b"begin").unwrap();
         table.append(log(1), owner(), 100, b"end").unwrap();
         let found = table.read(log(1), 5, 10);
-        assert_eq!(found, Found { offset: 100, bytes: Bytes::from_static(b"end"), is_end: true });
+        assert_eq!(found, LogExcerpt { offset: 100, bytes: Bytes::from_static(b"end"), is_end: true });
     }
 
     #[test]
@@ -568,6 +570,6 @@ mod tests {
         let mut table = table_in(Some(folder.path().to_owned()), Limits::default());
         let count = PIECES_MAX as u64;
         (0..count).for_each(|start| table.push(log(1), owner(), start, 1, SystemTime::now()));
-        assert_eq!(table.read(log(1), 0, 10), Found { offset: count, bytes: Bytes::new(), is_end: true });
+        assert_eq!(table.read(log(1), 0, 10), LogExcerpt { offset: count, bytes: Bytes::new(), is_end: true });
     }
 }

@@ -176,17 +176,17 @@ impl IntoFuture for Watching {
 
     fn into_future(self) -> Self::IntoFuture {
         async move {
-            let reading = (self.has_snapshot && self.after.is_none()).then(Reading::default);
+            let reading = (self.has_snapshot && self.after.is_none()).then(SnapshotProgress::default);
             let after = match self.after {
                 Some(revision) => revision,
                 None if self.has_snapshot => Revision(0),
                 None => newest(&self.client).await?,
             };
             let origin = match self.after {
-                Some(_) if self.is_foreign => Origin::Foreign,
+                Some(_) if self.is_foreign => RevisionOrigin::Foreign,
                 // A stale read may return an older revision than the caller has seen.
-                Some(_) if !self.client.is_stale() => Origin::Unchecked,
-                _ => Origin::Own,
+                Some(_) if !self.client.is_stale() => RevisionOrigin::Unchecked,
+                _ => RevisionOrigin::Own,
             };
             let watcher = Watcher::new(self.client, self.prefix, self.has_snapshot, after);
             let mut watcher = Watcher { reading, origin, ..watcher };
@@ -237,11 +237,11 @@ struct Watcher {
     has_snapshot: bool,
     /// All changes up to this revision were reported or are in a page.
     after: Revision,
-    origin: Origin,
+    origin: RevisionOrigin,
     /// The cluster that has responded last, if it can change.
     cluster: Option<ClusterId>,
     /// The snapshot that is being read, if there is one.
-    reading: Option<Reading>,
+    reading: Option<SnapshotProgress>,
     /// The last key and the revision of each page. They are kept until the changes have reached the revision of every
     /// page.
     pages: Vec<(String, Revision)>,
@@ -252,7 +252,7 @@ struct Watcher {
 
 /// The cluster that has issued the revision at which a watch stands.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Origin {
+enum RevisionOrigin {
     /// The cluster that responds to the client.
     Own,
     /// The caller has supplied the revision, and it has not been compared with the newest one yet.
@@ -263,7 +263,7 @@ enum Origin {
 
 /// Progress of a snapshot.
 #[derive(Default)]
-struct Reading {
+struct SnapshotProgress {
     /// The last key that was reported.
     last: Option<String>,
 }
@@ -271,7 +271,7 @@ struct Reading {
 impl Watcher {
     fn new(client: Client, prefix: String, has_snapshot: bool, after: Revision) -> Self {
         let (pages, ready) = (Vec::new(), VecDeque::new());
-        let (origin, cluster) = (Origin::Own, client.backend().cluster());
+        let (origin, cluster) = (RevisionOrigin::Own, client.backend().cluster());
         Self { client, prefix, has_snapshot, after, origin, cluster, reading: None, pages, ready, has_failed: false }
     }
 
@@ -287,9 +287,9 @@ impl Watcher {
                 return Some((Ok(Told { event, is_last, is_mid_snapshot }), self));
             }
             let step = match self.origin {
-                Origin::Unchecked | Origin::Foreign => self.check().await,
-                Origin::Own if self.reading.is_some() => self.read().await,
-                Origin::Own => self.ask().await,
+                RevisionOrigin::Unchecked | RevisionOrigin::Foreign => self.check().await,
+                RevisionOrigin::Own if self.reading.is_some() => self.read().await,
+                RevisionOrigin::Own => self.ask().await,
             };
             match step {
                 Ok(()) => {}
@@ -306,10 +306,10 @@ impl Watcher {
     /// Reports a gap unless the revision of the watch can belong to the cluster that responds.
     async fn check(&mut self) -> Result<(), Error> {
         let newest = newest(&self.client).await?;
-        if self.has_changed_cluster() || self.origin == Origin::Foreign || newest < self.after {
+        if self.has_changed_cluster() || self.origin == RevisionOrigin::Foreign || newest < self.after {
             self.resync(newest);
         }
-        self.origin = Origin::Own;
+        self.origin = RevisionOrigin::Own;
         Ok(())
     }
 
@@ -318,7 +318,7 @@ impl Watcher {
         let cluster = self.client.backend().cluster();
         let has_changed = std::mem::replace(&mut self.cluster, cluster).is_some_and(|before| Some(before) != cluster);
         if has_changed {
-            self.origin = Origin::Foreign;
+            self.origin = RevisionOrigin::Foreign;
         }
         has_changed
     }
@@ -328,12 +328,12 @@ impl Watcher {
         self.ready.push_back((WatchEvent::Resync { revision }, self.has_snapshot));
         self.after = revision;
         self.pages.clear();
-        self.reading = self.has_snapshot.then(Reading::default);
+        self.reading = self.has_snapshot.then(SnapshotProgress::default);
     }
 
     /// Reads the next page of the snapshot.
     async fn read(&mut self) -> Result<(), Error> {
-        let Some(Reading { last }) = &self.reading else { return Ok(()) };
+        let Some(SnapshotProgress { last }) = &self.reading else { return Ok(()) };
         let listing = Listing::new(self.client.clone(), self.prefix.clone());
         let page = listing.after(last.clone().unwrap_or_default()).await?;
         let is_first = last.is_none();
@@ -346,7 +346,7 @@ impl Watcher {
         self.reading = None;
         if let Some((key, _)) = page.entries.last().filter(|_| page.more) {
             self.pages.push((key.clone(), page.revision));
-            self.reading = Some(Reading { last: Some(key.clone()) });
+            self.reading = Some(SnapshotProgress { last: Some(key.clone()) });
         } else {
             // The last page covers all keys after its last entry.
             self.pages.push((END.into(), page.revision));

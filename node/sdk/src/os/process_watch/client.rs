@@ -38,32 +38,32 @@ pub struct Look {
 }
 
 /// Each session with the cluster that has opened it.
-type Sessions = BTreeMap<SessionId, (Option<ClusterId>, watch::Receiver<Validity>)>;
+type WatchedSessions = BTreeMap<SessionId, (Option<ClusterId>, watch::Receiver<Validity>)>;
 
 type Looks = Box<dyn Fn() -> Option<Look> + Send + Sync>;
 
 struct Shared {
     /// Returns `None` when the client has been dropped.
     look: Looks,
-    sessions: Mutex<Sessions>,
+    sessions: Mutex<WatchedSessions>,
     thread: OnceLock<Option<Thread>>,
 }
 
 /// The last failed attempt to connect to a node.
-struct Missed {
+struct FailedConnect {
     again: Instant,
     pause: Duration,
 }
 
 /// The socket to one node.
-struct Connection {
+struct NodeSocket {
     stream: UnixStream,
     told: BTreeSet<SessionId>,
 }
 
 /// A session of this process that one node watches. The node stops watching when this is dropped.
-pub struct Watched {
-    connection: Connection,
+pub struct WatchedSession {
+    connection: NodeSocket,
 }
 
 /// Asks one node to watch a session.
@@ -71,13 +71,13 @@ pub struct Watched {
 /// # Errors
 ///
 /// If there is no such node on this machine, or if it does not answer.
-pub fn be_watched(node: NodeId, session: SessionId) -> io::Result<Watched> {
-    let mut connection = Connection::meet(node)?;
+pub fn be_watched(node: NodeId, session: SessionId) -> io::Result<WatchedSession> {
+    let mut connection = NodeSocket::meet(node)?;
     connection.tell(&BTreeSet::from([session]))?;
-    Ok(Watched { connection })
+    Ok(WatchedSession { connection })
 }
 
-impl Watched {
+impl WatchedSession {
     /// Lets the session end only when the other process has ended, too.
     ///
     /// # Errors
@@ -127,8 +127,8 @@ impl Shared {
 }
 
 fn keep_nodes_informed(shared: &Weak<Shared>) {
-    let mut connections: BTreeMap<NodeId, Connection> = BTreeMap::new();
-    let mut missed: BTreeMap<NodeId, Missed> = BTreeMap::new();
+    let mut connections: BTreeMap<NodeId, NodeSocket> = BTreeMap::new();
+    let mut missed: BTreeMap<NodeId, FailedConnect> = BTreeMap::new();
     while let Some(shared) = shared.upgrade() {
         let Some(Look { cluster, peers, own }) = (shared.look)() else { return };
         let mut sessions = shared.standing(cluster);
@@ -144,7 +144,7 @@ fn keep_nodes_informed(shared: &Weak<Shared>) {
                 Err(error) => {
                     tracing::debug!(%node, %error, "the node does not watch this process");
                     connections.remove(&node);
-                    Missed::once_more(&mut missed, node);
+                    FailedConnect::once_more(&mut missed, node);
                 }
             }
         }
@@ -154,18 +154,18 @@ fn keep_nodes_informed(shared: &Weak<Shared>) {
 }
 
 fn tell(
-    connections: &mut BTreeMap<NodeId, Connection>,
+    connections: &mut BTreeMap<NodeId, NodeSocket>,
     node: NodeId,
     sessions: &BTreeSet<SessionId>,
 ) -> io::Result<()> {
     match connections.entry(node) {
         Entry::Occupied(mut connection) => connection.get_mut().tell(sessions),
         Entry::Vacant(_) if sessions.is_empty() => Ok(()),
-        Entry::Vacant(place) => place.insert(Connection::meet(node)?).tell(sessions),
+        Entry::Vacant(place) => place.insert(NodeSocket::meet(node)?).tell(sessions),
     }
 }
 
-impl Missed {
+impl FailedConnect {
     /// Plans the next attempt to connect. The first pauses are short, because a linked node may be about to open its
     /// socket. They become longer, because a node on another machine never will.
     fn once_more(missed: &mut BTreeMap<NodeId, Self>, node: NodeId) {
@@ -174,7 +174,7 @@ impl Missed {
     }
 }
 
-impl Connection {
+impl NodeSocket {
     fn meet(node: NodeId) -> io::Result<Self> {
         let mut stream = UnixStream::connect_addr(&address(node)?)?;
         let owner = platform::system().peer(&stream)?;

@@ -24,9 +24,9 @@ mod server;
 
 use std::os::unix::net::SocketAddr;
 
-pub use client::{Look, WatchClient, Watched, be_watched};
+pub use client::{Look, WatchClient, WatchedSession, be_watched};
 use protocol::{NodeId, SessionId};
-pub use server::{Process, WatchServer};
+pub use server::{WatchServer, WatchedProcess};
 
 /// A message from a client process to a node on the same machine. Encoded as one byte for the kind and eight for the
 /// number.

@@ -29,13 +29,13 @@ pub struct WatchServer {
 }
 
 /// A process of this machine.
-pub struct Process {
+pub struct WatchedProcess {
     id: i32,
-    handle: Handle,
+    handle: ProcessHandle,
 }
 
 /// The means to distinguish a process from a later one with the same id.
-enum Handle {
+enum ProcessHandle {
     /// A process descriptor of the kernel.
     Descriptor(AsyncFd<OwnedFd>),
     /// The start time of the process, if the system shows it. This is for systems without process descriptors. The
@@ -49,7 +49,7 @@ struct Named {
     /// Its sessions. They are counted in the metrics.
     sessions: BTreeSet<SessionId>,
     /// The other processes that must have ended, too.
-    others: Vec<Process>,
+    others: Vec<WatchedProcess>,
 }
 
 impl WatchServer {
@@ -96,7 +96,7 @@ impl WatchServer {
 
 /// Watches one process until it has ended or has closed its socket. If it has ended, ends its sessions.
 async fn watch(mut stream: UnixStream, client: &Client) -> io::Result<()> {
-    let process = Process::behind(&stream)?;
+    let process = WatchedProcess::behind(&stream)?;
     tokio::time::timeout(DEADLINE, greet(&mut stream)).await??;
     let mut named = Named::default();
     {
@@ -166,7 +166,7 @@ async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) 
     }
 }
 
-impl Process {
+impl WatchedProcess {
     fn behind(stream: &UnixStream) -> io::Result<Self> {
         let credentials = stream.peer_cred()?;
         if !is_trusted(credentials.uid()) {
@@ -190,14 +190,14 @@ impl Process {
             reason = "its successor is unsafe; the handle is owned by what waits for it and never lent"
         )]
         let handle = AsyncFd::with_interest(handle, Interest::READABLE)?;
-        Ok(Self { id, handle: Handle::Descriptor(handle) })
+        Ok(Self { id, handle: ProcessHandle::Descriptor(handle) })
     }
 
-    /// Like [`Process::numbered`], but without a process descriptor.
+    /// Like [`WatchedProcess::numbered`], but without a process descriptor.
     fn looked_at(id: i32) -> io::Result<Self> {
         let process = Self {
             id,
-            handle: Handle::Begun(platform::system().process(Pid::from_raw(id)).map(|process| process.begun)),
+            handle: ProcessHandle::Begun(platform::system().process(Pid::from_raw(id)).map(|process| process.begun)),
         };
         if process.is_gone() { Err(Errno::SRCH.into()) } else { Ok(process) }
     }
@@ -206,7 +206,7 @@ impl Process {
     fn is_gone(&self) -> bool {
         let number = Pid::from_raw(self.id);
         match (&self.handle, platform::system().process(number)) {
-            (Handle::Begun(Some(begun)), Some(found)) => found.begun != *begun,
+            (ProcessHandle::Begun(Some(begun)), Some(found)) => found.begun != *begun,
             _ => kill(number, None) == Err(nix::errno::Errno::ESRCH),
         }
     }
@@ -228,12 +228,12 @@ impl Process {
     pub(crate) async fn ended(&self) {
         match &self.handle {
             // An error means that the runtime is stopping. It does not prove that the process has ended.
-            Handle::Descriptor(handle) => {
+            ProcessHandle::Descriptor(handle) => {
                 if handle.readable().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             }
-            Handle::Begun(_) => {
+            ProcessHandle::Begun(_) => {
                 while !self.has_ended() {
                     tokio::time::sleep(LOOK).await;
                 }
@@ -256,7 +256,7 @@ impl Named {
             return Err(io::Error::other("the process registered too many other processes to watch"));
         }
         let id = i32::try_from(other).map_err(|_| io::Error::other("invalid process id"))?;
-        match Process::numbered(id) {
+        match WatchedProcess::numbered(id) {
             Ok(process) => self.others.push(process),
             Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => {}
             Err(error) => return Err(error),
@@ -303,11 +303,11 @@ mod tests {
     #[tokio::test]
     async fn without_a_descriptor_the_end_of_a_process_is_seen_too() {
         let mut child = std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
-        let process = Process::looked_at(i32::try_from(child.id()).unwrap()).unwrap();
+        let process = WatchedProcess::looked_at(i32::try_from(child.id()).unwrap()).unwrap();
         assert!(!process.has_ended());
         drop(child.stdin.take());
         process.ended().await;
         assert!(child.wait().unwrap().success(), "its exit code is still there for its parent");
-        assert!(process.has_ended() && Process::looked_at(process.id).is_err());
+        assert!(process.has_ended() && WatchedProcess::looked_at(process.id).is_err());
     }
 }

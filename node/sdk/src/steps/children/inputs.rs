@@ -16,7 +16,7 @@ use protocol::text::abridged;
 use super::fingerprint::Fingerprint;
 
 /// The inputs of a step, in the order of this attempt.
-pub(super) struct Inputs {
+pub(super) struct ChildInputs {
     given: Vec<Input>,
     fingerprint: fn(&[u8]) -> Option<Fingerprint>,
 }
@@ -28,7 +28,7 @@ pub(super) struct Input {
     pub(super) payload: Bytes,
 }
 
-impl Inputs {
+impl ChildInputs {
     pub(super) fn new(fingerprint: fn(&[u8]) -> Option<Fingerprint>) -> Self {
         Self { given: Vec::new(), fingerprint }
     }
@@ -75,7 +75,7 @@ mod tests {
         let all = |kind: &str, texts: &[&'static str]| {
             Vec::from_iter(texts.iter().map(|text| Input { kind: kind.into(), payload: Bytes::from(*text) }))
         };
-        let inputs = Inputs { given: all("pack", given), fingerprint: fingerprint::of::<serde_json::Value> };
+        let inputs = ChildInputs { given: all("pack", given), fingerprint: fingerprint::of::<serde_json::Value> };
         inputs.places_of(&all(stored_kind, stored)).ok()
     }
 

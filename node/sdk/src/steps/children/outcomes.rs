@@ -6,14 +6,14 @@ use protocol::TaskId;
 use protocol::state::{StepRecord, TaskView};
 
 use super::commands::Commands;
-use super::inputs::Inputs;
+use super::inputs::ChildInputs;
 use super::places;
-use super::stored::{self, Stored};
+use super::stored::{self, StoredChildren};
 use crate::error::{Error, TaskEnd};
 use crate::handler::conversions::wrappable;
 use crate::handler::task_error::TaskError;
+use crate::steps::active_step::{ActiveStep, quoted};
 use crate::steps::order;
-use crate::steps::turn::{Turn, quoted};
 use crate::tasks::submit::{Decode, outcome};
 
 /// The outcome of a child task that finished without a result.
@@ -58,15 +58,15 @@ impl From<ChildError> for TaskError {
 wrappable!(ChildError);
 
 /// The reader of the outcomes of one step's children.
-pub(in crate::steps) struct Reader<T> {
-    pub(super) inputs: Inputs,
+pub(in crate::steps) struct OutcomeReader<T> {
+    pub(super) inputs: ChildInputs,
     pub(super) decode: Decode<T>,
     pub(super) is_reordered: fn(&[u8]) -> bool,
 }
 
-impl<T: Send> Reader<T> {
+impl<T: Send> OutcomeReader<T> {
     /// Waits for all children, and returns their outcomes in the order of the inputs.
-    pub(super) async fn all(&self, turn: &Turn<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
+    pub(super) async fn all(&self, turn: &ActiveStep<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
         let stored = members(turn, turn.ended(record).await).await;
         let places = places(turn, &self.inputs, &stored).await;
         let outcomes = self.read(turn, stored.tasks).await;
@@ -76,10 +76,10 @@ impl<T: Send> Reader<T> {
     }
 
     /// Does the same for a `call`. Its name identifies its child, whose input may have the current time, for example.
-    pub(in crate::steps) async fn only(&self, turn: &Turn<'_>, record: StepRecord) -> Result<T, TaskError> {
+    pub(in crate::steps) async fn only(&self, turn: &ActiveStep<'_>, record: StepRecord) -> Result<T, TaskError> {
         let mut record = turn.ended(record).await;
         let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
-            Some(member) => Stored::only(*member),
+            Some(member) => StoredChildren::only(*member),
             None => members(turn, record).await,
         };
         if let Err(child) = self.inputs.places_of(&stored.inputs) {
@@ -92,7 +92,7 @@ impl<T: Send> Reader<T> {
     }
 
     /// Returns the outcomes of these children, in their order.
-    async fn read(&self, turn: &Turn<'_>, children: Vec<TaskView>) -> Vec<Result<T, ChildError>> {
+    async fn read(&self, turn: &ActiveStep<'_>, children: Vec<TaskView>) -> Vec<Result<T, ChildError>> {
         let Self { decode, is_reordered, .. } = *self;
         let (mut outcomes, mut commands) = (Vec::new(), Commands::new(turn.cx.client()));
         for mut child in children {
@@ -115,12 +115,12 @@ impl<T: Send> Reader<T> {
 }
 
 /// Returns the children of a step that has ended. They are read unless they have come with it.
-async fn members(turn: &Turn<'_>, record: StepRecord) -> Stored {
+async fn members(turn: &ActiveStep<'_>, record: StepRecord) -> StoredChildren {
     let Some(job) = &record.children else { return turn.pause_at("the stored step", &"it has no children").await };
     if record.small_children.len() as u64 == job.total {
-        return Stored::of(record.small_children);
+        return StoredChildren::of(record.small_children);
     }
     let members = turn.accept(stored::read(turn.cx.client(), job, job.total).await).await;
     turn.cx.journal().keep_children(&record, &members);
-    Stored::of(members)
+    StoredChildren::of(members)
 }

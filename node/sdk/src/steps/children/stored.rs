@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use protocol::TaskId;
-use protocol::client::{Consistency, Work};
+use protocol::client::{CallWork, Consistency};
 use protocol::state::{
     JobQuery, JobRef, JobView, MemberFilter, MemberRange, MemberView, Query, StepChildren, TaskDetails, TaskPart,
     TaskState, TaskView,
@@ -14,12 +14,12 @@ use crate::error::Error;
 use crate::tasks::search::PAGE;
 
 /// The children of a step, in the order of their submission.
-pub(super) struct Stored {
+pub(super) struct StoredChildren {
     pub(super) inputs: Vec<Input>,
     pub(super) tasks: Vec<TaskView>,
 }
 
-impl Stored {
+impl StoredChildren {
     /// Returns the child that the record of a step has brought. A long input is left out.
     pub(super) fn only(member: MemberView) -> Self {
         Self { inputs: Vec::from_iter(short_input(&member)), tasks: vec![member.task] }
@@ -57,7 +57,7 @@ pub(in crate::steps) async fn only_output(client: &Client, job: &StepChildren) -
 async fn page(client: &Client, job: &StepChildren, from: u64) -> Result<Vec<MemberView>, Error> {
     let range = MemberRange::new(from, PAGE, MemberFilter::All);
     let query = Query::Jobs(JobQuery::Members(JobRef::new(job.name.as_str(), Some(job.job)), range));
-    let answer = until_answered(client, Work::Read(query, Consistency::Linearizable)).await?;
+    let answer = until_answered(client, CallWork::Read(query, Consistency::Linearizable)).await?;
     let (_, members): (JobView, Vec<MemberView>) = answer.try_into()?;
     // The job lacks members only if its owner has ended.
     if members.is_empty() { Err(Error::NotFound) } else { Ok(members) }
@@ -68,7 +68,7 @@ async fn inputs_of(client: &Client, members: &[MemberView]) -> Result<Vec<Input>
     let mut inputs: Vec<Input> = members.iter().map_while(short_input).collect();
     while inputs.len() < members.len() {
         let rest: Vec<TaskId> = members[inputs.len()..].iter().map(|member| member.task.id).collect();
-        let read = Work::Read(Query::Details(rest, TaskPart::Input), Consistency::Linearizable);
+        let read = CallWork::Read(Query::Details(rest, TaskPart::Input), Consistency::Linearizable);
         let found: Vec<Option<TaskDetails>> = until_answered(client, read).await?.try_into()?;
         for details in found {
             let spec = details.ok_or(Error::NotFound)?.definition.spec;

@@ -5,23 +5,23 @@ use std::collections::{HashSet, VecDeque};
 use api::trace_context::Span;
 use protocol::state::{JobTask, NewChildren, StepAction, StepRecord, TaskDefinition};
 
-use super::inputs::Inputs;
-use super::stored::{self, Stored};
+use super::inputs::ChildInputs;
+use super::stored::{self, StoredChildren};
 use super::{other_children, places};
 use crate::error::Error;
 use crate::handler::task_cx::TaskCxInternals as _;
-use crate::steps::turn::{Turn, is_finished};
+use crate::steps::active_step::{ActiveStep, is_finished};
 use crate::tasks::jobs::member_of;
 use crate::tasks::submission::traced;
 use crate::tasks::submit::{PART, Submit};
 
 /// The children of a step.
-pub(super) struct Upload<'a, T> {
+pub(super) struct ChildUpload<'a, T> {
     total: u64,
     /// Those that are not encoded yet.
     pub(super) tasks: Box<dyn Iterator<Item = Submit<T>> + Send + 'a>,
     /// The inputs of the others.
-    inputs: Inputs,
+    inputs: ChildInputs,
     /// Those that are encoded, but not sent.
     missing: VecDeque<TaskDefinition>,
     /// True if each attempt gives them in another order. The idempotency key of a child includes its position.
@@ -29,8 +29,8 @@ pub(super) struct Upload<'a, T> {
     pub(super) undo: Option<Result<TaskDefinition, Error>>,
 }
 
-impl<'a, T> Upload<'a, T> {
-    pub(super) fn new(tasks: impl ExactSizeIterator<Item = Submit<T>> + Send + 'a, inputs: Inputs) -> Self {
+impl<'a, T> ChildUpload<'a, T> {
+    pub(super) fn new(tasks: impl ExactSizeIterator<Item = Submit<T>> + Send + 'a, inputs: ChildInputs) -> Self {
         Self {
             total: tasks.len() as u64,
             tasks: Box::new(tasks),
@@ -42,7 +42,7 @@ impl<'a, T> Upload<'a, T> {
     }
 
     /// Submits the children that the stored step lacks, and returns the step.
-    pub(super) async fn complete(&mut self, turn: &Turn<'_>, known: Option<StepRecord>) -> StepRecord {
+    pub(super) async fn complete(&mut self, turn: &ActiveStep<'_>, known: Option<StepRecord>) -> StepRecord {
         let Some(record) = known else { return self.send(turn, 0).await };
         let Some(job) = &record.children else { return self.send(turn, 0).await };
         if job.total != self.total {
@@ -53,7 +53,7 @@ impl<'a, T> Upload<'a, T> {
         if is_finished(&record) || sent == job.total {
             return record;
         }
-        let stored = Stored::of(turn.accept(stored::read(turn.cx.client(), job, sent).await).await);
+        let stored = StoredChildren::of(turn.accept(stored::read(turn.cx.client(), job, sent).await).await);
         let all = turn.accept(self.encode_rest()).await;
         let taken: HashSet<usize> = places(turn, &self.inputs, &stored).await.into_iter().collect();
         self.missing = (0..).zip(all).filter(|(place, _)| !taken.contains(place)).map(|(_, task)| task).collect();
@@ -61,12 +61,12 @@ impl<'a, T> Upload<'a, T> {
     }
 
     /// Returns the inputs of all children.
-    pub(super) fn into_inputs(mut self) -> Result<Inputs, Error> {
+    pub(super) fn into_inputs(mut self) -> Result<ChildInputs, Error> {
         while self.encode_next().transpose()?.is_some() {}
         Ok(self.inputs)
     }
 
-    async fn send(&mut self, turn: &Turn<'_>, mut sent: u64) -> StepRecord {
+    async fn send(&mut self, turn: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
         if self.needs_sorting {
             let rest = turn.accept(self.encode_rest()).await;
             self.missing.extend(rest);

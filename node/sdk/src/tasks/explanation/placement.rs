@@ -7,7 +7,7 @@ use protocol::sorting::OrderBy as _;
 use protocol::state::{Query, Requirements, Resources, TaskState, WorkerView};
 use protocol::waits::{HoldCode, TaskHold, TaskWait, Unfit, WaitEnd, WorkerExample, WorkerGroup};
 
-use super::{Facts, NAMED_MAX, reason};
+use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
@@ -44,7 +44,7 @@ pub fn place_names(group: &WorkerGroup, name: impl Fn(&WorkerExample) -> String)
     }
 }
 
-impl Facts {
+impl ExplanationFacts {
     /// Asks why the task waits. There is no answer if the cluster is too old, the master is silent, or the wait has
     /// ended.
     pub(super) async fn read_answer(&mut self, client: &Client) -> Result<(), Error> {

@@ -13,7 +13,7 @@ use protocol::state::{
 };
 use protocol::{ClusterTime, TaskId};
 
-use super::{Facts, NAMED_MAX, reason};
+use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::jobs::calls::JobCalls;
@@ -44,7 +44,7 @@ pub(super) struct FailedUndo {
     stage: Option<TaskStage>,
 }
 
-impl Facts {
+impl ExplanationFacts {
     /// Reads the facts about steps. A task without steps needs no request.
     pub(super) async fn read_steps(&mut self, client: &Client) -> Result<(), Error> {
         let is_closing = self.details.as_ref().is_some_and(|known| known.is_closing);

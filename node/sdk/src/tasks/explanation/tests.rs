@@ -29,7 +29,12 @@ fn released(attempt: u32, cause: ReleaseCause) -> HistoryLine {
 }
 
 /// Returns the facts about a task that needs these labels.
-fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], history: Vec<HistoryLine>) -> Facts {
+fn facts(
+    state: TaskState,
+    nodes: Vec<WorkerView>,
+    needs: &[(&str, &str)],
+    history: Vec<HistoryLine>,
+) -> ExplanationFacts {
     let needs = needs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
     let (id, spec) = (TaskId(42), TaskSpec { needs, ..TaskSpec::new("resize", "") });
     let failures = history.iter().filter(|line| failure(line, "").is_some()).count();
@@ -40,7 +45,7 @@ fn facts(state: TaskState, nodes: Vec<WorkerView>, needs: &[(&str, &str)], histo
         TaskView { id, kind: "resize".into(), state, attempts, once_key: None, submitted: ClusterTime(0), history };
     let names = (1..4).map(|number| (NodeId(number), format!("n{number}"))).collect();
     let pauses = PauseView::default();
-    Facts {
+    ExplanationFacts {
         task,
         details: Some(details),
         pauses,
@@ -64,15 +69,15 @@ fn group(unfit: impl Into<Option<Unfit>>, worker: u64) -> WorkerGroup {
 }
 
 /// Returns the facts about a waiting task for which the master has given this answer.
-fn answered(workers: Vec<WorkerGroup>) -> Facts {
+fn answered(workers: Vec<WorkerGroup>) -> ExplanationFacts {
     let mut wait = TaskWait::new(TaskId(42), "resize".into());
     (wait.is_from_master, wait.workers) = (true, workers);
-    Facts { answer: Some(wait), ..facts(pending(), Vec::new(), &[], Vec::new()) }
+    ExplanationFacts { answer: Some(wait), ..facts(pending(), Vec::new(), &[], Vec::new()) }
 }
 
 /// Returns the facts about a task that `n1` would take.
-fn beside_free_slot(state: TaskState, history: Vec<HistoryLine>) -> Facts {
-    Facts { answer: answered(vec![group(None, 1)]).answer, ..facts(state, Vec::new(), &[], history) }
+fn beside_free_slot(state: TaskState, history: Vec<HistoryLine>) -> ExplanationFacts {
+    ExplanationFacts { answer: answered(vec![group(None, 1)]).answer, ..facts(state, Vec::new(), &[], history) }
 }
 
 fn pending() -> TaskState {
@@ -85,7 +90,7 @@ fn said(reasons: &[Reason]) -> Vec<(&str, &str)> {
 }
 
 #[track_caller]
-fn check(facts: &Facts, expected: &[(&str, &str)]) {
+fn check(facts: &ExplanationFacts, expected: &[(&str, &str)]) {
     assert_eq!(said(&facts.explanation().reasons), expected);
 }
 
@@ -107,7 +112,7 @@ fn a_task_waits_for_a_node_that_can_run_it() {
 
 #[test]
 fn an_old_cluster_gives_details_after_its_upgrade() {
-    let facts = Facts { needs_upgrade: true, ..facts(pending(), vec![node(1, &[])], &[], Vec::new()) };
+    let facts = ExplanationFacts { needs_upgrade: true, ..facts(pending(), vec![node(1, &[])], &[], Vec::new()) };
     check(&facts, &[("no-slot", "it waits for its turn on n1; for details, finish the upgrade of the cluster")]);
 }
 
@@ -399,7 +404,7 @@ fn the_missing_amount_is_named() {
 }
 
 /// Returns the facts about a task that sleeps at this step. It has failed once, and no worker runs its kind.
-fn sleeper(step: StepRecord) -> Facts {
+fn sleeper(step: StepRecord) -> ExplanationFacts {
     let history = vec![assigned(1, 1), line(1, HistoryEvent::Failed("no space".into())), assigned(2, 2)];
     let mut facts = facts(pending(), Vec::new(), &[], history);
     facts.details.as_mut().unwrap().awaited_step = Some(Box::new(step));
@@ -506,7 +511,7 @@ fn a_closing_task_names_its_children_and_then_its_undo_task() {
     let mut facts = facts(cancelled, Vec::new(), &[], Vec::new());
     let details = facts.details.as_mut().unwrap();
     (details.is_closing, details.definition.options.is_child) = (true, true);
-    let expect = |facts: &Facts, work: &str| {
+    let expect = |facts: &ExplanationFacts, work: &str| {
         let closing = format!("it is still closing: {work}");
         check(facts, &[("cancelled", "it was cancelled: its parent has ended"), ("after", closing.as_str())]);
     };

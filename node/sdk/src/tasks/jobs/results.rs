@@ -68,20 +68,20 @@ impl Job {
             let MemberView { number, task, warning, .. } = member;
             JobResult { number, task: task.id, output: outcome(task.state).and_then(decode), warning }
         };
-        let reader = Reader { calls: self.calls.clone(), next: Some(1), is_closed: false };
-        let pages = stream::try_unfold(reader, Reader::read);
+        let reader = ResultReader { calls: self.calls.clone(), next: Some(1), is_closed: false };
+        let pages = stream::try_unfold(reader, ResultReader::read);
         pages.map_ok(|page| stream::iter(page.into_iter().map(Ok::<_, Error>))).try_flatten().map_ok(result).boxed()
     }
 }
 
 /// The position of a stream of results.
-struct Reader {
+struct ResultReader {
     calls: JobCalls,
     next: Option<u64>,
     is_closed: bool,
 }
 
-impl Reader {
+impl ResultReader {
     /// Waits for the next page, and returns it with the position after it.
     async fn read(self) -> Result<Option<(Vec<MemberView>, Self)>, Error> {
         let Some(from) = self.next else {

@@ -26,11 +26,11 @@ use protocol::state::{Answer as Said, Delete, Expect, IdempotentWrite, Operation
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use self::watch::Watch;
+use self::watch::WatchParameters;
 use super::idempotency::{self, IdempotencyKey};
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
-use crate::http::server::routes::{Answer, Reply, Routes, json, typed};
+use crate::http::server::routes::{Answer, CustomResponse, Routes, json, typed};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kv::LIST, list);
@@ -41,12 +41,16 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 /// Lists a page of the keys with a prefix, or watches them.
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) -> Answer<Reply<Keys>> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) -> Answer<CustomResponse<Keys>> {
     let prefix = query.prefix.as_deref().unwrap_or_default();
     if query.watch {
-        let watch =
-            Watch { from: query.from, cluster_id: query.cluster_id, has_snapshot: query.snapshot, wait: query.wait };
-        return watch.respond(&state, prefix, &headers).await.map(Reply::other);
+        let watch = WatchParameters {
+            from: query.from,
+            cluster_id: query.cluster_id,
+            has_snapshot: query.snapshot,
+            wait: query.wait,
+        };
+        return watch.respond(&state, prefix, &headers).await.map(CustomResponse::other);
     }
     let mut listing = state.client(&headers).kv().list(prefix).after(query.after.as_deref().unwrap_or_default());
     if let Some(limit) = query.limit {
@@ -56,13 +60,17 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) ->
     let page = state.answer(listing).await?;
     let keys: Vec<_> = page.entries.iter().map(|(key, value)| document(key, value, !query.keys_only)).collect();
     let answer = Keys { schema: Schema, keys, more: page.more, revision: page.revision.0 };
-    Ok(Reply::new(answer).headers(revision_headers(page.revision)))
+    Ok(CustomResponse::new(answer).headers(revision_headers(page.revision)))
 }
 
 async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) -> Answer {
     if query.watch {
-        let watch =
-            Watch { from: query.from, cluster_id: query.cluster_id, has_snapshot: query.snapshot, wait: query.wait };
+        let watch = WatchParameters {
+            from: query.from,
+            cluster_id: query.cluster_id,
+            has_snapshot: query.snapshot,
+            wait: query.wait,
+        };
         // Each plain read would carry the memory of a watch, if that were not boxed.
         return Box::pin(watch.respond(&state, &key, &headers)).await;
     }
@@ -103,7 +111,7 @@ async fn write(
     headers: HeaderMap,
     key: Name,
     Upload { query, bytes }: Upload<PutQuery>,
-) -> Answer<Reply<WrittenKey>> {
+) -> Answer<CustomResponse<WrittenKey>> {
     let expect = expectation(&headers)?;
     let (owner, ttl) = (query.session.as_deref().map(sessions::parse).transpose()?, query.ttl);
     if query.seq && expect != Expect::Any {
@@ -125,7 +133,7 @@ async fn write(
     })
 }
 
-async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> Answer<Reply<WrittenKey>> {
+async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> Answer<CustomResponse<WrittenKey>> {
     let delete = IdempotentWrite::Delete(Delete { key: key.clone(), expect: expectation(&headers)? });
     let client = state.client(&headers);
     let result = idempotency::execute(&client, IdempotencyKey::of(&state, &client, &headers).await?, delete).await?;
@@ -195,10 +203,10 @@ fn number(text: &str) -> Result<u64, Diagnostic> {
     text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug())))
 }
 
-fn written(key: &str, revision: Revision, is_new: bool) -> Reply<WrittenKey> {
+fn written(key: &str, revision: Revision, is_new: bool) -> CustomResponse<WrittenKey> {
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let answer = WrittenKey { schema: Schema, key: key.to_owned(), revision: revision.0 };
-    Reply::new(answer).status(status).headers(revision_headers(revision))
+    CustomResponse::new(answer).status(status).headers(revision_headers(revision))
 }
 
 fn revision_headers(revision: Revision) -> [(HeaderName, HeaderValue); 2] {

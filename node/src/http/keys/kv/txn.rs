@@ -28,14 +28,14 @@ use crate::http::coordination::sessions;
 use crate::http::keys::idempotency::{self, IdempotencyKey};
 use crate::http::server::body;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, Reply};
+use crate::http::server::routes::{Answer, CustomResponse};
 
 pub(super) async fn run(
     state: HttpState,
     headers: HeaderMap,
     (): (),
     body: Body<Transaction>,
-) -> Answer<Reply<TransactionAnswer>> {
+) -> Answer<CustomResponse<TransactionAnswer>> {
     let body = body::counted(body, &shapes::TRANSACTION)?;
     let request: Transaction = body::parsed(body, |error| malformed(format!("invalid transaction: {error}")))?;
     let transaction = protocol::state::Transaction {
@@ -49,7 +49,7 @@ pub(super) async fn run(
     let done: Transacted = state.answer(std::future::ready(said)).await?.try_into().map_err(Error::from)?;
     let results: Vec<_> = done.results.into_iter().map(result).collect();
     let answer = TransactionAnswer { schema: Schema, held: done.held, revision: done.revision.0, results };
-    Ok(Reply::new(answer).headers(revision_headers(done.revision)))
+    Ok(CustomResponse::new(answer).headers(revision_headers(done.revision)))
 }
 
 fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {

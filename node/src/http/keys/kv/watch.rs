@@ -38,14 +38,14 @@ use crate::http::server::streams::{named, until_outage};
 use crate::http::tasks::task;
 
 /// The parameters of a watch.
-pub(super) struct Watch {
+pub(super) struct WatchParameters {
     pub(super) from: Option<u64>,
     pub(super) cluster_id: Option<String>,
     pub(super) has_snapshot: bool,
     pub(super) wait: Option<Duration>,
 }
 
-impl Watch {
+impl WatchParameters {
     pub(super) async fn respond(self, state: &HttpState, prefix: &str, headers: &HeaderMap) -> Answer {
         let Self { from, cluster_id, has_snapshot, wait } = self;
         let from = begin(from, headers)?;
@@ -76,7 +76,7 @@ impl Watch {
                 if has_snapshot {
                     watching = watching.with_snapshot();
                 }
-                let mut teller = Teller { is_in_snapshot: false };
+                let mut teller = WatchEventEncoder { is_in_snapshot: false };
                 let events = state.answer(watching).await?.told().flat_map(move |it| stream::iter(teller.events(it)));
                 place.respond(until_outage(events, state.outage(headers), |why| named("problem", &why.to_problem())))
             }
@@ -204,12 +204,12 @@ async fn newest(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<
 
 /// Converts the events of a watch into server-sent events. A client that reconnects continues after the last id that it
 /// received.
-struct Teller {
+struct WatchEventEncoder {
     /// True if the previous event was a part of a snapshot, and not its last one.
     is_in_snapshot: bool,
 }
 
-impl Teller {
+impl WatchEventEncoder {
     fn events(&mut self, told: Result<Told, Error>) -> Vec<Event> {
         let Told { event, is_last, is_mid_snapshot } = match told {
             Ok(told) => told,
@@ -272,7 +272,7 @@ mod tests {
     use futures_util::future::BoxFuture;
     use parking_lot::Mutex;
     use protocol::Profile;
-    use protocol::client::Work;
+    use protocol::client::CallWork;
     use protocol::state::{Answer, OpenSession, Query};
     use sdk::client::Backend;
 
@@ -284,8 +284,8 @@ mod tests {
     struct Quiet(Mutex<Vec<Revision>>);
 
     impl Backend for Quiet {
-        fn call(&self, work: Work, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-            let Work::Read(Query::Watch(watch), _) = work else { panic!("only watches are sent") };
+        fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
+            let CallWork::Read(Query::Watch(watch), _) = work else { panic!("only watches are sent") };
             let mut asked = self.0.lock();
             asked.push(watch.after);
             let answer = match asked.len() {

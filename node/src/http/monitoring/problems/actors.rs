@@ -7,10 +7,10 @@ use protocol::state::{ActorId, ActorKindView, ActorLine, ActorQuery, Query, Stuc
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 use crate::compat;
 
-pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     if !compat::has_actors(client).await? {
         return Ok(());
     }
@@ -35,7 +35,11 @@ pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
     Ok(())
 }
 
-fn messages(ActorKindView { name, hosts, counts, .. }: &ActorKindView, (sort, have): (&str, &str), report: &Report) {
+fn messages(
+    ActorKindView { name, hosts, counts, .. }: &ActorKindView,
+    (sort, have): (&str, &str),
+    report: &ProblemReport,
+) {
     let who = format!("the {sort} `{}`", name.escape_debug());
     if *hosts == 0 && counts.waiting > 0 {
         let message = format!("no node hosts {who}, which {have} {}", counted(counts.waiting, "waiting message"));
@@ -50,7 +54,7 @@ fn messages(ActorKindView { name, hosts, counts, .. }: &ActorKindView, (sort, ha
 }
 
 /// Reports the first full mailbox of a kind. It lists actors only while the remaining messages could fill one.
-async fn mailboxes(client: &Client, kind: &ActorKindView, report: &Report) -> Result<(), Error> {
+async fn mailboxes(client: &Client, kind: &ActorKindView, report: &ProblemReport) -> Result<(), Error> {
     let (name, mut unseen, mut after) =
         (kind.name.escape_debug(), kind.counts.waiting, ActorId::durable(kind.name.clone(), ""));
     for _ in 0..PAGES_MAX {
@@ -108,7 +112,7 @@ pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProb
     }
 }
 
-fn full(subject: &str, who: &str, report: &Report) {
+fn full(subject: &str, who: &str, report: &ProblemReport) {
     let message = format!("the mailbox of {who} is full, and refuses messages");
     let hint = "the log of its host shows if a turn hangs or fails; otherwise send fewer messages, or spread \
                 them over more actors";

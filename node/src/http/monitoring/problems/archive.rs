@@ -11,9 +11,9 @@ use protocol::state::{Capacity, Query, Resource};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 
-pub(super) async fn check(client: &Client, capacities: &[Capacity], report: &Report) -> Result<(), Error> {
+pub(super) async fn check(client: &Client, capacities: &[Capacity], report: &ProblemReport) -> Result<(), Error> {
     let Some(archive) = client.read_if_known::<ArchiveStats>(Query::Archive).await? else { return Ok(()) };
     if let Some(waited) = archive.stalled_for {
         report.add(stalled(waited, capacities.iter().any(is_filled_by_finished_tasks)));

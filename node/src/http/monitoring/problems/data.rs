@@ -8,9 +8,9 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
 use super::archive;
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 
-pub(super) async fn room(client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     let all: Vec<Capacity> = if let Some(all) = client.read_if_known(Query::Capacities).await? {
         all
     } else {

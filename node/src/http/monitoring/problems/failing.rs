@@ -6,10 +6,10 @@ use protocol::state::WorkerOffer;
 use sdk::client::Client;
 use sdk::error::Error;
 
-use super::report::{Report, warning};
-use crate::http::monitoring::workers::Workers;
+use super::report::{ProblemReport, warning};
+use crate::http::monitoring::workers::CachedWorkers;
 
-pub(super) async fn places(client: &Client, workers: &Workers, report: &Report) -> Result<(), Error> {
+pub(super) async fn places(client: &Client, workers: &CachedWorkers, report: &ProblemReport) -> Result<(), Error> {
     let failing = workers.all(client).await?.iter().filter(|view| view.offer.failing.is_some());
     failing.filter_map(|view| problem(view.node, view.offer.clone())).for_each(|found| report.add(found));
     Ok(())

@@ -2,12 +2,12 @@
 
 use api::types::{ClusterProblem, ProblemCode};
 
-use super::report::{Report, warning};
+use super::report::{ProblemReport, warning};
 use crate::cluster::alarms::Alarms;
 use crate::cluster::mass_loss::MassLoss;
 use crate::cluster::node_access::NodeAccess;
 
-pub(super) fn losses(node: &dyn NodeAccess, report: &Report) {
+pub(super) fn losses(node: &dyn NodeAccess, report: &ProblemReport) {
     let (members, reach) = (node.members(), node.reach());
     let presences = members.iter().map(|member| (member.node, reach.presence(member.node, member.presence)));
     let seen = MassLoss::among(presences, &node.foreigners());

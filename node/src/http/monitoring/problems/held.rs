@@ -6,9 +6,9 @@ use sdk::client::Client;
 use sdk::error::Error;
 use sdk::tasks::held_tasks;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 
-pub(super) async fn tasks(client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn tasks(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     let count = held_tasks::count(client).await?;
     if count > 0 {
         let tasks = counted(count, "task");

@@ -33,9 +33,9 @@ use protocol::access::NodeRequest;
 use protocol::replica::Status;
 use sdk::client::{Client, ClientInternals as _};
 
-pub(super) use self::report::Counts;
-use self::report::Report;
-use super::workers::Workers;
+pub(super) use self::report::ProblemCounts;
+use self::report::ProblemReport;
+use super::workers::CachedWorkers;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::status::not_running;
@@ -50,8 +50,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     let status = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers);
     let stale = client.clone().stale();
-    let report = Report::new(TIMEOUT.min(client.call_timeout() / 2));
-    let workers = Workers::default();
+    let report = ProblemReport::new(TIMEOUT.min(client.call_timeout() / 2));
+    let workers = CachedWorkers::default();
     tokio::join!(
         check_work(&state, &status, client, &workers, &report),
         report.check(ClusterProblems::DEAD_TASKS_CHECK, tasks::dead(&stale, &report))
@@ -65,15 +65,21 @@ pub(super) async fn for_metrics(
     state: &HttpState,
     status: &Status,
     client: Client,
-    workers: &Workers,
-) -> (Counts, usize) {
-    let report = Report::new(TIMEOUT);
+    workers: &CachedWorkers,
+) -> (ProblemCounts, usize) {
+    let report = ProblemReport::new(TIMEOUT);
     check_work(state, status, client, workers, &report).await;
     (report.counts(), report.finish().unchecked.len())
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.
-async fn check_work(state: &HttpState, status: &Status, client: Client, workers: &Workers, report: &Report) {
+async fn check_work(
+    state: &HttpState,
+    status: &Status,
+    client: Client,
+    workers: &CachedWorkers,
+    report: &ProblemReport,
+) {
     // A silent master must leave time for the rest of the check.
     let master = status.master_fresh.then(|| client.clone().timeout(report.timeout / 3));
     let client = &client.stale();

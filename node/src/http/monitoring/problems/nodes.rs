@@ -8,14 +8,14 @@ use api::types::{ClusterProblem, ProblemCode};
 use protocol::replica::Status;
 use sdk::handler::exec;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 use crate::cluster::node_access::{NodeAccess, Presence};
 use crate::files::LostOutputs;
 use crate::files::store::StoreFault;
 use crate::http::access::admission;
 use crate::http::cluster::masters;
 
-pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &Report) {
+pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
     if !status.master_fresh {
         let Diagnostic { message, hint, .. } = node.unled(status, "there is no master");
         report.add(critical_if(true, warning(ProblemCode::NoMaster, "", message, hint.unwrap_or_default())));
@@ -23,7 +23,7 @@ pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &Report) {
 }
 
 /// A rolling restart of three nodes may change the master three times.
-pub(super) fn master_changes(masters: &masters::Record, report: &Report) {
+pub(super) fn master_changes(masters: &masters::MasterHistory, report: &ProblemReport) {
     if let changes @ 4.. = masters.changes(Instant::now(), RECENT) {
         let message = format!("the master has changed {changes} times within 15 minutes");
         let hint =
@@ -32,7 +32,7 @@ pub(super) fn master_changes(masters: &masters::Record, report: &Report) {
     }
 }
 
-pub(super) fn alarms(node: &dyn NodeAccess, report: &Report) {
+pub(super) fn alarms(node: &dyn NodeAccess, report: &ProblemReport) {
     let has_others = node.members().iter().skip(1).any(|member| member.presence != Presence::Left);
     let mut lost = None;
     for (name, alarms) in node.alarms() {
@@ -119,10 +119,10 @@ mod tests {
 
     #[test]
     fn the_fourth_change_of_the_master_is_a_warning() {
-        let masters = masters::Record::default();
+        let masters = masters::MasterHistory::default();
         for changes in 0..=4 {
             masters.note(Instant::now(), Some((NodeId(1), Epoch(changes))));
-            let report = Report::new(Duration::ZERO);
+            let report = ProblemReport::new(Duration::ZERO);
             master_changes(&masters, &report);
             let found = report.finish().problems.pop().map(|problem| (problem.code, problem.severity));
             assert_eq!(found, (changes == 4).then_some((ProblemCode::MasterChanges, Warning)));
@@ -131,7 +131,7 @@ mod tests {
 
     #[test]
     fn changes_of_the_master_count_for_fifteen_minutes() {
-        let (masters, begin) = (masters::Record::default(), Instant::now());
+        let (masters, begin) = (masters::MasterHistory::default(), Instant::now());
         (0..=4).for_each(|epoch| masters.note(begin, Some((NodeId(1), Epoch(epoch)))));
         assert_eq!([14, 16].map(|minutes| masters.changes(begin + Duration::from_mins(minutes), RECENT)), [4, 0]);
     }

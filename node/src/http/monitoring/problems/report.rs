@@ -9,22 +9,22 @@ use protocol::sorting::OrderBy as _;
 use sdk::error::Error;
 
 /// The problems that were found so far.
-pub(super) struct Report {
-    found: Mutex<Found>,
+pub(super) struct ProblemReport {
+    found: Mutex<FoundProblem>,
     /// Time limit for each check.
     pub(super) timeout: Duration,
 }
 
 #[derive(Default)]
-struct Found {
+struct FoundProblem {
     list: ClusterProblems,
-    counts: Counts,
+    counts: ProblemCounts,
 }
 
 /// The numbers of all problems, including those that a list omits.
-pub(in crate::http::monitoring) type Counts = BTreeMap<(Severity, ProblemCode), u64>;
+pub(in crate::http::monitoring) type ProblemCounts = BTreeMap<(Severity, ProblemCode), u64>;
 
-impl Report {
+impl ProblemReport {
     pub(super) fn new(timeout: Duration) -> Self {
         Self { found: Mutex::default(), timeout }
     }
@@ -43,7 +43,7 @@ impl Report {
     }
 
     pub(super) fn add(&self, problem: ClusterProblem) {
-        let Found { list, counts } = &mut *self.found.lock();
+        let FoundProblem { list, counts } = &mut *self.found.lock();
         let alike = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
         *alike += 1;
         if *alike <= ALIKE_MAX {
@@ -63,7 +63,7 @@ impl Report {
         found
     }
 
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> ProblemCounts {
         self.found.lock().counts.clone()
     }
 }

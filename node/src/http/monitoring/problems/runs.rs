@@ -8,12 +8,12 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::schedules;
 
-use super::report::{Report, warning};
+use super::report::{ProblemReport, warning};
 
 /// The name of this check.
 pub(super) const NAME: &str = "runs of schedules";
 
-pub(super) async fn failures(client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn failures(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     let survey = schedules::runs(client).await?;
     if survey.is_cut {
         report.unchecked(NAME, "there are too many to look at all");

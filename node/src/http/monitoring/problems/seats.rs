@@ -5,11 +5,16 @@ use protocol::state::{Query, WorkerView, majority_zone};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{Report, warning};
+use super::report::{ProblemReport, warning};
 use crate::cluster::node_access::{Member, name_of};
 
 /// Checks those of the `count` voters that have a session.
-pub(super) async fn check(count: usize, members: &[Member], client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn check(
+    count: usize,
+    members: &[Member],
+    client: &Client,
+    report: &ProblemReport,
+) -> Result<(), Error> {
     let voters = client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes).await?.unwrap_or_default();
     let zones: Vec<&str> = voters.iter().filter_map(|voter| voter.offer.zone()).collect();
     if let Some((zone, there)) = majority_zone(&zones, count)

@@ -12,12 +12,12 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::explanation::paused_at;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 
 /// The name of this check.
 pub(super) const NAME: &str = "tasks in a deadlock or a pause, and revoked shards";
 
-pub(super) async fn all(client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     let Some(stalls) = client.read_if_known::<Stalls>(Query::Stalls { prefix: String::new() }).await? else {
         report.unchecked(NAME, "some nodes run an earlier release");
         return Ok(());

@@ -8,12 +8,12 @@ use api::types::{ClusterProblem, ProblemCode};
 use protocol::NodeId;
 use protocol::replica::Status;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
 use crate::cluster::reach::WithoutGossip;
 use crate::cluster::symptoms::{self, SlowDisk, Symptoms};
 
-pub(super) fn all(node: &dyn NodeAccess, status: &Status, report: &Report) {
+pub(super) fn all(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
     let (members, foreigners) = (node.members(), node.foreigners());
     let is_present = |member: &&Member| {
         matches!(member.presence, Presence::Alive | Presence::Suspect) && !foreigners.contains_key(&member.node)
@@ -21,7 +21,7 @@ pub(super) fn all(node: &dyn NodeAccess, status: &Status, report: &Report) {
     let symptoms =
         members.iter().filter(is_present).map(|member| (member.node, node.last_alarms(member.node).symptoms));
     let (voters, reach) = (node.known_voters(status, &members), node.reach());
-    let facts = Facts {
+    let facts = ClusterSymptoms {
         members: &members,
         voters: &voters,
         silent_voters: voters.iter().copied().filter(|voter| !reach.answers(*voter, &members)).collect(),
@@ -33,7 +33,7 @@ pub(super) fn all(node: &dyn NodeAccess, status: &Status, report: &Report) {
 }
 
 /// The symptoms of a cluster, as one node knows them.
-struct Facts<'a> {
+struct ClusterSymptoms<'a> {
     members: &'a [Member],
     voters: &'a [NodeId],
     /// The voters that do not respond to this node.
@@ -43,7 +43,7 @@ struct Facts<'a> {
     symptoms: BTreeMap<NodeId, Symptoms>,
 }
 
-impl Facts<'_> {
+impl ClusterSymptoms<'_> {
     fn problems(&self) -> Vec<ClusterProblem> {
         let of_node = |(&node, symptoms): (&NodeId, &Symptoms)| {
             let name = &self.name(node);
@@ -166,7 +166,8 @@ mod tests {
     fn problems_without(silent_voters: Vec<NodeId>, symptoms: [Symptoms; 3]) -> Vec<String> {
         let (members, symptoms) = (voters(&[Presence::Alive; 3]), VOTERS.into_iter().zip(symptoms).collect());
         let found =
-            Facts { members: &members, voters: &VOTERS, silent_voters, master: Some(NodeId(1)), symptoms }.problems();
+            ClusterSymptoms { members: &members, voters: &VOTERS, silent_voters, master: Some(NodeId(1)), symptoms }
+                .problems();
         found.iter().map(|it| format!("{} {} [{}] {}", it.severity, it.code, it.subject, it.message)).collect()
     }
 

@@ -14,16 +14,16 @@ use sdk::error::Error;
 use sdk::handler::exec;
 use sdk::tasks::{dead_tasks, search};
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 use super::unfit::{self, WorkersByKind};
-use crate::http::monitoring::workers::Workers;
+use crate::http::monitoring::workers::CachedWorkers;
 
 /// Reports the tasks that wait in vain, and the schedules that skip.
 pub(super) async fn stuck(
     client: &Client,
     master: Option<&Client>,
-    workers: &Workers,
-    report: &Report,
+    workers: &CachedWorkers,
+    report: &ProblemReport,
 ) -> Result<(), Error> {
     let (all, pauses) = workers.with_pauses(client).await?;
     let mut workers = WorkersByKind::new();
@@ -53,7 +53,7 @@ pub(super) async fn stuck(
 }
 
 /// Returns the survey, and reports if it is cut. That of an older cluster is empty and cut.
-async fn survey(client: &Client, report: &Report) -> Result<Survey, Error> {
+async fn survey(client: &Client, report: &ProblemReport) -> Result<Survey, Error> {
     let Some(survey) = client.read_if_known::<Survey>(Query::Survey { prefix: String::new() }).await? else {
         report.unchecked(SURVEYED, "some nodes run an earlier release");
         let mut empty = Survey::default();
@@ -109,7 +109,7 @@ fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule
 }
 
 /// Reports dead tasks. It counts only the newest ones, because each is read with its output.
-pub(super) async fn dead(client: &Client, report: &Report) -> Result<(), Error> {
+pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     if client.status().await?.failed == 0 {
         return Ok(());
     }

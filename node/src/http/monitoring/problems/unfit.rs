@@ -17,7 +17,7 @@ use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::tasks::explanation::{closest_first, needs_operator, place_names, shortage};
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 
 /// The workers of each kind for which some worker takes tasks. Each has its offer, and true if it is drained.
 pub(super) type WorkersByKind<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a WorkerOffer, bool)>>;
@@ -28,7 +28,7 @@ pub(super) async fn tasks(
     master: Option<&Client>,
     due: &[Demand],
     workers: &WorkersByKind<'_>,
-    report: &Report,
+    report: &ProblemReport,
 ) -> Result<(), Error> {
     let sized: ResourceDemands =
         client.read_if_known(Query::ResourceDemands { prefix: String::new() }).await?.unwrap_or_default();
@@ -46,7 +46,7 @@ pub(super) async fn tasks(
     answers.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
     // The three lists overlap, so the first one that has a need counts its tasks.
-    let mut found = BTreeMap::<Requirements, Finding>::new();
+    let mut found = BTreeMap::<Requirements, UnmetNeed>::new();
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
@@ -54,14 +54,14 @@ pub(super) async fn tasks(
             answers.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
         {
             let need = unmet_part(need, &closest, &found);
-            found.entry(need).or_insert(Finding { closest, tasks, due: Some(example) });
+            found.entry(need).or_insert(UnmetNeed { closest, tasks, due: Some(example) });
         }
     }
     for LaterDemand { kind, labels, resources, tasks, .. } in later.demands {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         if let Some(closest) = closest_workers_in_offers(&need, workers).filter(needs_operator) {
             let need = unmet_part(need, &closest, &found);
-            let finding = found.entry(need).or_insert(Finding { closest, tasks: 0, due: None });
+            let finding = found.entry(need).or_insert(UnmetNeed { closest, tasks: 0, due: None });
             if finding.due.is_none() {
                 finding.tasks += tasks;
             }
@@ -72,7 +72,7 @@ pub(super) async fn tasks(
 }
 
 /// The tasks with one need that no worker meets.
-struct Finding {
+struct UnmetNeed {
     /// The workers that come closest.
     closest: WorkerGroup,
     tasks: u64,
@@ -110,7 +110,7 @@ fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -
 }
 
 /// Returns a need without its resources, if tasks of any size have the same obstacle.
-fn unmet_part(need: Requirements, closest: &WorkerGroup, found: &BTreeMap<Requirements, Finding>) -> Requirements {
+fn unmet_part(need: Requirements, closest: &WorkerGroup, found: &BTreeMap<Requirements, UnmetNeed>) -> Requirements {
     let any_size = Requirements { resources: Resources::default(), ..need.clone() };
     let is_known = found.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
     if is_known || closest.unfit == Some(Unfit::LABEL) { any_size } else { need }
@@ -136,7 +136,7 @@ fn names(group: &WorkerGroup) -> String {
 
 fn problem(
     Requirements { kind, labels, resources, .. }: &Requirements,
-    Finding { closest, tasks, due }: &Finding,
+    UnmetNeed { closest, tasks, due }: &UnmetNeed,
 ) -> ClusterProblem {
     let (why, hint) = match closest.unfit {
         Some(Unfit::LABEL) => {
@@ -176,7 +176,7 @@ mod tests {
     fn parents_that_hold_the_memory_are_the_cause() {
         let resources = Resources::from_iter([("memory", 1_u64 << 30)]);
         let need = Requirements { kind: "exec".into(), resources, ..Requirements::default() };
-        let finding = Finding { closest: WorkerGroup::new(Some(Unfit::PARENTS)), tasks: 1, due: None };
+        let finding = UnmetNeed { closest: WorkerGroup::new(Some(Unfit::PARENTS)), tasks: 1, due: None };
         let message = problem(&need, &finding).message;
         assert!(message.contains(": waiting parents hold resources, so none has free memory=1GiB"), "{message}");
     }

@@ -13,11 +13,11 @@ use protocol::state::{Query, RosterView};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-use super::report::{Report, critical_if, warning};
+use super::report::{ProblemReport, critical_if, warning};
 use crate::cluster::node_access::{Member, NodeAccess, name_of};
-use crate::cluster::reach::{MAY_BE_CUT_OFF, Reach};
+use crate::cluster::reach::{MAY_BE_CUT_OFF, Reachability};
 use crate::cluster::symptoms::{self, Symptoms};
-use crate::cluster::unheard_voters::Process;
+use crate::cluster::unheard_voters::VoterProcess;
 
 /// Checks the voters. `master` is a client for the master, if there is one.
 pub(super) async fn check(
@@ -25,14 +25,14 @@ pub(super) async fn check(
     status: &Status,
     client: &Client,
     master: Option<&Client>,
-    report: &Report,
+    report: &ProblemReport,
 ) -> Result<(), Error> {
     let voters: Vec<NodeId> = match status.part {
         Part::Outside => RosterView::try_from(client.read(Query::Roster).await?)?.roster.voters.into_iter().collect(),
         Part::Learner | Part::Voter => status.voters.clone(),
     };
     let (members, reach) = (node.members(), node.reach());
-    let mut facts = Facts {
+    let mut facts = VoterSymptoms {
         members: &members,
         reach: &reach,
         has_master: status.master_fresh,
@@ -61,17 +61,17 @@ async fn heard_by(master: Option<&Client>) -> Vec<NodeId> {
 }
 
 /// The knowledge of one node about the voters.
-struct Facts<'a> {
+struct VoterSymptoms<'a> {
     members: &'a [Member],
-    reach: &'a Reach,
+    reach: &'a Reachability,
     has_master: bool,
     /// The master, and the voters that it is known to hear.
     heard: Vec<NodeId>,
     /// The processes that the master has missed for some seconds.
-    unheard: Vec<Process>,
+    unheard: Vec<VoterProcess>,
 }
 
-impl Facts<'_> {
+impl VoterSymptoms<'_> {
     fn runs(&self, voter: NodeId) -> bool {
         self.heard.contains(&voter) || self.reach.answers(voter, self.members)
     }
@@ -133,19 +133,21 @@ mod tests {
     use crate::cluster::reach::tests::{VOTERS, address, voters};
     use crate::cluster::symptoms::SlowDisk;
 
-    fn facts<'a>(members: &'a [Member], reach: &'a Reach) -> Facts<'a> {
-        Facts { members, reach, has_master: true, heard: Vec::new(), unheard: Vec::new() }
+    fn facts<'a>(members: &'a [Member], reach: &'a Reachability) -> VoterSymptoms<'a> {
+        VoterSymptoms { members, reach, has_master: true, heard: Vec::new(), unheard: Vec::new() }
     }
 
-    fn problems(facts: &Facts<'_>) -> Vec<ClusterProblem> {
+    fn problems(facts: &VoterSymptoms<'_>) -> Vec<ClusterProblem> {
         facts.problems(&VOTERS, |_| Symptoms::default())
     }
 
     #[test]
     fn a_voter_that_the_master_misses_is_down_until_it_restarts() {
-        let (members, reach) = (voters(&[Alive; 3]), Reach::default());
-        let missing =
-            |incarnation| Facts { unheard: vec![(NodeId(3), Incarnation(incarnation))], ..facts(&members, &reach) };
+        let (members, reach) = (voters(&[Alive; 3]), Reachability::default());
+        let missing = |incarnation| VoterSymptoms {
+            unheard: vec![(NodeId(3), Incarnation(incarnation))],
+            ..facts(&members, &reach)
+        };
         let [problem] = &problems(&missing(17))[..] else { panic!("one voter is down") };
         assert!(problem.severity == Severity::Critical && problem.message.starts_with("the voter n3 runs, but"));
         assert_eq!(problems(&missing(16)), []);
@@ -156,8 +158,8 @@ mod tests {
     #[test]
     fn a_voter_that_is_linked_or_that_the_master_hears_is_not_down() {
         let members = voters(&[Alive, Unreachable, Unreachable]);
-        let reach = Reach { linked: [NodeId(2)].into(), ..Reach::default() };
-        assert_eq!(problems(&Facts { heard: vec![NodeId(3)], ..facts(&members, &reach) }), []);
+        let reach = Reachability { linked: [NodeId(2)].into(), ..Reachability::default() };
+        assert_eq!(problems(&VoterSymptoms { heard: vec![NodeId(3)], ..facts(&members, &reach) }), []);
         let [problem] = &problems(&facts(&members, &reach))[..] else { panic!("one voter is down") };
         assert!(problem.message.starts_with("the voter n3 is down"), "{problem:?}");
     }
@@ -165,13 +167,14 @@ mod tests {
     #[test]
     fn an_isolated_node_calls_voters_down_only_if_they_have_stopped() {
         let members = voters(&[Alive, Unreachable, Unreachable]);
-        let found = |reach: Reach| problems(&Facts { has_master: false, ..facts(&members, &reach) }).remove(0);
-        let isolated = found(Reach::default());
+        let found =
+            |reach: Reachability| problems(&VoterSymptoms { has_master: false, ..facts(&members, &reach) }).remove(0);
+        let isolated = found(Reachability::default());
         assert_eq!(
             (&*isolated.message, &*isolated.hint),
             ("the voter n2 cannot be reached from this node", MAY_BE_CUT_OFF)
         );
         let refusing = [address(2), address(3)].into();
-        assert_eq!(found(Reach { refusing, ..Reach::default() }).message, "the voter n2 is down");
+        assert_eq!(found(Reachability { refusing, ..Reachability::default() }).message, "the voter n2 is down");
     }
 }

@@ -13,16 +13,16 @@ pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {
     if json.len() <= MAX_COMMAND {
         return Ok(());
     }
-    match Short.deserialize(&mut serde_json::Deserializer::from_slice(json)) {
+    match SkipLongStrings.deserialize(&mut serde_json::Deserializer::from_slice(json)) {
         Err(error) if error.is_data() => Err(error),
         _ => Ok(()),
     }
 }
 
 /// Reads a value without long texts. Returns true if it is the name of a field for content.
-struct Short;
+struct SkipLongStrings;
 
-impl<'de> DeserializeSeed<'de> for Short {
+impl<'de> DeserializeSeed<'de> for SkipLongStrings {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<bool, D::Error> {
@@ -30,7 +30,7 @@ impl<'de> DeserializeSeed<'de> for Short {
     }
 }
 
-impl<'de> Visitor<'de> for Short {
+impl<'de> Visitor<'de> for SkipLongStrings {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

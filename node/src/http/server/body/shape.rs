@@ -50,21 +50,22 @@ impl Count {
 impl Shape {
     /// Refuses JSON with a list or map that has too many entries.
     pub(super) fn check(&'static self, json: &[u8]) -> Result<(), Diagnostic> {
-        let mut tally = Tally::default();
-        let _ = Walk { shape: self, tally: &mut tally }.deserialize(&mut serde_json::Deserializer::from_slice(json));
+        let mut tally = ShapeTally::default();
+        let _ =
+            ValueWalk { shape: self, tally: &mut tally }.deserialize(&mut serde_json::Deserializer::from_slice(json));
         tally.refusal.map_or(Ok(()), Err)
     }
 }
 
 /// The result of a check so far.
 #[derive(Default)]
-struct Tally {
+struct ShapeTally {
     /// The entries of the lists that have a limit together, by [`Count::entries`].
     totals: BTreeMap<&'static str, usize>,
     refusal: Option<Diagnostic>,
 }
 
-impl Tally {
+impl ShapeTally {
     /// Counts the entry with this number, from 1.
     fn add<E: de::Error>(&mut self, count: &Count, number: usize) -> Result<(), E> {
         let Count { most, together, entries, code } = *count;
@@ -88,12 +89,12 @@ impl Tally {
 }
 
 /// Reads one value.
-struct Walk<'a> {
+struct ValueWalk<'a> {
     shape: &'static Shape,
-    tally: &'a mut Tally,
+    tally: &'a mut ShapeTally,
 }
 
-impl<'de> DeserializeSeed<'de> for Walk<'_> {
+impl<'de> DeserializeSeed<'de> for ValueWalk<'_> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<(), D::Error> {
@@ -104,7 +105,7 @@ impl<'de> DeserializeSeed<'de> for Walk<'_> {
     }
 }
 
-impl<'de> Visitor<'de> for Walk<'_> {
+impl<'de> Visitor<'de> for ValueWalk<'_> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -127,7 +128,7 @@ impl<'de> Visitor<'de> for Walk<'_> {
             return list.next_element::<IgnoredAny>()?.map_or(Ok(()), |_| self.tally.refuse(Code::Invalid, why.into()));
         };
         let mut number = 0;
-        while list.next_element_seed(Walk { shape, tally: self.tally })?.is_some() {
+        while list.next_element_seed(ValueWalk { shape, tally: self.tally })?.is_some() {
             number += 1;
             self.tally.add(count, number)?;
         }
@@ -140,8 +141,8 @@ impl<'de> Visitor<'de> for Walk<'_> {
         }
         let fields = if let Shape::Object(fields) = self.shape { *fields } else { &[] };
         let mut number = 0;
-        while let Some(shape) = map.next_key_seed(Field(fields))? {
-            map.next_value_seed(Walk { shape, tally: self.tally })?;
+        while let Some(shape) = map.next_key_seed(FieldShape(fields))? {
+            map.next_value_seed(ValueWalk { shape, tally: self.tally })?;
             number += 1;
             if let Shape::Map(count) = self.shape {
                 self.tally.add(count, number)?;
@@ -152,9 +153,9 @@ impl<'de> Visitor<'de> for Walk<'_> {
 }
 
 /// Reads the name of one of these fields, and returns the shape of its value.
-struct Field(&'static [(&'static str, Shape)]);
+struct FieldShape(&'static [(&'static str, Shape)]);
 
-impl<'de> DeserializeSeed<'de> for Field {
+impl<'de> DeserializeSeed<'de> for FieldShape {
     type Value = &'static Shape;
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<Self::Value, D::Error> {
@@ -162,7 +163,7 @@ impl<'de> DeserializeSeed<'de> for Field {
     }
 }
 
-impl Visitor<'_> for Field {
+impl Visitor<'_> for FieldShape {
     type Value = &'static Shape;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -22,7 +22,7 @@ use sdk::error::Error;
 use sdk::tasks::{archived, details};
 use security::audit;
 
-use super::related::{PART, Related, Search};
+use super::related::{PART, Related, RelatedSearch};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
@@ -30,9 +30,9 @@ use crate::http::server::routes::Answer;
 use crate::http::tasks::task::{WAIT_MAX, parsed, task_id};
 
 /// The results of one request so far. Dropping it writes the line of the audit log, also after an error.
-struct Erasure<'a> {
+struct ErasureProgress<'a> {
     client: &'a Client,
-    search: Search<'a>,
+    search: RelatedSearch<'a>,
     by: Option<String>,
     named: BTreeSet<TaskId>,
     count: u64,
@@ -65,7 +65,7 @@ async fn erase_work(client: &Client, tasks: BTreeSet<TaskId>, key: Option<String
         // With an empty request, `job erase` learns if the cluster can erase before it removes the job.
         client.write(Operation::Erase(Vec::new())).await?;
     }
-    let mut erasure = Erasure::new(client, Search::new(client).await?);
+    let mut erasure = ErasureProgress::new(client, RelatedSearch::new(client).await?);
     if let Some(key) = key {
         erasure.erase_key(&key).await?;
     }
@@ -74,8 +74,8 @@ async fn erase_work(client: &Client, tasks: BTreeSet<TaskId>, key: Option<String
     Ok(erasure.answer())
 }
 
-impl<'a> Erasure<'a> {
-    fn new(client: &'a Client, search: Search<'a>) -> Self {
+impl<'a> ErasureProgress<'a> {
+    fn new(client: &'a Client, search: RelatedSearch<'a>) -> Self {
         let ([named, kept, kept_related, replays], by) = (Default::default(), admission::client_name());
         Self { client, search, by, named, count: 0, kept, related: 0, kept_related, replays }
     }
@@ -158,11 +158,11 @@ impl<'a> Erasure<'a> {
     }
 }
 
-impl Drop for Erasure<'_> {
+impl Drop for ErasureProgress<'_> {
     fn drop(&mut self) {
         if self.count > 0 {
             let (named, count, related) = (texts(&self.named), self.count, self.related);
-            audit::record(&audit::Event::TasksErased { named, count, related, by: self.by.take() });
+            audit::record(&audit::AuditEvent::TasksErased { named, count, related, by: self.by.take() });
         }
     }
 }

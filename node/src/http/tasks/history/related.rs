@@ -18,7 +18,7 @@ use sdk::error::Error;
 use sdk::tasks::{details, search, work};
 
 /// The searches of one request.
-pub(super) struct Search<'a> {
+pub(super) struct RelatedSearch<'a> {
     client: &'a Client,
     /// The gaps in which the history may lack a wanted task whose files still exist.
     pub(super) gaps: Vec<HistoryGap>,
@@ -36,7 +36,7 @@ pub(super) struct Related {
 }
 
 /// A task that a search has found.
-struct Found {
+struct RelatedTask {
     sources: Vec<TaskId>,
     replay_of: Option<TaskId>,
     /// The date of its submission, if the history has it.
@@ -45,9 +45,9 @@ struct Found {
     may_be_source: bool,
 }
 
-type FoundTasks = BTreeMap<TaskId, Found>;
+type FoundTasks = BTreeMap<TaskId, RelatedTask>;
 
-impl<'a> Search<'a> {
+impl<'a> RelatedSearch<'a> {
     pub(super) async fn new(client: &'a Client) -> Result<Self, Error> {
         let lacks_sources = !sdk::compat::search::knows_sources(client).await?;
         Ok(Self { client, gaps: Vec::new(), lacks_sources })
@@ -134,7 +134,7 @@ impl<'a> Search<'a> {
         if !page.gaps.is_empty() {
             found.extend(self.find_records(in_records).await?);
         }
-        found.extend(page.tasks.iter().map(|task| (task.id, Found::from(task))));
+        found.extend(page.tasks.iter().map(|task| (task.id, RelatedTask::from(task))));
         // Every history comes to begin with removed files.
         page.gaps.retain(|gap| gap.cause != GapCause::Removed && !self.gaps.contains(gap));
         self.gaps.append(&mut page.gaps);
@@ -157,13 +157,13 @@ impl<'a> Search<'a> {
         for task in details::all(self.client, &tasks, TaskPart::Brief).await?.into_iter().flatten() {
             let replay_of = task.definition.options.replay_of;
             let sources = PackedOptions::from(task.definition.options).sources().collect();
-            found.insert(task.task, Found { sources, replay_of, submitted: None, may_be_source: true });
+            found.insert(task.task, RelatedTask { sources, replay_of, submitted: None, may_be_source: true });
         }
         Ok(found)
     }
 }
 
-impl From<&PastTask> for Found {
+impl From<&PastTask> for RelatedTask {
     fn from(task: &PastTask) -> Self {
         let PastTask { replay_of, submitted, .. } = *task;
         Self { sources: task.sources().collect(), replay_of, submitted, may_be_source: may_be_source(task) }

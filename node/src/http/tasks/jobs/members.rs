@@ -67,7 +67,7 @@ pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (
     let job = NamedJob::new(&state, &headers, name, None);
     let mut range = MemberRange::new(1, LIST_MAX, MemberFilter::Dead);
     range.with_outputs = false;
-    let (mut groups, mut dead) = (Groups::default(), 0_u64);
+    let (mut groups, mut dead) = (MemberGroups::default(), 0_u64);
     for _ in 0..PAGES_MAX {
         let page = job.answer(job.calls.members(range, Duration::ZERO)).await?;
         page.members.iter().for_each(|member| groups.add(member));
@@ -82,9 +82,9 @@ pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (
 
 /// Groups of members by their state and the pattern of their error.
 #[derive(Default)]
-struct Groups(BTreeMap<(types::TaskState, String), JobFailureGroup>);
+struct MemberGroups(BTreeMap<(types::TaskState, String), JobFailureGroup>);
 
-impl Groups {
+impl MemberGroups {
     fn add(&mut self, MemberView { number, task, source, .. }: &MemberView) {
         let error = if let TaskState::Failed { message, .. } = &task.state { message.as_str() } else { "" };
         let key = ((&task.state).into(), shortened(&pattern_of(error)));

@@ -101,7 +101,7 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, query: JobIdQu
     let view = job.answer(job.calls.status()).await?;
     job.answer(job.calls.remove()).await?;
     let (name, count) = (view.name.clone(), view.counts.total());
-    audit::record(&audit::Event::JobRemoved { name, count, by: admission::client_name() });
+    audit::record(&audit::AuditEvent::JobRemoved { name, count, by: admission::client_name() });
     Ok(job.shown(view).await)
 }
 

@@ -221,7 +221,12 @@ async fn for_client(
 }
 
 fn record_signal(task: TaskId, action: &'static str, name: Option<String>) {
-    audit::record(&audit::Event::TaskSignalled { task: task.to_string(), action, name, by: admission::client_name() });
+    audit::record(&audit::AuditEvent::TaskSignalled {
+        task: task.to_string(),
+        action,
+        name,
+        by: admission::client_name(),
+    });
 }
 
 /// Changes the step with this name of the task with this id, and returns its record.

@@ -17,28 +17,33 @@ use protocol::state::{self, Calendar, Query, TaskDetails, TaskFilter, TaskRange,
 use protocol::text::plain;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
-use sdk::tasks::search::{self, Found};
+use sdk::tasks::search::{self, SearchResult};
 use sdk::tasks::{dead_tasks, details, held_tasks, summary};
 
 use super::{LIST_MAX, SEARCH_MAX, WAIT_MAX, search_time};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Reply};
+use crate::http::server::routes::{Answer, CustomResponse};
 use crate::http::tasks::task_dates::add_dates;
 use crate::http::tasks::task_details::add_brief;
 use crate::http::tasks::{ended, task_answer};
 
-pub(super) async fn list(state: HttpState, headers: HeaderMap, (): (), query: TasksQuery) -> Answer<Reply<Tasks>> {
+pub(super) async fn list(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    query: TasksQuery,
+) -> Answer<CustomResponse<Tasks>> {
     check_key_is_alone(&query)?;
     if let Some(ids) = query.ended.as_deref() {
         let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
-        return ended::show(&state, &headers, ids, wait).await.map(Reply::other);
+        return ended::show(&state, &headers, ids, wait).await.map(CustomResponse::other);
     }
     let (range, limit) = (range_of(&query)?, query.limit.unwrap_or(100).clamp(1, LIST_MAX));
-    let listing = Listing::new(&state, &headers, query).await?;
+    let listing = ListRequest::new(&state, &headers, query).await?;
     let (rows, next) = state.answer(Box::pin(listing.page(range, limit))).await?;
     let calendar = state.calendar().await;
-    let answer = |Row { view, tenant, details }: Row| {
+    let answer = |TaskRow { view, tenant, details }: TaskRow| {
         let mut task = Task { tenant, ..task_answer::task(&view, &*state.node) };
         task.message = task.message.as_deref().map(|text| plain(text).into_owned());
         if let Some(details) = &details {
@@ -48,11 +53,11 @@ pub(super) async fn list(state: HttpState, headers: HeaderMap, (): (), query: Ta
         task
     };
     let tasks = rows.into_iter().map(answer).collect();
-    Ok(Reply::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
+    Ok(CustomResponse::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))
 }
 
 /// The conditions of a request, and the clients that read its tasks.
-struct Listing {
+struct ListRequest {
     client: Client,
     /// The client for the details of the tasks that `client` has found.
     reader: Client,
@@ -62,7 +67,7 @@ struct Listing {
     is_dead: bool,
 }
 
-struct Row {
+struct TaskRow {
     view: TaskView,
     tenant: Option<String>,
     /// `None` if the record has expired meanwhile.
@@ -70,9 +75,9 @@ struct Row {
 }
 
 /// Rows, and the last task that was checked if there may be more.
-type Page = (Vec<Row>, Option<TaskId>);
+type RowPage = (Vec<TaskRow>, Option<TaskId>);
 
-impl Listing {
+impl ListRequest {
     /// Converts the parameters. An empty one is no condition.
     async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> Answer<Self> {
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
@@ -96,7 +101,7 @@ impl Listing {
         })
     }
 
-    async fn page(&self, range: TaskRange, limit: u32) -> Result<Page, Error> {
+    async fn page(&self, range: TaskRange, limit: u32) -> Result<RowPage, Error> {
         match &self.command {
             Some(text) => self.page_with_command(text, range, limit as usize).await,
             None => self.with_details(self.find(range, limit).await?).await,
@@ -105,7 +110,7 @@ impl Listing {
 
     /// Uses the oldest query that has all conditions, so that as many lists as possible work during an upgrade. A cluster
     /// with an archive gets the newest one, which has the prefix of a token, so that the files of other teams are skipped.
-    async fn find(&self, range: TaskRange, limit: u32) -> Result<Found, Error> {
+    async fn find(&self, range: TaskRange, limit: u32) -> Result<SearchResult, Error> {
         let (client, filter) = (&self.client, self.search.filter.clone());
         let TaskSearch { job, schedule, parent, roots, held, .. } = &self.search;
         if let Some(key) = &self.once_key {
@@ -124,12 +129,12 @@ impl Listing {
     }
 
     /// Reads large pages until `limit` summaries contain the text, or the time of a search has passed.
-    async fn page_with_command(&self, text: &str, mut range: TaskRange, limit: usize) -> Result<Page, Error> {
+    async fn page_with_command(&self, text: &str, mut range: TaskRange, limit: usize) -> Result<RowPage, Error> {
         let (needed, found) = (ClientRole::Submitter, admission::own()?.role);
         if found < needed {
             return Err(Error::Denied(Forbidden::Role { needed, found }.to_string()));
         }
-        let (begin, mut rows) = (Instant::now(), Vec::<Row>::new());
+        let (begin, mut rows) = (Instant::now(), Vec::<TaskRow>::new());
         loop {
             // A cluster without summaries refuses this query.
             let found = search::find_by_origin(&self.client, &self.search, range, LIST_MAX, Duration::ZERO).await?;
@@ -150,7 +155,7 @@ impl Listing {
     }
 
     /// Adds the details that the client may see. A list of dead tasks loses those that need no replay.
-    async fn with_details(&self, Found { tasks, mut tenants, next }: Found) -> Result<Page, Error> {
+    async fn with_details(&self, SearchResult { tasks, mut tenants, next }: SearchResult) -> Result<RowPage, Error> {
         let ids = Vec::from_iter(tasks.iter().map(|view| view.id));
         let whole = details::rows(&self.reader, &ids).await?;
         let visible: Vec<Option<TaskDetails>> = admission::visible(state::Answer::Details(whole))?.try_into()?;
@@ -158,7 +163,7 @@ impl Listing {
             .into_iter()
             .zip(visible)
             .filter(|(_, details)| !self.is_dead || details.as_ref().is_some_and(dead_tasks::is_listed))
-            .map(|(view, details)| Row { tenant: tenants.remove(&view.id), view, details });
+            .map(|(view, details)| TaskRow { tenant: tenants.remove(&view.id), view, details });
         Ok((rows.collect(), next))
     }
 }

@@ -11,13 +11,13 @@
 
 use std::collections::BTreeSet;
 
-use super::{View, is_ready};
+use super::{PolicyView, is_ready};
 use crate::sorting::CollectTree as _;
 use crate::state::majority_zone;
 use crate::types::NodeId;
 
 /// Returns the nodes that should take the `missing` seats beside the `staying` voters.
-pub(super) fn takers(view: &View<'_>, staying: &BTreeSet<NodeId>, missing: usize) -> BTreeSet<NodeId> {
+pub(super) fn takers(view: &PolicyView<'_>, staying: &BTreeSet<NodeId>, missing: usize) -> BTreeSet<NodeId> {
     let preferred = &view.roster.preferred;
     let (named, others): (Vec<NodeId>, Vec<NodeId>) =
         view.eligible().into_iter().partition(|node| preferred.contains(node));
@@ -32,7 +32,7 @@ pub(super) fn takers(view: &View<'_>, staying: &BTreeSet<NodeId>, missing: usize
 }
 
 /// Returns the voters that should follow the present ones although no seat is open.
-pub(super) fn better_voters(view: &View<'_>) -> Option<BTreeSet<NodeId>> {
+pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
     let is_known = |node: &NodeId| view.zones.contains_key(node);
     if view.voters.len() < 3 || !view.voters.is_subset(view.heard) || !view.voters.iter().all(is_known) {
         return None;
@@ -43,7 +43,7 @@ pub(super) fn better_voters(view: &View<'_>) -> Option<BTreeSet<NodeId>> {
 }
 
 /// Returns the voters after former ones have taken their seats back.
-fn returned(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+fn returned(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let lines = view.former.iter().filter(|(stand_in, _)| view.voters.contains(stand_in));
     let pairs = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&former| (stand_in, former)));
     let moves: Vec<(NodeId, NodeId)> = pairs.filter(|(_, former)| spare.contains(former)).collect();
@@ -54,7 +54,7 @@ fn returned(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
 }
 
 /// Returns the voters after one seat has left a zone with a majority. With two zones, one always has it.
-fn spread(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let (zone, _) = majority(view, view.voters)?;
     let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect_tree();
     let new = best(view, view.voters, spare)?;
@@ -67,7 +67,7 @@ fn spread(view: &View<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
 }
 
 /// Returns the best of `nodes` for a seat beside these voters.
-fn best(view: &View<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
+fn best(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
     nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
         let beside = voters_beside(view, voters, *node);
         let makes_majority = beside.is_some_and(|count| count >= usize::from(view.roster.target / 2));
@@ -79,18 +79,18 @@ fn best(view: &View<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<
 }
 
 /// Returns the number of these voters in the zone of a node, if it has one.
-fn voters_beside(view: &View<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> Option<usize> {
+fn voters_beside(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> Option<usize> {
     let zone = view.zone(node)?;
     Some(voters.iter().filter(|voter| view.zone(**voter) == Some(zone)).count())
 }
 
-fn majority<'a>(view: &'a View<'_>, voters: &BTreeSet<NodeId>) -> Option<(&'a str, usize)> {
+fn majority<'a>(view: &'a PolicyView<'_>, voters: &BTreeSet<NodeId>) -> Option<(&'a str, usize)> {
     let zones: Vec<&str> = voters.iter().filter_map(|node| view.zone(*node)).collect();
     majority_zone(&zones, voters.len())
 }
 
 /// Returns the voters after these moves, each from a voter to another node. The first move of a seat counts.
-fn moved(view: &View<'_>, moves: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
+fn moved(view: &PolicyView<'_>, moves: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
     let next = |voter: &NodeId| moves.iter().find(|(old, _)| old == voter).map_or(*voter, |(_, new)| *new);
     view.voters.iter().map(next).collect()
 }

@@ -122,9 +122,9 @@ impl Bench {
         self
     }
 
-    fn next(&self) -> Next {
+    fn next(&self) -> NextChange {
         let members: BTreeSet<NodeId> = self.voters.union(&self.learners).copied().collect();
-        next(&View {
+        next(&PolicyView {
             leader: self.leader,
             roster: self.state.roster(),
             voters: &self.voters,
@@ -149,12 +149,12 @@ impl Bench {
     }
 
     /// Carries out the steps of the policy until there are no more. Returns them and the last answer.
-    fn run(&mut self) -> (Vec<String>, Next) {
+    fn run(&mut self) -> (Vec<String>, NextChange) {
         self.steps.clear();
         loop {
             assert!(self.steps.len() < 20, "it never ends: {:?}", self.steps);
             match self.next() {
-                Next::Change { voters, learners } => {
+                NextChange::Change { voters, learners } => {
                     self.ask_what_waits();
                     let conf = ConfState {
                         voters: Vec::from_iter(voters.clone()),
@@ -166,7 +166,7 @@ impl Bench {
                     (self.voters, self.learners) = (voters, learners);
                     self.lost.retain(|node| conf.voters.contains(node) || conf.learners.contains(node));
                 }
-                Next::HandOver { voters, .. } => {
+                NextChange::HandOver { voters, .. } => {
                     self.steps.push("hand over".into());
                     let transfer_target = self.voters.intersection(&voters).find(|node| self.here.contains(node));
                     self.leader = *transfer_target.expect("somebody stays");
@@ -179,13 +179,13 @@ impl Bench {
 
     fn steps(&mut self) -> Vec<String> {
         let (steps, last) = self.run();
-        assert_eq!(last, Next::Nothing);
+        assert_eq!(last, NextChange::Nothing);
         steps
     }
 
     fn why_stuck(&mut self) -> String {
         match self.run() {
-            (_, Next::Wait(obstacle)) => obstacle,
+            (_, NextChange::Wait(obstacle)) => obstacle,
             other => panic!("waits for nothing: {other:?}"),
         }
     }
@@ -306,7 +306,7 @@ fn f27_a_lost_voter_keeps_its_seat_while_nobody_can_take_it() {
 #[test]
 fn f27_nothing_moves_without_a_majority_of_the_old_voters() {
     let mut bench = Bench::new(&[1, 2, 3], &[4, 5]);
-    assert!(matches!(bench.lose(2).lose(3).run(), (steps, Next::Wait(_)) if steps.is_empty()));
+    assert!(matches!(bench.lose(2).lose(3).run(), (steps, NextChange::Wait(_)) if steps.is_empty()));
 }
 
 #[test]
@@ -433,7 +433,7 @@ fn whatever_happens_the_policy_comes_to_an_end_at_which_those_vote_who_shall() {
             let (_, last) = bench.run();
             assert!(!bench.voters.is_empty());
             let roster = bench.state.roster();
-            if last == Next::Nothing {
+            if last == NextChange::Nothing {
                 assert_eq!(bench.voters.len(), usize::from(roster.target), "{roster:?}");
                 assert!(roster.preferred.is_empty(), "{roster:?}");
                 assert!(bench.voters.is_disjoint(&roster.excluded) && bench.learners.is_empty(), "{roster:?}");

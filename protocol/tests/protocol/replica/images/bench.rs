@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::client::{Origin, Request, RequestBody};
-use protocol::consensus::{self, Append, AppendReply, Snapshot, Verdict};
+use protocol::consensus::{self, Append, AppendReply, AppendVerdict, Snapshot};
 use protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, Payload, Persist, SnapMeta};
-use protocol::effects::{Effects, Event, Local};
-use protocol::image::{Message, Work};
+use protocol::effects::{Effects, Event, LocalInput};
+use protocol::image::{ImageWork, Message};
 use protocol::master;
 use protocol::message::Body;
 use protocol::profile::Profile;
@@ -24,7 +24,7 @@ use protocol::version::Version;
 pub(super) struct Bench {
     pub(super) replica: Replica,
     disk: Durable,
-    works: VecDeque<Work>,
+    works: VecDeque<ImageWork>,
     sent: Vec<(NodeId, Body)>,
     masters: Vec<&'static str>,
     notes: Vec<String>,
@@ -99,9 +99,9 @@ impl Bench {
             self.works.extend(effects.images);
             self.sent.extend(effects.send.into_iter().map(|outgoing| (outgoing.to, outgoing.body)));
             self.masters.extend(effects.local.iter().filter_map(|local| match local {
-                Local::Master(master::Input::Begin(_)) => Some("begin"),
-                Local::Master(master::Input::Surrender { .. }) => Some("surrender"),
-                Local::Master(master::Input::End { .. }) => Some("end"),
+                LocalInput::Master(master::Input::Begin(_)) => Some("begin"),
+                LocalInput::Master(master::Input::Surrender { .. }) => Some("surrender"),
+                LocalInput::Master(master::Input::End { .. }) => Some("end"),
                 _ => None,
             }));
             self.notes.extend(effects.publish.into_iter().filter_map(|event| match event {
@@ -130,19 +130,19 @@ impl Bench {
         }
     }
 
-    pub(super) fn do_work(&mut self, work: Work) {
+    pub(super) fn do_work(&mut self, work: ImageWork) {
         if let Some(done) = self.disk.perform(work) {
             self.step(Input::ImageDone(done));
         }
     }
 
     /// Removes the first piece of waiting work and returns it.
-    pub(super) fn postpone(&mut self) -> Work {
+    pub(super) fn postpone(&mut self) -> ImageWork {
         self.works.pop_front().expect("something waits")
     }
 
     pub(super) fn is_saving(&self) -> bool {
-        self.works.iter().any(|work| matches!(work, Work::Save { .. }))
+        self.works.iter().any(|work| matches!(work, ImageWork::Save { .. }))
     }
 
     /// Returns the number of waiting pieces of work.
@@ -222,7 +222,7 @@ impl Bench {
 
     /// Lets a follower acknowledge the whole log, in answer to the latest message.
     pub(super) fn acknowledge(&mut self, from: u64) {
-        let verdict = Verdict::Matched(self.replica.consensus().last().index);
+        let verdict = AppendVerdict::Matched(self.replica.consensus().last().index);
         let (epoch, promise) = (self.replica.consensus().epoch(), Profile::LAN.promise);
         let reply = AppendReply { epoch, verdict, sent: self.now, promise, is_eager: false };
         self.hear(from, consensus::Message::AppendReply(reply));

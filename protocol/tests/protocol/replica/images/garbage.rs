@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use protocol::image::{Message, WANTED_MAX};
 use protocol::state::dice::Dice;
-use protocol::state::{Restore, State};
+use protocol::state::{ImageRestorer, State};
 use protocol::types::{Epoch, Index, LogId};
 
 use super::bench::{Bench, chunk, image, meta};
@@ -146,7 +146,7 @@ fn a_snapshot_that_no_honest_node_has_is_not_fetched() {
 }
 
 fn restored(chunks: &[Bytes]) -> State {
-    let mut restore = Restore::default();
+    let mut restore = ImageRestorer::default();
     chunks.iter().for_each(|chunk| restore.take(chunk).expect("an intact chunk"));
     restore.finish().expect("an intact image")
 }

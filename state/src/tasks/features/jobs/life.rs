@@ -3,7 +3,7 @@
 //! A stop is one change of the job's status, after which no member is granted. `Expire` then cancels the members in
 //! portions. A removal is a stop that also frees the name; `Expire` removes the members when the job has ended.
 
-use super::records::{Job, MaintenanceStep, Phase, Status};
+use super::records::{Job, MaintenanceStep, MemberPhase, Status};
 use super::{JobStop, Jobs, PORTION};
 use crate::bounds::{MAX_LINE, cut};
 use crate::mutants::{Bug, is_on};
@@ -88,7 +88,7 @@ impl Tasks {
             _ if job.failed_dependency.is_some() => {
                 FailureNotice { error: FAILED_DEPENDENCY.into(), ..FailureNotice::new() }
             }
-            _ if status.has_new_failure => self.notice_of(self.jobs.first_task((id, 1), &Phase::DEAD)?),
+            _ if status.has_new_failure => self.notice_of(self.jobs.first_task((id, 1), &MemberPhase::DEAD)?),
             _ => return None,
         };
         let (failed, total) = (status.counts.dead(), status.counts.total());

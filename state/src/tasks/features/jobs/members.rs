@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use super::records::{JobItem, Member, MemberKey, Phase, Status};
+use super::records::{JobItem, Member, MemberKey, MemberPhase, Status};
 use super::{JobCounts, JobMembership, Jobs};
 use crate::bounds::{MAX_FORGOTTEN, MAX_LINE, QUOTAS, check_size};
 use crate::mutants::{Bug, is_on};
@@ -92,23 +92,23 @@ impl Tasks {
         }
     }
 
-    fn phase_of(&self, task: TaskId) -> Option<Phase> {
+    fn phase_of(&self, task: TaskId) -> Option<MemberPhase> {
         let is_stopping =
             (self.stopping.has(task) || self.workflows.is_closing(task)) && !is_on(Bug::JobOverlooksStops);
         Some(match (self.stage(task)?, is_stopping) {
-            (TaskStage::Pending, false) => Phase::Pending,
-            (TaskStage::Pending | TaskStage::Assigned, _) => Phase::Running,
-            (_, true) => Phase::Stopping,
-            (TaskStage::Done, _) => Phase::Done,
-            (TaskStage::Failed, _) => Phase::Failed,
-            (TaskStage::Cancelled, _) => Phase::Cancelled,
-            (TaskStage::Lost, _) => Phase::Lost,
+            (TaskStage::Pending, false) => MemberPhase::Pending,
+            (TaskStage::Pending | TaskStage::Assigned, _) => MemberPhase::Running,
+            (_, true) => MemberPhase::Stopping,
+            (TaskStage::Done, _) => MemberPhase::Done,
+            (TaskStage::Failed, _) => MemberPhase::Failed,
+            (TaskStage::Cancelled, _) => MemberPhase::Cancelled,
+            (TaskStage::Lost, _) => MemberPhase::Lost,
         })
     }
 }
 
 impl Jobs {
-    pub(super) fn insert_member(&mut self, key @ (id, number): MemberKey, member: Member, phase: Phase) {
+    pub(super) fn insert_member(&mut self, key @ (id, number): MemberKey, member: Member, phase: MemberPhase) {
         self.by_task.insert(member.task, (key, phase));
         self.by_phase.insert((id, phase, number));
         self.count_member(key, &member, |sum, bytes| *sum += bytes);
@@ -125,12 +125,12 @@ impl Jobs {
         member
     }
 
-    fn move_member(&mut self, task: TaskId, key @ (id, number): MemberKey, before: Phase, after: Phase) {
+    fn move_member(&mut self, task: TaskId, key @ (id, number): MemberKey, before: MemberPhase, after: MemberPhase) {
         self.by_task.insert(task, (key, after));
         self.by_phase.remove(&(id, before, number));
         self.by_phase.insert((id, after, number));
-        let has_died = Phase::DEAD.contains(&after);
-        let has_finished = before != Phase::Pending && (has_died || after == Phase::Done);
+        let has_died = MemberPhase::DEAD.contains(&after);
+        let has_finished = before != MemberPhase::Pending && (has_died || after == MemberPhase::Done);
         self.edit(id, |status| {
             status.count(before, |count| *count -= 1);
             status.count(after, |count| *count += 1);

@@ -34,11 +34,11 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 pub(crate) use self::records::{Job, JobItem};
-use self::records::{Member, MemberKey, Phase, Status};
+use self::records::{Member, MemberKey, MemberPhase, Status};
 pub use self::requests::{
     JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, MemberFilter, MemberRange, NewJob,
 };
-use self::sizes::Sizes;
+use self::sizes::JobSizes;
 pub use self::source_line::SourceLine;
 pub(crate) use self::upload::Allowance;
 pub use self::views::{
@@ -58,7 +58,7 @@ pub(in crate::tasks) struct Jobs {
     records: Table<Arc<Job>>,
     statuses: Table<Status>,
     members: Table<Member>,
-    sizes: Sizes,
+    sizes: JobSizes,
     /// The jobs of clients that are not being removed.
     names: OrdMap<Arc<str>, JobId>,
     /// The same for the jobs of steps.
@@ -67,8 +67,8 @@ pub(in crate::tasks) struct Jobs {
     leftovers: OrdSet<(TaskId, JobId)>,
     /// The jobs that are awaited, each with a job that waits for it.
     dependents: OrdSet<(JobId, JobId)>,
-    by_task: OrdMap<TaskId, (MemberKey, Phase)>,
-    by_phase: OrdSet<(JobId, Phase, u64)>,
+    by_task: OrdMap<TaskId, (MemberKey, MemberPhase)>,
+    by_phase: OrdSet<(JobId, MemberPhase, u64)>,
     /// The jobs by the time of their next maintenance step.
     due: OrdSet<(ClusterTime, JobId)>,
     /// The [room](Status::room) of the jobs that have a limit, a pause, a dependency or a stop.
@@ -133,7 +133,7 @@ impl Jobs {
     /// Returns the pending tasks of the job of a task, from that member on.
     pub(in crate::tasks) fn pending_from(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
         self.by_task.get(&task).into_iter().flat_map(move |&((id, first), _)| {
-            let pending = self.by_phase.range((id, Phase::Pending, first)..=(id, Phase::Pending, u64::MAX));
+            let pending = self.by_phase.range((id, MemberPhase::Pending, first)..=(id, MemberPhase::Pending, u64::MAX));
             pending.map(move |&(_, _, number)| self.members[&(id, number)].task)
         })
     }
@@ -155,14 +155,14 @@ impl Jobs {
     pub(in crate::tasks) fn reached_limit(&self, task: TaskId) -> Option<u32> {
         let ((id, _), phase) = self.by_task.get(&task)?;
         let is_full = || self.holds_back(task) && !self.pauses(task) && !self.defers(task);
-        self.max_running(*id).filter(|_| *phase == Phase::Pending && is_full())
+        self.max_running(*id).filter(|_| *phase == MemberPhase::Pending && is_full())
     }
 
     /// Returns true if the task waits, and its job is paused.
     pub(in crate::tasks) fn pauses(&self, task: TaskId) -> bool {
         self.by_task
             .get(&task)
-            .is_some_and(|((id, _), phase)| *phase == Phase::Pending && self.records[id].settings.is_paused)
+            .is_some_and(|((id, _), phase)| *phase == MemberPhase::Pending && self.records[id].settings.is_paused)
     }
 
     /// Returns the number of the line from which a member was made.
@@ -211,8 +211,8 @@ impl Jobs {
     }
 
     /// Returns the lowest numbers of the members in these phases, from `first` on.
-    fn numbers(&self, (id, first): MemberKey, phases: &[Phase], limit: usize) -> Vec<u64> {
-        let of = |&phase: &Phase| self.by_phase.range((id, phase, first)..=(id, phase, u64::MAX)).take(limit);
+    fn numbers(&self, (id, first): MemberKey, phases: &[MemberPhase], limit: usize) -> Vec<u64> {
+        let of = |&phase: &MemberPhase| self.by_phase.range((id, phase, first)..=(id, phase, u64::MAX)).take(limit);
         let mut numbers: Vec<u64> = phases.iter().flat_map(of).map(|&(.., number)| number).collect();
         numbers.sort_unstable();
         numbers.truncate(limit);
@@ -220,11 +220,11 @@ impl Jobs {
     }
 
     /// Returns the task of the first member in one of these phases, from `first` on.
-    fn first_task(&self, (id, first): MemberKey, phases: &[Phase]) -> Option<TaskId> {
+    fn first_task(&self, (id, first): MemberKey, phases: &[MemberPhase]) -> Option<TaskId> {
         self.numbers((id, first), phases, 1).pop().map(|number| self.members[&(id, number)].task)
     }
 
-    fn phase(&self, key: MemberKey) -> Option<Phase> {
+    fn phase(&self, key: MemberKey) -> Option<MemberPhase> {
         self.members.get(&key).map(|member| self.by_task[&member.task].1)
     }
 

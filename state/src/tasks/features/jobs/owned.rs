@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use super::records::{Job, MemberKey, Phase, Status};
+use super::records::{Job, MemberKey, MemberPhase, Status};
 use super::upload::Allowance;
 use super::{JobCounts, JobStop, JobTask, Jobs, require};
 use crate::bounds::{MAX_BATCH, check_size, full};
@@ -80,7 +80,7 @@ impl Jobs {
     /// Returns the tasks of the members that have ended and stopped without a result.
     pub(in crate::tasks) fn unsuccessful(&self, id: JobId) -> impl Iterator<Item = TaskId> {
         let of = move |phase| self.by_phase.range((id, phase, 0)..=(id, phase, u64::MAX));
-        let members = [Phase::Failed, Phase::Lost, Phase::Cancelled].into_iter().flat_map(of);
+        let members = [MemberPhase::Failed, MemberPhase::Lost, MemberPhase::Cancelled].into_iter().flat_map(of);
         members.map(move |&(.., number)| self.members[&(id, number)].task)
     }
 

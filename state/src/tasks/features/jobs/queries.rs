@@ -2,7 +2,7 @@
 
 use std::ops::Bound;
 
-use super::records::{Job, MemberKey, Phase};
+use super::records::{Job, MemberKey, MemberPhase};
 use super::{JobAnswer, JobQuery, JobView, Jobs, MemberFilter, MemberRange, MemberView};
 use crate::bounds::{fitting_page, page_len};
 use crate::numbered::Numbered as _;
@@ -27,11 +27,11 @@ impl Tasks {
     fn page_of_members(&self, id: JobId, range: MemberRange) -> Vec<MemberView> {
         let (first, limit) = (range.from.max(1), page_len(range.limit));
         let all = (first..=self.jobs.statuses[&id].counts.total()).take(limit);
-        let has_ended = |number: &u64| self.jobs.phase((id, *number)).is_some_and(Phase::is_final);
+        let has_ended = |number: &u64| self.jobs.phase((id, *number)).is_some_and(MemberPhase::is_final);
         let numbers: Vec<u64> = match range.filter {
             MemberFilter::All => all.collect(),
             MemberFilter::Ended => all.take_while(has_ended).collect(),
-            MemberFilter::Dead => self.jobs.numbers((id, first), &Phase::DEAD, limit),
+            MemberFilter::Dead => self.jobs.numbers((id, first), &MemberPhase::DEAD, limit),
         };
         let members = numbers.into_iter().map(|number| self.member_view((id, number), range.with_outputs));
         fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()
@@ -115,7 +115,7 @@ impl Jobs {
 
     /// Returns the task of the first member that has not ended, from this one on.
     pub(in crate::tasks) fn first_unfinished(&self, from: MemberKey) -> Option<TaskId> {
-        self.first_task(from, &[Phase::Pending, Phase::Running])
+        self.first_task(from, &[MemberPhase::Pending, MemberPhase::Running])
     }
 
     /// Returns the jobs whose names begin with the prefix, each with the task of its hook if that has failed.

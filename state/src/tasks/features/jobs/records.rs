@@ -66,7 +66,7 @@ pub(crate) struct Status {
     pub(super) reserve: u64,
     #[serde(skip)]
     pub(super) counts: JobCounts,
-    /// The number of members in [`Phase::Stopping`].
+    /// The number of members in [`MemberPhase::Stopping`].
     #[serde(skip)]
     pub(super) stopping: u64,
     /// True if the job has an owner. It then neither expires nor is abandoned.
@@ -87,7 +87,7 @@ pub(crate) struct Member {
 
 /// The stage of a member's task, with regard to stopping attempts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Phase {
+pub(super) enum MemberPhase {
     Pending,
     /// The task has not ended, and has a live or a stopping attempt.
     Running,
@@ -103,7 +103,7 @@ pub(super) enum Phase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MaintenanceStep {
     /// Cancels a member in this phase.
-    Cancel(Phase),
+    Cancel(MemberPhase),
     /// Gives further members the new priority of the job.
     Prioritize,
     /// Stops the job, because its client has not returned.
@@ -155,9 +155,11 @@ impl Status {
         let is_open = !self.is_closed && !self.is_cancelled();
         match self.expires(&job.settings) {
             _ if self.is_cancelled() && self.counts.running > self.stopping => {
-                at_once(MaintenanceStep::Cancel(Phase::Running))
+                at_once(MaintenanceStep::Cancel(MemberPhase::Running))
             }
-            _ if self.stop.is_some() && self.counts.pending > 0 => at_once(MaintenanceStep::Cancel(Phase::Pending)),
+            _ if self.stop.is_some() && self.counts.pending > 0 => {
+                at_once(MaintenanceStep::Cancel(MemberPhase::Pending))
+            }
             Some(_) if self.is_removed => at_once(MaintenanceStep::Remove),
             _ if job.priority_cursor.is_some() => at_once(MaintenanceStep::Prioritize),
             _ if self.is_owned => None,
@@ -170,16 +172,16 @@ impl Status {
     }
 
     /// Applies `change` to every count that includes a member in this phase.
-    pub(super) fn count(&mut self, phase: Phase, change: fn(&mut u64)) {
+    pub(super) fn count(&mut self, phase: MemberPhase, change: fn(&mut u64)) {
         change(match phase {
-            Phase::Pending => &mut self.counts.pending,
-            Phase::Running | Phase::Stopping => &mut self.counts.running,
-            Phase::Done => &mut self.counts.done,
-            Phase::Failed => &mut self.counts.failed,
-            Phase::Cancelled => &mut self.counts.cancelled,
-            Phase::Lost => &mut self.counts.lost,
+            MemberPhase::Pending => &mut self.counts.pending,
+            MemberPhase::Running | MemberPhase::Stopping => &mut self.counts.running,
+            MemberPhase::Done => &mut self.counts.done,
+            MemberPhase::Failed => &mut self.counts.failed,
+            MemberPhase::Cancelled => &mut self.counts.cancelled,
+            MemberPhase::Lost => &mut self.counts.lost,
         });
-        if phase == Phase::Stopping {
+        if phase == MemberPhase::Stopping {
             change(&mut self.stopping);
         }
     }
@@ -206,7 +208,7 @@ impl Status {
     }
 }
 
-impl Phase {
+impl MemberPhase {
     pub(super) const DEAD: [Self; 2] = [Self::Failed, Self::Lost];
 
     /// Returns true if the task has ended and stopped.

@@ -8,12 +8,12 @@
 
 use std::collections::BTreeSet;
 
-use super::records::{Member, MemberKey, Phase};
+use super::records::{Member, MemberKey, MemberPhase};
 use super::upload::Allowance;
 use super::{JobMembership, JobRetry, Jobs, PORTION, Retried, require};
 use crate::bounds::{check_size, check_spec, fitting_page};
 use crate::numbered::Numbered as _;
-use crate::tasks::definition::owners::Owner;
+use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::{Removal, Tasks};
 use crate::types::{JobId, TaskId};
 use crate::{Options, PackedOptions, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
@@ -42,7 +42,7 @@ impl Tasks {
         let numbers = self.jobs.chosen(id, retry)?;
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
-            let mut task = self.repetition_of(old, Owner::Submission, &changes);
+            let mut task = self.repetition_of(old, OptionOwner::Submission, &changes);
             // All releases must cut the same portion, and these options count for its size.
             let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
             task.options = Options { job, depth, has_steps, resumes, ..task.options };
@@ -99,13 +99,13 @@ impl Tasks {
 impl Jobs {
     /// Returns true if this is the task of a member, and has ended but not stopped.
     pub(in crate::tasks) fn is_stopping(&self, task: TaskId) -> bool {
-        self.lasting_member(task).is_some_and(|(_, phase)| phase == Phase::Stopping)
+        self.lasting_member(task).is_some_and(|(_, phase)| phase == MemberPhase::Stopping)
     }
 
     /// Lets the job of a member without a result go on, for a replay of that member. Returns the member.
     pub(in crate::tasks) fn resume_for(&mut self, task: TaskId) -> Option<JobMembership> {
         let ((id, number), _) =
-            self.lasting_member(task).filter(|(_, phase)| phase.is_final() && *phase != Phase::Done)?;
+            self.lasting_member(task).filter(|(_, phase)| phase.is_final() && *phase != MemberPhase::Done)?;
         if !self.statuses[&id].is_cancelling() {
             self.resume(id);
         }
@@ -116,11 +116,11 @@ impl Jobs {
     pub(in crate::tasks) fn replace_task(&mut self, old: TaskId, task: TaskId) {
         let (key, _) = self.by_task[&old];
         let member = self.remove_member(key);
-        self.insert_member(key, Member { task, ..member }, Phase::Pending);
+        self.insert_member(key, Member { task, ..member }, MemberPhase::Pending);
     }
 
     /// Returns the member with this task, unless its job is being removed.
-    fn lasting_member(&self, task: TaskId) -> Option<(MemberKey, Phase)> {
+    fn lasting_member(&self, task: TaskId) -> Option<(MemberKey, MemberPhase)> {
         self.by_task.get(&task).copied().filter(|((id, _), _)| !self.statuses[id].is_removed)
     }
 
@@ -129,8 +129,8 @@ impl Jobs {
         if let Some(numbers) = &retry.numbers {
             return self.ended_among(id, numbers, retry);
         }
-        let mut phases = vec![Phase::Failed, Phase::Cancelled];
-        phases.extend(retry.with_lost.then_some(Phase::Lost));
+        let mut phases = vec![MemberPhase::Failed, MemberPhase::Cancelled];
+        phases.extend(retry.with_lost.then_some(MemberPhase::Lost));
         Ok(self.numbers((id, retry.after.saturating_add(1)), &phases, PORTION + 1))
     }
 
@@ -138,10 +138,10 @@ impl Jobs {
         check_size(numbers.len(), PORTION)?;
         let mut ended = Vec::new();
         for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {
-            let phase = self.phase((id, number)).filter(|phase| *phase != Phase::Lost || retry.with_lost);
+            let phase = self.phase((id, number)).filter(|phase| *phase != MemberPhase::Lost || retry.with_lost);
             require(phase.is_some(), RefusalCode::JOB_RETRY, number)?;
             let is_meant = retry.tasks.as_ref().is_none_or(|tasks| tasks.contains(&self.members[&(id, number)].task));
-            ended.extend((is_meant && phase.is_some_and(Phase::is_final)).then_some(number));
+            ended.extend((is_meant && phase.is_some_and(MemberPhase::is_final)).then_some(number));
         }
         Ok(ended)
     }

@@ -3,7 +3,7 @@
 //! A pause is a limit of zero, so it visits no member (J15). A priority is part of each task and of its place in many
 //! queues, so a new one reaches the members in portions: the first at once, and the others with each `Expire` (J16).
 
-use super::records::{Job, Phase};
+use super::records::{Job, MemberPhase};
 use super::upload::Allowance;
 use super::{JobSetting, JobSettings, Jobs, PORTION, require};
 use crate::bounds::{MAX_KEEP, fitting_page};
@@ -33,7 +33,7 @@ impl Tasks {
     pub(super) fn prioritize(&mut self, id: JobId, most: usize, step: &mut Step<'_>) {
         let job = &self.jobs.records[&id];
         let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };
-        let numbers = self.jobs.numbers((id, first), &[Phase::Pending, Phase::Running], most + 1);
+        let numbers = self.jobs.numbers((id, first), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
         let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
         // The hash of each input is computed again, so their sizes bound the portion, too.
         let tasks = Vec::from_iter(fitting_page(tasks, |task: &TaskId| self.records[task].record().content_bytes()));

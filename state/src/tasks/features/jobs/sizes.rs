@@ -8,7 +8,7 @@ use crate::types::JobId;
 
 /// Sums of sizes, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Sizes {
+pub(super) struct JobSizes {
     /// The reserves of the jobs of clients.
     pub(super) reserved: u64,
     /// All rows and reserves, without the tasks of the members.
@@ -22,7 +22,7 @@ impl Jobs {
 
     /// Computes the sums for these prefixes.
     pub(in crate::tasks) fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
-        self.sizes = Sizes { reserved: 0, by_prefix: prefixes.zeroed() };
+        self.sizes = JobSizes { reserved: 0, by_prefix: prefixes.zeroed() };
         for (id, status) in self.statuses.clone().iter() {
             self.count_job(*id, status, |sum, bytes| *sum += bytes);
         }

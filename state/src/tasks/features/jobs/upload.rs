@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::records::{Job, MEMBER_BYTES, Member, MemberKey, Phase, RESULT_BYTES, Status};
+use super::records::{Job, MEMBER_BYTES, Member, MemberKey, MemberPhase, RESULT_BYTES, Status};
 use super::{JobMembership, JobSetting, JobSettings, JobTask, Jobs, NewJob, SourceLine, require};
-use crate::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, Share, check_size, cut};
+use crate::bounds::{MAX_BATCH, MAX_KIND, MAX_LINE, QUEUE_BYTES, QUEUED_BYTES, Quota, QuotaShare, check_size, cut};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::prefix_quotas::{Ceiling, Ceilings};
@@ -28,7 +28,7 @@ pub(crate) struct Allowance<'a> {
     /// The size of all data, in bytes.
     pub(crate) taken: u64,
     /// The share of all tasks.
-    pub(crate) share: Share,
+    pub(crate) share: QuotaShare,
     pub(crate) pauses: &'a Pauses,
     /// The tokens, if the request can set a hook that reads tasks.
     pub(crate) tokens: Option<&'a Tokens>,
@@ -39,7 +39,7 @@ pub(crate) struct Allowance<'a> {
 
 impl<'a> Allowance<'a> {
     /// Returns an allowance without tokens and ceilings.
-    pub(crate) fn new(quota: Quota, taken: u64, share: Share, pauses: &'a Pauses) -> Self {
+    pub(crate) fn new(quota: Quota, taken: u64, share: QuotaShare, pauses: &'a Pauses) -> Self {
         Self { quota, taken, share, pauses, tokens: None, ceilings: Ceilings::NONE, of_job: None }
     }
 
@@ -164,7 +164,7 @@ impl Tasks {
         for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
             let (task, result) = self.record_member(former, number, task, step);
             let member = Member { task, summary: cut(summary, MAX_LINE).into(), source: source.clone().map(Arc::new) };
-            self.jobs.insert_member((id, number), member, Phase::Pending);
+            self.jobs.insert_member((id, number), member, MemberPhase::Pending);
             if let Some(result) = result {
                 self.end_with_result(task, result, step);
             }

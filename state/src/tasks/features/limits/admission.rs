@@ -4,7 +4,7 @@
 //! only then, so it takes no slot before. Permits that become free are given away in the same log entry, as far as
 //! its share of the work reaches. `Expire` does the rest.
 
-use super::permits::{LimitedTask, PermitSeat, Rank, Stage, Window};
+use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
 use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::tasks::Tasks;
@@ -120,21 +120,21 @@ impl Tasks {
     ) -> bool {
         let is_planned = self.is_set_aside(id);
         let fits = match (self.stage(id), task.stage) {
-            (_, stage) if self.stopping.has(id) => stage == Stage::Running,
-            (Some(TaskStage::Pending), Stage::Planned) => is_planned,
+            (_, stage) if self.stopping.has(id) => stage == PermitStage::Running,
+            (Some(TaskStage::Pending), PermitStage::Planned) => is_planned,
             (
                 Some(TaskStage::Pending),
-                Stage::Later(_)
-                | Stage::InLine
-                | Stage::Admitted
-                | Stage::Paused
-                | Stage::Parked
-                | Stage::Standby
-                | Stage::Collecting,
+                PermitStage::Later(_)
+                | PermitStage::InLine
+                | PermitStage::Admitted
+                | PermitStage::Paused
+                | PermitStage::Parked
+                | PermitStage::Standby
+                | PermitStage::Collecting,
             ) => !is_planned,
-            (Some(TaskStage::Pending), Stage::Behind(_)) => !is_planned && !task.lines().is_empty(),
-            (Some(TaskStage::Assigned), Stage::Running) => true,
-            (_, Stage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
+            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_planned && !task.lines().is_empty(),
+            (Some(TaskStage::Assigned), PermitStage::Running) => true,
+            (_, PermitStage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
         };
         let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
@@ -149,16 +149,16 @@ impl Tasks {
 
     fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
         task.seat = seat;
-        let key = task.one_per.as_deref().filter(|_| task.stage != Stage::Dead);
+        let key = task.one_per.as_deref().filter(|_| task.stage != PermitStage::Dead);
         task.rank = match key {
-            Some(_) if self.is_undoing(id) => Rank::Undoing,
-            Some(key) if self.belongs_to_begun_run(id, key) => Rank::Begun,
-            _ => Rank::Plain,
+            Some(_) if self.is_undoing(id) => KeyRank::Undoing,
+            Some(key) if self.belongs_to_begun_run(id, key) => KeyRank::Begun,
+            _ => KeyRank::Plain,
         };
         if let Some(stored) = self.records.get(&id) {
             let record = stored.record();
             let (need, is_fresh) =
-                (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != Stage::Dead);
+                (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead);
             // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
             let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
             task.describe(need, record.spec(), is_fresh);

@@ -3,9 +3,9 @@
 //! A task takes one permit of each limit that it names, all of them in one step. It gives them back when it ends, or
 //! when an attempt ends and the task must run again, but not before the attempt has stopped. For the next attempt, it lines up again.
 //!
-//! All lines have the same order: highest priority first, then by `turns`. A task may take its permits when it is the
-//! first in the lines of all its limits and each has room. The first of all tasks in line is first in each of its
-//! lines. So there is no deadlock, and no task is overtaken for ever.
+//! All lines have the same order: highest priority first, then by `permit_lines`. A task may take its permits when it
+//! is the first in the lines of all its limits and each has room. The first of all tasks in line is first in each of
+//! its lines. So there is no deadlock, and no task is overtaken for ever.
 //!
 //! This file moves tasks between their stages. A waiting task passes `keys`, `lanes` and `gates` to reach the `lines`.
 //! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
@@ -29,10 +29,10 @@ mod limited_task;
 mod lines;
 mod needs;
 mod obstacles;
+mod permit_lines;
 mod recall;
 mod several;
 mod standby;
-mod turns;
 mod views;
 
 use std::cmp::Reverse;
@@ -40,20 +40,20 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use self::account::Account;
+use self::account::LimitAccount;
 pub(crate) use self::account::Window;
-use self::claims::Claims;
+use self::claims::LimitClaims;
 use self::gates::Gates;
 use self::lanes::Lanes;
-use self::limited_task::Place;
-pub(in crate::tasks) use self::limited_task::Rank;
-pub(crate) use self::limited_task::{LimitedTask, Stage};
+use self::limited_task::KeyPosition;
+pub(in crate::tasks) use self::limited_task::KeyRank;
+pub(crate) use self::limited_task::{LimitedTask, PermitStage};
 use self::needs::Needs;
+pub(crate) use self::permit_lines::PermitSeat;
+use self::permit_lines::{LinePosition, PermitLines};
 use self::recall::Recalls;
 pub(in crate::tasks) use self::standby::Contests;
 use self::standby::Standby;
-pub(crate) use self::turns::PermitSeat;
-use self::turns::{Position, Turns};
 use super::Limit;
 use crate::bounds::LIMIT_BYTES;
 use crate::digest::Sum;
@@ -67,19 +67,19 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Permits {
     tasks: OrdMap<TaskId, Arc<LimitedTask>>,
-    accounts: OrdMap<Arc<str>, Account>,
+    accounts: OrdMap<Arc<str>, LimitAccount>,
     /// The lines of all limits.
-    lines: OrdSet<(Arc<str>, Position)>,
-    turns: Turns,
+    lines: OrdSet<(Arc<str>, LinePosition)>,
+    turns: PermitLines,
     /// The tasks in line that have a key, by key.
-    keyed: OrdSet<(Arc<str>, Place)>,
+    keyed: OrdSet<(Arc<str>, KeyPosition)>,
     /// The keys of the tasks that have their permits.
     busy: OrdMap<Arc<str>, TaskId>,
     /// The reserved keys, each with the lowest rank that gets it and the task that reserves it.
-    reserved: OrdSet<(Arc<str>, Reverse<Rank>, TaskId)>,
-    ready: OrdSet<Position>,
+    reserved: OrdSet<(Arc<str>, Reverse<KeyRank>, TaskId)>,
+    ready: OrdSet<LinePosition>,
     /// The tasks that must change their lines; see `several`.
-    stalled: OrdSet<Position>,
+    stalled: OrdSet<LinePosition>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
     /// The limits whose rate may hold tasks back, by the end of the window.
@@ -89,7 +89,7 @@ pub(in crate::tasks) struct Permits {
     gates: Gates,
     lanes: Lanes,
     standby: Standby,
-    claims: Claims,
+    claims: LimitClaims,
     version: Version,
     /// Size of the tasks that have not ended, in bytes.
     backlog: u64,
@@ -151,9 +151,9 @@ impl Permits {
 
     /// Returns true if the task waits for its permits, or for the time at which it lines up for them.
     pub(in crate::tasks) fn holds_back(&self, id: TaskId) -> bool {
-        self.tasks
-            .get(&id)
-            .is_some_and(|task| task.stage.is_waiting() || matches!(task.stage, Stage::Later(_) | Stage::Paused))
+        self.tasks.get(&id).is_some_and(|task| {
+            task.stage.is_waiting() || matches!(task.stage, PermitStage::Later(_) | PermitStage::Paused)
+        })
     }
 
     /// Returns the time at which there is something to admit, to recall or to advance.
@@ -174,18 +174,18 @@ impl Permits {
             }
         }
         self.digest.add(task.digest(id));
-        if task.stage != Stage::Dead {
+        if task.stage != PermitStage::Dead {
             task.need = self.needs.add(task.need);
         }
         let task = Arc::new(task);
         self.tasks.insert(id, task.clone());
-        if task.stage == Stage::Dead {
+        if task.stage == PermitStage::Dead {
             self.others += task.weight();
             return;
         }
         self.backlog += task.weight();
-        if task.rank == Rank::Begun {
-            self.reserve(id, Rank::Begun, true);
+        if task.rank == KeyRank::Begun {
+            self.reserve(id, KeyRank::Begun, true);
         }
         self.index(id, &task, task.stage, true);
         task.names.iter().for_each(|name| self.change(name, |account| account.named += 1));
@@ -194,7 +194,7 @@ impl Permits {
 
     /// Lets a task wait for its permits. It gives back those that it has. Returns false if it names no limits.
     fn line_up(&mut self, id: TaskId) -> bool {
-        let Some((before, task)) = self.set_stage(id, Stage::InLine) else { return false };
+        let Some((before, task)) = self.set_stage(id, PermitStage::InLine) else { return false };
         self.leave(id, &task, before);
         let seat = self.next_seat(id, &task, before);
         let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
@@ -204,16 +204,16 @@ impl Permits {
 
     /// Takes a pending task out of all lines, and its permits back, until it lines up again.
     pub(in crate::tasks) fn set_aside(&mut self, id: TaskId) {
-        self.move_to(id, Stage::Planned);
+        self.move_to(id, PermitStage::Planned);
     }
 
     /// Lets a task wait for its permits, if it was set aside. After an attempt, it lines up at the time of the next one.
     pub(in crate::tasks) fn take_up(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
-        if self.tasks.get(&id).is_none_or(|task| task.stage != Stage::Planned) {
+        if self.tasks.get(&id).is_none_or(|task| task.stage != PermitStage::Planned) {
             return;
         }
         if let Some(time) = next_attempt {
-            self.move_to(id, Stage::Later(time));
+            self.move_to(id, PermitStage::Later(time));
         } else {
             self.line_up(id);
         }
@@ -232,8 +232,8 @@ impl Permits {
 
     /// Gives the next task its permits, and returns it.
     pub(in crate::tasks) fn admit_next(&mut self) -> Option<TaskId> {
-        let place @ Position { task: id, .. } = *self.ready.get_min()?;
-        let (_, task) = self.set_stage(id, Stage::Admitted)?;
+        let place @ LinePosition { task: id, .. } = *self.ready.get_min()?;
+        let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take(id, &task);
         self.step_out(id, &task);
         // A task that has only collected its permits has missed no worker yet.
@@ -246,10 +246,10 @@ impl Permits {
 
     /// Counts the start of an attempt.
     pub(in crate::tasks) fn on_start(&mut self, id: TaskId, now: ClusterTime) {
-        if self.tasks.get(&id).is_none_or(|task| task.stage != Stage::Admitted) {
+        if self.tasks.get(&id).is_none_or(|task| task.stage != PermitStage::Admitted) {
             return;
         }
-        if let Some((_, task)) = self.set_stage(id, Stage::Running) {
+        if let Some((_, task)) = self.set_stage(id, PermitStage::Running) {
             self.end_first_try(id);
             task.names.iter().for_each(|name| self.change(name, |account| account.start(now)));
             if let Some(key) = &task.one_per {
@@ -260,11 +260,11 @@ impl Permits {
 
     /// Takes the permits of a task back that has ended. A repeatable task keeps the names of its limits.
     pub(in crate::tasks) fn on_end(&mut self, id: TaskId, is_repeatable: bool) {
-        let Some((before, task)) = self.set_stage(id, Stage::Dead) else { return };
+        let Some((before, task)) = self.set_stage(id, PermitStage::Dead) else { return };
         self.leave(id, &task, before);
         task.names.iter().for_each(|name| self.change(name, |account| account.named -= 1));
-        if task.rank == Rank::Begun {
-            self.reserve(id, Rank::Begun, false);
+        if task.rank == KeyRank::Begun {
+            self.reserve(id, KeyRank::Begun, false);
         }
         self.needs.remove(&task.need);
         self.backlog -= task.weight();
@@ -273,8 +273,8 @@ impl Permits {
             return self.forget(id);
         }
         self.end_first_try(id);
-        if task.rank != Rank::Plain {
-            self.edit(id, |task| task.rank = Rank::Plain);
+        if task.rank != KeyRank::Plain {
+            self.edit(id, |task| task.rank = KeyRank::Plain);
         }
     }
 
@@ -317,7 +317,7 @@ impl Permits {
     /// Returns everything as records of a snapshot image. They come after the plans of the tasks.
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let claims = self.claimants().into_iter().map(Item::PermitClaim);
-        let limit = |(name, account): (Arc<str>, Account)| Some(Item::Limit(name, account.limit?, account.window));
+        let limit = |(name, account): (Arc<str>, LimitAccount)| Some(Item::Limit(name, account.limit?, account.window));
         let tasks = self.tasks.into_iter().map(|(id, task)| match task.seat {
             Some(seat) => Item::SeatedTask(id, Arc::unwrap_or_clone(task), seat),
             None => Item::LimitedTask(id, Arc::unwrap_or_clone(task)),
@@ -326,7 +326,7 @@ impl Permits {
     }
 
     /// Moves a task to a stage that needs no new seat.
-    fn move_to(&mut self, id: TaskId, stage: Stage) {
+    fn move_to(&mut self, id: TaskId, stage: PermitStage) {
         if let Some((before, task)) = self.set_stage(id, stage) {
             self.leave(id, &task, before);
             self.enter(id, &task);
@@ -334,7 +334,7 @@ impl Permits {
     }
 
     /// Moves a task to another stage. Returns its previous stage. The caller updates everything else.
-    fn set_stage(&mut self, id: TaskId, stage: Stage) -> Option<(Stage, Arc<LimitedTask>)> {
+    fn set_stage(&mut self, id: TaskId, stage: PermitStage) -> Option<(PermitStage, Arc<LimitedTask>)> {
         let before = self.tasks.get(&id)?.stage;
         let task = self.edit(id, |task| task.stage = stage)?;
         self.index(id, &task, before, false);
@@ -357,23 +357,27 @@ impl Permits {
     /// Applies the effects of the stage of a task.
     fn enter(&mut self, id: TaskId, task: &LimitedTask) {
         match task.stage {
-            Stage::Planned | Stage::Dead | Stage::Paused => {}
-            Stage::Later(time) => drop(self.later.insert((time, id))),
-            Stage::InLine | Stage::Parked | Stage::Behind(_) | Stage::Collecting => self.stand(id, task),
-            Stage::Standby => self.set_standby(id, task, true),
-            Stage::Admitted | Stage::Running => self.take(id, task),
+            PermitStage::Planned | PermitStage::Dead | PermitStage::Paused => {}
+            PermitStage::Later(time) => drop(self.later.insert((time, id))),
+            PermitStage::InLine | PermitStage::Parked | PermitStage::Behind(_) | PermitStage::Collecting => {
+                self.stand(id, task)
+            }
+            PermitStage::Standby => self.set_standby(id, task, true),
+            PermitStage::Admitted | PermitStage::Running => self.take(id, task),
         }
     }
 
     /// Undoes the effects of a stage that a task has left.
-    fn leave(&mut self, id: TaskId, task: &LimitedTask, before: Stage) {
+    fn leave(&mut self, id: TaskId, task: &LimitedTask, before: PermitStage) {
         match before {
-            Stage::Planned | Stage::Dead | Stage::Paused => {}
-            Stage::Later(time) => drop(self.later.remove(&(time, id))),
-            Stage::InLine | Stage::Parked | Stage::Behind(_) | Stage::Collecting => self.step_out(id, task),
-            Stage::Standby => self.set_standby(id, task, false),
-            Stage::Admitted | Stage::Running => {
-                let queued = u64::from(before == Stage::Admitted);
+            PermitStage::Planned | PermitStage::Dead | PermitStage::Paused => {}
+            PermitStage::Later(time) => drop(self.later.remove(&(time, id))),
+            PermitStage::InLine | PermitStage::Parked | PermitStage::Behind(_) | PermitStage::Collecting => {
+                self.step_out(id, task)
+            }
+            PermitStage::Standby => self.set_standby(id, task, false),
+            PermitStage::Admitted | PermitStage::Running => {
+                let queued = u64::from(before == PermitStage::Admitted);
                 for name in &task.names {
                     self.change(name, |account| {
                         account.taken -= u64::from(!is_on(Bug::KeepsPermits));
@@ -388,7 +392,7 @@ impl Permits {
     /// Takes the permits of a task that is admitted or runs.
     fn take(&mut self, id: TaskId, task: &LimitedTask) {
         self.set_busy(id, task, true);
-        let queued = u64::from(task.stage == Stage::Admitted);
+        let queued = u64::from(task.stage == PermitStage::Admitted);
         for name in &task.names {
             self.change(name, |account| {
                 account.taken += 1;
@@ -418,9 +422,9 @@ impl Permits {
     }
 
     /// Changes a limit or its counts, and then finds out if the first task in its line is ready.
-    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Account)) {
+    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut LimitAccount)) {
         let known = self.accounts.remove_with_key(name);
-        let (name, mut account) = known.unwrap_or_else(|| (name.clone(), Account::default()));
+        let (name, mut account) = known.unwrap_or_else(|| (name.clone(), LimitAccount::default()));
         self.digest.remove(account.digest(&name));
         if let Some(end) = account.renewal(self.version) {
             self.used_up.remove(&(end, name.clone()));
@@ -430,7 +434,7 @@ impl Permits {
         if let Some(end) = account.renewal(self.version) {
             self.used_up.insert((end, name.clone()));
         }
-        if account != Account::default() {
+        if account != LimitAccount::default() {
             self.accounts.insert(name.clone(), account);
         }
         self.review_first(&name);

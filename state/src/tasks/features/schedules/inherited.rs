@@ -10,7 +10,7 @@
 
 use std::sync::Arc;
 
-use super::{ScheduleRecord, Schedules, Submitter};
+use super::{ScheduleRecord, Schedules, TickSubmitter};
 use crate::Delivery;
 use crate::calendar::TOLERANCE_MS;
 use crate::types::{ClusterTime, UnixTime};
@@ -40,7 +40,7 @@ impl ScheduleRecord {
     }
 
     /// Returns true if so many tasks of its kind are held that further dates wait in the schedule.
-    pub(super) fn has_many_held(&self, to: &Submitter<'_, '_>) -> bool {
+    pub(super) fn has_many_held(&self, to: &TickSubmitter<'_, '_>) -> bool {
         to.tasks.in_doubt.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
     }
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{ScheduleRecord, Schedules, Submitter};
+use super::{ScheduleRecord, Schedules, TickSubmitter};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
@@ -51,7 +51,7 @@ pub(crate) struct LastSkip {
 }
 
 impl ScheduleRecord {
-    pub(super) fn note_skip(&mut self, reason: SkipReason, to: &Submitter<'_, '_>) {
+    pub(super) fn note_skip(&mut self, reason: SkipReason, to: &TickSubmitter<'_, '_>) {
         if to.tasks.version >= Version::V7 {
             self.last_skip = Some(LastSkip { at: to.step.time, reason, after: self.last_task });
         }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     AHEAD_MS, LATE_MS, LeaderClock, MAX_TICKS, Missed, Overlap, ScheduleOperation, ScheduleRecord, Schedules,
-    SkipReason, Submitter, Timing,
+    SkipReason, TickSubmitter, Timing,
 };
 use crate::calendar::TOLERANCE_MS;
 use crate::mutants::{Bug, is_on};
@@ -61,7 +61,7 @@ pub struct Skips {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
     pub(super) skips: Skips,
-    pub(super) hold: Option<Hold>,
+    pub(super) hold: Option<TickBlocker>,
     /// The next date before the clock went back. The dates before it were decided then, so they are not made up for if
     /// the clock jumps forward again.
     pub(super) returned_from: Option<UnixTime>,
@@ -69,7 +69,7 @@ pub(crate) struct Tally {
 
 /// The event for which a schedule waits, although its next date is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Hold {
+pub(super) enum TickBlocker {
     /// The cluster was full, many tasks were held, or the leader found no next date. The schedule tries again at this time.
     Until(ClusterTime),
     /// The next date was missed, and has its turn when this task has ended.
@@ -163,7 +163,7 @@ impl Schedules {
     }
 
     /// Decides about dates that are due. Returns the number of schedules that could not go on, and try again later.
-    pub(crate) fn decide(&mut self, all: &[DueDates], calendar: &Calendar, to: &mut Submitter<'_, '_>) -> u64 {
+    pub(crate) fn decide(&mut self, all: &[DueDates], calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) -> u64 {
         let Some(now) = calendar.date_of(to.step.time) else { return 0 };
         let mut stuck = 0;
         for due in all {
@@ -171,7 +171,7 @@ impl Schedules {
                 continue;
             };
             record.decide(due, now, calendar, to);
-            stuck += u64::from(matches!(record.tally.hold, Some(Hold::Until(_))));
+            stuck += u64::from(matches!(record.tally.hold, Some(TickBlocker::Until(_))));
             self.insert(due.name.as_str().into(), record);
         }
         stuck
@@ -198,19 +198,19 @@ impl Schedules {
     /// Returns the first time at which a schedule tries again.
     pub(crate) fn next_retry(&self) -> Option<ClusterTime> {
         match self.holds.get_min()? {
-            (Hold::Until(time), _) => Some(*time),
-            (Hold::Behind(_), _) => None,
+            (TickBlocker::Until(time), _) => Some(*time),
+            (TickBlocker::Behind(_), _) => None,
         }
     }
 
     /// Lets one schedule try again whose time has come. Returns false if there is none.
     pub(crate) fn retry_one(&mut self, now: ClusterTime) -> bool {
-        self.next_retry().filter(|time| *time <= now).is_some_and(|time| self.release(Hold::Until(time)))
+        self.next_retry().filter(|time| *time <= now).is_some_and(|time| self.release(TickBlocker::Until(time)))
     }
 
     /// Lets the schedule go on that waits for the end of this task, if there is one.
     pub(crate) fn on_end(&mut self, task: TaskId) {
-        while self.release(Hold::Behind(task)) {}
+        while self.release(TickBlocker::Behind(task)) {}
     }
 
     /// Returns the skipped dates of a schedule. They are zero if it does not exist.
@@ -219,7 +219,7 @@ impl Schedules {
     }
 
     /// Lets one schedule go on that waits for this event. Returns false if there is none.
-    fn release(&mut self, hold: Hold) -> bool {
+    fn release(&mut self, hold: TickBlocker) -> bool {
         let first = self.holds.get_next(&(hold, Arc::default())).filter(|(found, _)| *found == hold).cloned();
         first.is_some_and(|(_, name)| self.change(&name, |record| record.tally.hold = None).is_ok())
     }
@@ -236,8 +236,8 @@ impl ScheduleRecord {
             && due.is_sound(now)
     }
 
-    fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut Submitter<'_, '_>) {
-        let retry = Some(Hold::Until(to.step.time + RETRY_AFTER));
+    fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) {
+        let retry = Some(TickBlocker::Until(to.step.time + RETRY_AFTER));
         self.next = due.next;
         self.tally.hold = retry.filter(|_| due.next == due.expected);
         if due.next < due.expected {
@@ -256,7 +256,7 @@ impl ScheduleRecord {
                 Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
                 Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
                 Missed::All if is_missed && earlier.is_some() && !is_on(Bug::SkipsMissedDates) => {
-                    (self.next, self.tally.hold) = (date, earlier.map(Hold::Behind));
+                    (self.next, self.tally.hold) = (date, earlier.map(TickBlocker::Behind));
                     return;
                 }
                 Missed::All if is_in_doubt && self.has_many_held(to) => {
@@ -280,11 +280,11 @@ impl ScheduleRecord {
         }
         // Tasks that may run side by side make up for a long outage in portions.
         if due.dates.len() == MAX_TICKS && self.schedule.missed == Missed::All && calendar.is_missed(due.next) {
-            self.tally.hold = self.running(to.tasks).map(Hold::Behind);
+            self.tally.hold = self.running(to.tasks).map(TickBlocker::Behind);
         }
     }
 
-    fn skip(&mut self, dates: u64, reason: SkipReason, to: &Submitter<'_, '_>) {
+    fn skip(&mut self, dates: u64, reason: SkipReason, to: &TickSubmitter<'_, '_>) {
         if dates == 0 || is_on(Bug::DropsDatesSilently) {
             return;
         }

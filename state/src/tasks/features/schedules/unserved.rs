@@ -7,9 +7,9 @@
 
 use std::sync::Arc;
 
-use super::ticks::Hold;
+use super::ticks::TickBlocker;
 use super::{DueDates, ScheduleRecord};
-use crate::nodes::Run;
+use crate::nodes::NodeRun;
 use crate::tasks::views::survey::VISITED_MAX;
 use crate::types::TaskId;
 use crate::version::Version;
@@ -22,7 +22,7 @@ impl State {
         for due in all {
             let has_date = |record: &Arc<ScheduleRecord>| {
                 (record.expects(due, now) && !due.dates.is_empty())
-                    || matches!(record.tally.hold, Some(Hold::Behind(_)))
+                    || matches!(record.tally.hold, Some(TickBlocker::Behind(_)))
             };
             if self.schedules.records.get(due.name.as_str()).is_some_and(has_date) {
                 self.review_run(&due.name, changes);
@@ -32,7 +32,7 @@ impl State {
 
     /// Looks at the runs behind which missed dates wait, after a worker has gone. No tick comes for their schedules.
     pub(super) fn review_awaited_runs(&mut self, changes: &mut Vec<ClusterChange>) {
-        let waiting = self.schedules.holds.range((Hold::Behind(TaskId(0)), Arc::default())..);
+        let waiting = self.schedules.holds.range((TickBlocker::Behind(TaskId(0)), Arc::default())..);
         for (_, name) in Vec::from_iter(waiting.take(VISITED_MAX).cloned()) {
             self.review_run(&name, changes);
         }
@@ -58,7 +58,7 @@ impl State {
         }
         let need = self.tasks.records[&task].record().requirements();
         // An outside worker offers no slot while it is too busy to poll.
-        let takes_tasks = |it: &Run| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
+        let takes_tasks = |it: &NodeRun| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
         let mut workers = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
         !self.pauses.is_paused(&need.kind) && !workers.any(|it| need.is_met_by(&it.offer) && takes_tasks(it))
     }

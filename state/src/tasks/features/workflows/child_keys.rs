@@ -32,12 +32,12 @@ pub struct ChildKey {
     line: TaskId,
     /// True if that task has no once key. Its id is unique only in its cluster.
     is_local: bool,
-    place: Place,
+    place: ChildKeyHash,
     round: u32,
 }
 
 /// A hash of 128 bits.
-pub(super) type Place = (u64, u64);
+pub(super) type ChildKeyHash = (u64, u64);
 
 /// The round of the next child at a place. Zero is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -45,7 +45,7 @@ pub(super) struct Round(pub(super) u32);
 
 /// The rounds of all lines. A line is named by its first task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Lines {
+pub(super) struct LineageRounds {
     pub(super) rounds: Table<Round>,
     /// The later tasks that have a record, by their lines.
     pub(super) replays: OrdSet<(TaskId, TaskId)>,
@@ -100,7 +100,7 @@ impl Tasks {
     }
 
     /// Stores a round. Returns true if its place had none.
-    pub(super) fn put_round(&mut self, line: TaskId, place: Place, round: u32) -> bool {
+    pub(super) fn put_round(&mut self, line: TaskId, place: ChildKeyHash, round: u32) -> bool {
         let is_new = self.workflows.lines.rounds.insert(&(line, place), Round(round)).is_none();
         self.review_line(line);
         is_new
@@ -145,16 +145,16 @@ impl Tasks {
     }
 }
 
-impl Lines {
+impl LineageRounds {
     pub(super) fn has_rounds(&self, line: TaskId) -> bool {
         !self.rounds.is_empty() && self.first_place(line).is_some()
     }
 
-    fn next_round(&self, line: TaskId, place: Place) -> u32 {
+    fn next_round(&self, line: TaskId, place: ChildKeyHash) -> u32 {
         self.rounds.get(&(line, place)).map_or(0, |next| next.0)
     }
 
-    fn first_place(&self, line: TaskId) -> Option<Place> {
+    fn first_place(&self, line: TaskId) -> Option<ChildKeyHash> {
         self.rounds.range((line, (0, 0))..=(line, (u64::MAX, u64::MAX))).next().map(|((_, place), _)| *place)
     }
 
@@ -164,7 +164,7 @@ impl Lines {
 }
 
 impl Row for Round {
-    type Key = (TaskId, Place);
+    type Key = (TaskId, ChildKeyHash);
     const TAG: Tag = Tag::ChildKey;
 
     fn weight(&self, _: &Self::Key) -> u64 {
@@ -188,6 +188,6 @@ fn key_of_parent(record: &Record) -> ChildKey {
     })
 }
 
-pub(super) fn place_of(facts: &impl Serialize) -> Place {
+pub(super) fn place_of(facts: &impl Serialize) -> ChildKeyHash {
     (fingerprint(Tag::ChildKey, &(0_u64, facts)), fingerprint(Tag::ChildKey, &(1_u64, facts)))
 }

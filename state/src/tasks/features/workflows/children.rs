@@ -5,7 +5,7 @@
 
 use super::bounds::{MAX_CHILDREN, MAX_TREE_LEVELS};
 use super::records::StoredStep;
-use super::steps::Target;
+use super::steps::TargetStep;
 use super::{NewChildren, StepChildren, StepKind, StepOutcome};
 use crate::answer::require;
 use crate::bounds::{MAX_KIND, cut};
@@ -18,7 +18,7 @@ impl Tasks {
     /// Submits those of these children that their step lacks.
     pub(super) fn add_children(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         fence: Fence,
         part: &NewChildren,
         step: &mut Step<'_>,
@@ -63,7 +63,7 @@ impl Tasks {
     /// Stores a step with an empty job, which has room for all its children.
     fn begin_children(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         mut stored: StoredStep,
         name: String,
         part: &NewChildren,

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::Workflows;
 use super::bounds::MAX_STEP_VALUES;
-use super::records::{Standing, StepRecord, StepUndo, UndoneStep};
+use super::records::{StepRecord, StepUndo, SuspensionState, UndoneStep};
 use crate::Step;
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::mutants::{Bug, is_on};
@@ -40,7 +40,7 @@ impl Tasks {
         }
         let is_undone = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
         if is_undone || has_leftovers || !jobs.is_empty() {
-            self.workflows.set_standing(id, Standing::Closing);
+            self.workflows.set_standing(id, SuspensionState::Closing);
         }
     }
 

@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::bounds::MAX_SOURCES;
 use super::records::StoredStep;
-use super::steps::{Target, check_name};
+use super::steps::{TargetStep, check_name};
 use super::{StepKind, StepOutcome, StepRecord, Workflows};
 use crate::answer::require;
 use crate::mutants::{Bug, is_on};
@@ -25,7 +25,7 @@ use crate::version::Version;
 use crate::{RefusalCode, Refused, Step, TaskStage};
 
 /// An event that can end a wait.
-struct Candidate {
+struct WakeEvent {
     source: String,
     time: ClusterTime,
     /// Its number in the queue, unless it is a step.
@@ -56,7 +56,7 @@ impl Tasks {
     /// Replaces the sources of an open race by those of newer code, and decides the race again. Its timeout stays.
     pub(super) fn change_sources(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         mut wait: StoredStep,
         of: &[String],
         now: ClusterTime,
@@ -98,7 +98,7 @@ impl Workflows {
     ) -> Result<(), Refused> {
         let own = self.queued_candidate(task, &wait.name).filter(|_| wait.of.is_empty());
         let all = wait.of.iter().filter_map(|source| self.candidate(task, source)).chain(own);
-        let first = all.min_by_key(Candidate::rank).filter(|first| deadline.is_none_or(|end| first.time <= end));
+        let first = all.min_by_key(WakeEvent::rank).filter(|first| deadline.is_none_or(|end| first.time <= end));
         first.map_or(Ok(()), |first| self.award(task, wait, first, now))
     }
 
@@ -107,7 +107,7 @@ impl Workflows {
         &mut self,
         task: TaskId,
         wait: &mut StepRecord,
-        first: Candidate,
+        first: WakeEvent,
         now: ClusterTime,
     ) -> Result<(), Refused> {
         wait.end(StepOutcome::Value(first.value.clone().unwrap_or_default()), now);
@@ -122,7 +122,7 @@ impl Workflows {
     }
 
     /// Keeps a signal from winning again.
-    fn use_up(&mut self, task: TaskId, candidate: &Candidate, wait: &str) {
+    fn use_up(&mut self, task: TaskId, candidate: &WakeEvent, wait: &str) {
         match candidate.number {
             _ if candidate.value.is_none() || is_on(Bug::TakesSignalTwice) => {}
             Some(number) => self.inbox.take(task, number),
@@ -131,20 +131,20 @@ impl Workflows {
     }
 
     /// Returns the first candidate of a source.
-    fn candidate(&self, task: TaskId, source: &str) -> Option<Candidate> {
+    fn candidate(&self, task: TaskId, source: &str) -> Option<WakeEvent> {
         let both = [self.step_candidate(task, source), self.queued_candidate(task, source)];
-        both.into_iter().flatten().min_by_key(Candidate::rank)
+        both.into_iter().flatten().min_by_key(WakeEvent::rank)
     }
 
-    fn step_candidate(&self, task: TaskId, source: &str) -> Option<Candidate> {
+    fn step_candidate(&self, task: TaskId, source: &str) -> Option<WakeEvent> {
         let record = &self.step(task, source)?.record;
         let value = if record.is_ended_source() { None } else { Some(record.untaken_signal()?.clone()) };
-        Some(Candidate { source: source.to_owned(), time: record.ended?, number: None, value })
+        Some(WakeEvent { source: source.to_owned(), time: record.ended?, number: None, value })
     }
 
-    fn queued_candidate(&self, task: TaskId, source: &str) -> Option<Candidate> {
+    fn queued_candidate(&self, task: TaskId, source: &str) -> Option<WakeEvent> {
         let (number, signal) = self.inbox.oldest(task, source)?;
-        Some(Candidate {
+        Some(WakeEvent {
             source: source.to_owned(),
             time: signal.arrived,
             number: Some(number),
@@ -177,7 +177,7 @@ impl Workflows {
     }
 }
 
-impl Candidate {
+impl WakeEvent {
     fn rank(&self) -> (ClusterTime, Option<u64>) {
         (self.time, self.number)
     }

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | `records`, `requests`, `queries` | the rows, what clients send, and the answers |
 //! | `steps`, `tries` | the values and errors of code, and its retries |
-//! | `waits`, `inbox`, `first` | sleeps and signals, queued signals, and races |
+//! | `waits`, `signal_queues`, `first` | sleeps and signals, queued signals, and races |
 //! | `starters`, `undelivered` | signals that start a task, and signals that a task has not received |
 //! | `withdrawals` | waits that give their signals back |
 //! | `order` | the order in which steps end, and the steps that a worker lacks |
@@ -34,7 +34,6 @@ mod children;
 mod closing;
 mod first;
 mod former_children;
-mod inbox;
 mod order;
 mod queries;
 mod records;
@@ -44,6 +43,7 @@ mod requests;
 mod restarts;
 mod retired_keys;
 mod serial_runs;
+mod signal_queues;
 mod starters;
 mod steps;
 mod suspensions;
@@ -59,16 +59,16 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 pub use self::child_keys::ChildKey;
-use self::child_keys::Lines;
-use self::inbox::Inbox;
+use self::child_keys::LineageRounds;
 pub use self::order::{NewSteps, StepCursor};
 pub use self::queries::{PausedTasks, StepPage};
 pub(crate) use self::records::WorkflowItem;
-use self::records::{STEP_BYTES, Standing, StepKey, StepUndo, StoredStep};
+use self::records::{STEP_BYTES, StepKey, StepUndo, StoredStep, SuspensionState};
 pub use self::records::{StepChildren, StepKind, StepOutcome, StepRecord, UndoneStep, key_hash};
 pub use self::replays::Resumed;
 pub use self::requests::{NewChildren, Remedy, Restart, StepAction, StepPause, StepQuery, Suspension};
 use self::restarts::RoundInput;
+use self::signal_queues::SignalQueues;
 pub use self::starters::SignalWithStart;
 use self::starters::Starter;
 pub use self::undelivered::UndeliveredSignals;
@@ -85,8 +85,8 @@ pub(in crate::tasks) struct Workflows {
     steps: Table<Arc<StoredStep>>,
     /// The undo tasks that have not begun, by the numbers of their steps.
     undos: Table<StepUndo>,
-    standings: Table<Standing>,
-    inbox: Inbox,
+    standings: Table<SuspensionState>,
+    inbox: SignalQueues,
     starters: Table<Starter>,
     round_inputs: Table<RoundInput>,
     /// The tasks that are done, and have signals that they have not received.
@@ -107,7 +107,7 @@ pub(in crate::tasks) struct Workflows {
     suspensions: u64,
     /// The tasks that have steps or queued signals, and no record.
     discarded: OrdSet<TaskId>,
-    lines: Lines,
+    lines: LineageRounds,
 }
 
 /// The number of the steps of one task, and the size of their outcomes in bytes.
@@ -170,11 +170,11 @@ impl Workflows {
     }
 
     pub(in crate::tasks) fn is_asleep(&self, task: TaskId) -> bool {
-        self.standings.get(&task).is_some_and(Standing::is_asleep)
+        self.standings.get(&task).is_some_and(SuspensionState::is_asleep)
     }
 
     pub(in crate::tasks) fn is_closing(&self, task: TaskId) -> bool {
-        self.standings.get(&task) == Some(&Standing::Closing)
+        self.standings.get(&task) == Some(&SuspensionState::Closing)
     }
 
     /// Returns true if only this task or its replay can make up for the failed undo of a step.
@@ -287,7 +287,7 @@ impl Workflows {
 
     /// Returns the names of the steps that end the sleep of a task.
     fn awaited_names(&self, task: TaskId) -> &[Arc<str>] {
-        self.standings.get(&task).map_or(&[], Standing::awaited)
+        self.standings.get(&task).map_or(&[], SuspensionState::awaited)
     }
 
     /// Returns those steps.
@@ -358,7 +358,7 @@ impl Workflows {
         self.put(task, step);
     }
 
-    fn set_standing(&mut self, task: TaskId, standing: Standing) {
+    fn set_standing(&mut self, task: TaskId, standing: SuspensionState) {
         if standing.pause().is_some() {
             self.paused.insert(task);
         }
@@ -366,7 +366,7 @@ impl Workflows {
         self.standings.insert(&task, standing);
     }
 
-    fn take_standing(&mut self, task: TaskId) -> Option<Standing> {
+    fn take_standing(&mut self, task: TaskId) -> Option<SuspensionState> {
         // A removal copies a path of the map even if the key is missing.
         self.asleep -= u64::from(self.standings.get(&task)?.is_asleep());
         self.paused.remove(&task);
@@ -429,17 +429,19 @@ impl Tasks {
         self.stage(task) == Some(TaskStage::Done)
     }
 
-    fn restore_standing(&mut self, task: TaskId, standing: Standing) -> bool {
+    fn restore_standing(&mut self, task: TaskId, standing: SuspensionState) -> bool {
         let is_sound = !self.workflows.has_standing(task)
             && match &standing {
-                Standing::Asleep(_) | Standing::AsleepAny(_) => {
+                SuspensionState::Asleep(_) | SuspensionState::AsleepAny(_) => {
                     let is_open =
                         |name: &Arc<str>| self.workflows.step(task, name).is_some_and(|step| !step.is_ready());
                     let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
                     waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }
-                Standing::Paused { .. } | Standing::Halted { .. } => self.stage(task) == Some(TaskStage::Pending),
-                Standing::Closing => self.stage(task).is_some_and(TaskStage::is_final),
+                SuspensionState::Paused { .. } | SuspensionState::Halted { .. } => {
+                    self.stage(task) == Some(TaskStage::Pending)
+                }
+                SuspensionState::Closing => self.stage(task).is_some_and(TaskStage::is_final),
             };
         if is_sound {
             self.workflows.set_standing(task, standing);

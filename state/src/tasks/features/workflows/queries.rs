@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bounds::MAX_INLINE_CHILD;
 use super::former_children::BUDGET;
-use super::records::{Standing, StoredStep, WorkflowItem};
+use super::records::{StoredStep, SuspensionState, WorkflowItem};
 use super::{StepOutcome, StepPause, StepQuery, StepRecord};
 use crate::bounds::{MAX_PAGE, Quota, fitting_page};
 use crate::tasks::Tasks;
@@ -136,7 +136,8 @@ impl Tasks {
         details.also_awaited = awaited.take(ALSO_AWAITED_MAX).map(|stored| stored.record.name.clone()).collect();
         details.is_closing = self.workflows.is_closing(details.task);
         details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
-        details.needs_resume = matches!(self.workflows.standings.get(&details.task), Some(Standing::Halted { .. }));
+        details.needs_resume =
+            matches!(self.workflows.standings.get(&details.task), Some(SuspensionState::Halted { .. }));
     }
 
     pub(crate) fn count_steps(&self, task: TaskId) -> u32 {

@@ -6,10 +6,10 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::StepPause;
-use super::child_keys::Place;
-use super::inbox::QueuedSignal;
+use super::child_keys::ChildKeyHash;
 use super::restarts::RoundInput;
 use super::retired_keys::RetiredKey;
+use super::signal_queues::QueuedSignal;
 use super::starters::Starter;
 use crate::bounds::PLAN_BYTES;
 use crate::digest::Tag;
@@ -96,7 +96,7 @@ numbered! {
         30, V10 => pub is_patch: bool,
         /// If it has taken a signal: the position of the last step that any attempt had reached while no code had seen
         /// that signal.
-        31, V11 => pub unreceived_at: Option<Position>,
+        31, V11 => pub unreceived_at: Option<StepPosition>,
         /// The [`Self::end_order`] that it had when it was last [withdrawn](super::StepAction::Withdraw).
         32, V11 => pub withdrawn_end: u32,
         /// True if it is a wait for a signal that is open, or whose signal can return. Only in answers.
@@ -157,7 +157,7 @@ pub struct StepChildren {
 
 /// The place of a step in the order in which attempts came to the steps: its number, or that of the step before it and
 /// a turn.
-pub(super) type Position = (u32, Option<u32>);
+pub(super) type StepPosition = (u32, Option<u32>);
 
 /// A task, and the name of one of its steps.
 pub(super) type StepKey = (TaskId, Arc<str>);
@@ -189,7 +189,7 @@ pub struct UndoneStep {
 
 /// The condition of a task that has no live attempt because of its steps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum SuspensionState {
     /// It is pending until the step with this name is ready.
     Asleep(Arc<str>),
     /// It is pending, because its last attempt could not go on. Its kind spares a survey the decoding of its record.
@@ -207,11 +207,11 @@ pub(crate) enum Standing {
 pub(crate) enum WorkflowItem {
     Step(TaskId, Arc<StoredStep>),
     Undo(TaskId, StepUndo),
-    Standing(TaskId, Standing),
+    Standing(TaskId, SuspensionState),
     Suspensions(u64),
-    Round(TaskId, Place, u32),
+    Round(TaskId, ChildKeyHash, u32),
     /// These come before the rounds.
-    RetiredKey(Place, RetiredKey),
+    RetiredKey(ChildKeyHash, RetiredKey),
     Signal(TaskId, u64, QueuedSignal),
     Starter(TaskId, Starter),
     RoundInput(TaskId, RoundInput),
@@ -270,7 +270,7 @@ impl StepRecord {
     }
 
     /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
-    pub(super) fn position(&self) -> Position {
+    pub(super) fn position(&self) -> StepPosition {
         self.reached_after.map_or((self.number, None), |(all, turn)| (all, Some(turn)))
     }
 
@@ -309,7 +309,7 @@ impl StoredStep {
     }
 }
 
-impl Standing {
+impl SuspensionState {
     /// Returns the names of the steps that end its sleep. There are none unless it sleeps.
     pub(super) fn awaited(&self) -> &[Arc<str>] {
         match self {
@@ -350,7 +350,7 @@ impl Row for StepUndo {
     }
 }
 
-impl Row for Standing {
+impl Row for SuspensionState {
     type Key = TaskId;
     const TAG: Tag = Tag::WorkflowStanding;
 

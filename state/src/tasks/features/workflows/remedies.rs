@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::records::StoredStep;
-use super::steps::Target;
+use super::steps::TargetStep;
 use super::{Remedy, Restart, StepKind, StepOutcome, Workflows};
 use crate::answer::require;
 use crate::bounds::check_size;
@@ -26,11 +26,11 @@ impl State {
         self.tasks.stage(task).ok_or(Refused::NotFound)?;
         require(self.tasks.workflows.pause_of(task).is_some(), RefusalCode::NOT_PAUSED, 0)?;
         let pauses = &Pauses::default();
-        let target = Target { task, name: "", allowance: self.allowance_for_steps(task, Growth::Accepted, pauses) };
+        let target = TargetStep { task, name: "", allowance: self.allowance_for_steps(task, Growth::Accepted, pauses) };
         let (tasks, step) = (&mut self.tasks, &mut Step { time: self.time, revision: &mut self.revision, changes });
         match remedy {
             Remedy::Retry => {}
-            Remedy::Value { step: name, value } => tasks.set_value(Target { name, ..target }, value, step.time)?,
+            Remedy::Value { step: name, value } => tasks.set_value(TargetStep { name, ..target }, value, step.time)?,
             Remedy::Rerun { step: name } => tasks.reopen_step(task, name)?,
             Remedy::Input(input) => {
                 tasks.check_input(target, input)?;
@@ -68,7 +68,7 @@ impl Tasks {
         }
     }
 
-    fn set_value(&mut self, target: Target<'_>, value: &Bytes, now: ClusterTime) -> Result<(), Refused> {
+    fn set_value(&mut self, target: TargetStep<'_>, value: &Bytes, now: ClusterTime) -> Result<(), Refused> {
         let stored = match self.workflows.step(target.task, target.name) {
             Some(wait) if self.workflows.has_signal(target.task, &wait.record) => StoredStep::clone(wait),
             _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit())? },
@@ -95,7 +95,7 @@ impl Tasks {
         Ok(())
     }
 
-    fn check_input(&self, target: Target<'_>, input: &Bytes) -> Result<(), Refused> {
+    fn check_input(&self, target: TargetStep<'_>, input: &Bytes) -> Result<(), Refused> {
         check_size(input.len(), MAX_VALUE)?;
         self.check_new_input(target.task, input)?;
         target.check_room(input.len().saturating_sub(self.round_input(target.task).input.len()))
@@ -106,7 +106,7 @@ impl Workflows {
     /// Stores a step with this value, whatever its outcome was. The plain signal that it has taken gets the value, too.
     pub(super) fn overwrite(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         mut stored: StoredStep,
         value: &Bytes,
         now: ClusterTime,
@@ -116,7 +116,7 @@ impl Workflows {
         record.began.get_or_insert(now);
         (record.error_detail, record.blamed_by, record.unread_by) = (None, None, None);
         record.end(StepOutcome::Value(value.clone()), now);
-        self.admit(Target { name: &record.name, ..target }, record)?;
+        self.admit(TargetStep { name: &record.name, ..target }, record)?;
         if let Some(signal) = self.signal_taken_by(task, record) {
             self.check_values(task, 2 * growth)?;
             self.edit(task, &signal, |signal| signal.record.end(StepOutcome::Value(value.clone()), now));

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Resumed;
 use super::bounds::RETIRED_KEY_KEEP;
-use super::child_keys::{Place, place_of};
+use super::child_keys::{ChildKeyHash, place_of};
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::compat::{replayed_task, schedule_of};
 use crate::digest::Tag;
@@ -31,7 +31,7 @@ use crate::{Options, PackedOptions, TaskSpec, TaskStage};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct RetiredKeys {
     pub(super) rows: Table<RetiredKey>,
-    expiries: OrdSet<(ClusterTime, Place)>,
+    expiries: OrdSet<(ClusterTime, ChildKeyHash)>,
     lines: OrdSet<TaskId>,
 }
 
@@ -54,7 +54,7 @@ impl RetiredKeys {
     }
 
     /// Adds or replaces a key. Returns true if it is new.
-    pub(super) fn put(&mut self, key: Place, retired: RetiredKey) -> bool {
+    pub(super) fn put(&mut self, key: ChildKeyHash, retired: RetiredKey) -> bool {
         let is_new = self.remove(key).is_none();
         self.rows.insert(&key, retired);
         self.expiries.insert((retired.until, key));
@@ -62,7 +62,7 @@ impl RetiredKeys {
         is_new
     }
 
-    fn remove(&mut self, key: Place) -> Option<RetiredKey> {
+    fn remove(&mut self, key: ChildKeyHash) -> Option<RetiredKey> {
         let retired = self.rows.remove(&key)?;
         self.expiries.remove(&(retired.until, key));
         self.lines.remove(&retired.line);
@@ -122,10 +122,10 @@ impl Tasks {
 }
 
 impl Row for RetiredKey {
-    type Key = Place;
+    type Key = ChildKeyHash;
     const TAG: Tag = Tag::ChildKey;
 
-    fn weight(&self, _: &Place) -> u64 {
+    fn weight(&self, _: &ChildKeyHash) -> u64 {
         RETIRED_KEY_BYTES
     }
 }

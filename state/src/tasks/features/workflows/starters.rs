@@ -20,8 +20,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Resumed;
 use super::bounds::MAX_QUEUED_SIGNALS;
-use super::inbox::QueuedSignal;
-use super::steps::Target;
+use super::signal_queues::QueuedSignal;
+use super::steps::TargetStep;
 use crate::answer::require;
 use crate::bounds::full;
 use crate::digest::Tag;
@@ -29,7 +29,7 @@ use crate::mutants::{Bug, is_on};
 use crate::prefix_quotas::Growth;
 use crate::table::Row;
 use crate::tasks::Tasks;
-use crate::tasks::definition::owners::Owner;
+use crate::tasks::definition::owners::OptionOwner;
 use crate::tasks::features::jobs::Allowance;
 use crate::tasks::features::undo;
 use crate::types::TaskId;
@@ -99,7 +99,7 @@ impl State {
                 let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
                 return self
                     .tasks
-                    .send_with_starter(Target { task, name, allowance }, request, starter, step)
+                    .send_with_starter(TargetStep { task, name, allowance }, request, starter, step)
                     .map(|()| found);
             }
         }
@@ -166,7 +166,7 @@ impl Tasks {
 
     fn send_with_starter(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         request: &SignalWithStart,
         starter: Starter,
         step: &mut Step<'_>,
@@ -226,7 +226,7 @@ impl Starter {
     /// Keeps the options of the work and the trace. The task outlives the session and the attempt that have sent it.
     fn new(mut next: TaskDefinition) -> Self {
         let (trace, trace_state) = (next.options.trace.take(), next.options.trace_state.take());
-        next.options = Options { trace, trace_state, ..next.options.up_to(Owner::Work) };
+        next.options = Options { trace, trace_state, ..next.options.up_to(OptionOwner::Work) };
         Self { next: Arc::new(next), first_number: 0 }
     }
 

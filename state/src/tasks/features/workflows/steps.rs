@@ -12,7 +12,7 @@ use super::first::check_sources;
 use super::records::{StepUndo, StoredStep};
 use super::{StepAction, StepKind, StepOutcome, StepRecord, Workflows, key_hash};
 use crate::answer::require;
-use crate::bounds::{MAX_UNDO, Quota, Shares, check_size, full};
+use crate::bounds::{MAX_UNDO, Quota, QuotaShares, check_size, full};
 use crate::mutants::{Bug, is_on};
 use crate::numbered::Numbered as _;
 use crate::prefix_quotas::Growth;
@@ -27,26 +27,26 @@ use crate::{Answer, ClusterChange, Options, Pauses, RefusalCode, Refused, State,
 
 /// The step that an operation is about, and the room that it may take.
 #[derive(Clone, Copy)]
-pub(super) struct Target<'a> {
+pub(super) struct TargetStep<'a> {
     pub(super) task: TaskId,
     pub(super) name: &'a str,
     pub(super) allowance: Allowance<'a>,
 }
 
 /// The end of a step's code, as an attempt reports it.
-struct Ending {
+struct ReportedEnd {
     outcome: StepOutcome,
     error_detail: Option<String>,
     is_patch: bool,
 }
 
-impl From<StepOutcome> for Ending {
+impl From<StepOutcome> for ReportedEnd {
     fn from(outcome: StepOutcome) -> Self {
         Self { outcome, error_detail: None, is_patch: false }
     }
 }
 
-impl Target<'_> {
+impl TargetStep<'_> {
     /// Refuses a growth by so many bytes, unless it has room.
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Refused> {
         if self.allowance.share.has_room(bytes as u64) { Ok(()) } else { Err(full()) }
@@ -68,7 +68,7 @@ impl State {
         let growth = if begins_tree { Growth::NewTree } else { Growth::Accepted };
         // A kind that drains waits for its parents, so it accepts their children.
         let pauses = &Pauses::default();
-        let target = Target { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
+        let target = TargetStep { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
         let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
         // A queued signal has no step. The wait that has taken it answers for its replacement.
         let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
@@ -81,7 +81,7 @@ impl State {
                 tasks.store_step(target, (*fence, *took), outcome.into(), (effects, &mut metadata), step)
             }
             StepAction::Patch { fence, value } => {
-                let ending = Ending { is_patch: true, ..StepOutcome::Value(value.clone()).into() };
+                let ending = ReportedEnd { is_patch: true, ..StepOutcome::Value(value.clone()).into() };
                 tasks.store_step(target, (*fence, Duration::ZERO), ending, (&[], &mut metadata), step)
             }
             StepAction::Fail { fence, message, took } => {
@@ -91,7 +91,7 @@ impl State {
             StepAction::FailWithDetail { fence, message, detail, took } => {
                 check_size(detail.len(), MAX_ERROR_DETAIL)?;
                 let ending =
-                    Ending { error_detail: Some(detail.clone()), ..StepOutcome::Error(kept_text(message)).into() };
+                    ReportedEnd { error_detail: Some(detail.clone()), ..StepOutcome::Error(kept_text(message)).into() };
                 tasks.store_step(target, (*fence, *took), ending, (&[], &mut metadata), step)
             }
             StepAction::Blame { fence } => tasks.blame(target, *fence, step.time),
@@ -122,7 +122,7 @@ impl State {
     pub(super) fn allowance_for_steps<'a>(&self, task: TaskId, growth: Growth, pauses: &'a Pauses) -> Allowance<'a> {
         let quota = Quota(if growth == Growth::NewTree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
         let taken = self.tasks.bytes();
-        let share = Shares::of(quota, self.version, taken, 0).tasks;
+        let share = QuotaShares::of(quota, self.version, taken, 0).tasks;
         let room = self.room_for_task(task, growth, share.left());
         Allowance::new(quota, taken, share.narrowed(room.bytes), pauses)
     }
@@ -139,7 +139,7 @@ impl Tasks {
     /// Records the undo task of a step whose code is about to run.
     fn begin_undoable(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         fence: Fence,
         by: &TaskDefinition,
         now: ClusterTime,
@@ -160,9 +160,9 @@ impl Tasks {
     /// Stores the outcome of a step's code, unless it has one.
     fn store_step(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         (fence, took): (Fence, Duration),
-        Ending { outcome, error_detail, is_patch }: Ending,
+        ReportedEnd { outcome, error_detail, is_patch }: ReportedEnd,
         (effects, metadata): (&[TaskEffect], &mut Metadata<'_>),
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
@@ -193,7 +193,7 @@ impl Tasks {
     }
 
     /// Records the step that is to blame if the live attempt fails.
-    fn blame(&mut self, target: Target<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
+    fn blame(&mut self, target: TargetStep<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());
         let mut stored = self.reach(target, reached.map_or(StepKind::Run, |stored| stored.record.kind))?;
@@ -209,7 +209,7 @@ impl Tasks {
 
     /// Returns a copy of the step to which an attempt has come, or a new one. A client's signal or skip gives way if it
     /// has the name of a step of another kind.
-    pub(super) fn reach(&self, target: Target<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
+    pub(super) fn reach(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
         let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
         let mut record = match early.map(|stored| &stored.record) {
             None => return self.workflows.open(target, kind),
@@ -237,7 +237,7 @@ impl Tasks {
     }
 
     /// Refuses a further undo task for a step.
-    pub(super) fn check_step_undo(&self, target: Target<'_>, by: &TaskDefinition) -> Result<(), Refused> {
+    pub(super) fn check_step_undo(&self, target: TargetStep<'_>, by: &TaskDefinition) -> Result<(), Refused> {
         undo::check(by)?;
         self.check_undo_of(target.task, by)?;
         let count = self.workflows.undos_of(target.task).count();
@@ -269,7 +269,11 @@ impl Tasks {
 
 impl Workflows {
     /// Returns a copy of a step of this kind, or a new one.
-    pub(super) fn open(&self, Target { task, name, .. }: Target<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
+    pub(super) fn open(
+        &self,
+        TargetStep { task, name, .. }: TargetStep<'_>,
+        kind: StepKind,
+    ) -> Result<StoredStep, Refused> {
         let Some(stored) = self.step(task, name) else {
             let record = StepRecord::new(name.to_owned(), kind, self.size(task).steps + 1);
             return Ok(StoredStep { record, until: None });
@@ -278,7 +282,7 @@ impl Workflows {
     }
 
     /// Refuses a new or changed step that exceeds a limit, or has no room.
-    pub(super) fn admit(&self, target: Target<'_>, record: &StepRecord) -> Result<(), Refused> {
+    pub(super) fn admit(&self, target: TargetStep<'_>, record: &StepRecord) -> Result<(), Refused> {
         self.check_step(target.task, record)?;
         let known = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
         target.check_room(record.size().saturating_sub(known))

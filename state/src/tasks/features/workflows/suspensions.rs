@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::bounds::{MAX_WAIT, STEP_PAUSE};
-use super::records::{Standing, StoredStep};
+use super::records::{StoredStep, SuspensionState};
 use super::{StepPause, Suspension};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::tasks::features::effects::Metadata;
-use crate::tasks::features::stopping::Process;
+use crate::tasks::features::stopping::ProcessStatus;
 use crate::types::{Attempt, ClusterTime, TaskId};
 use crate::version::Version;
 use crate::{Assigned, Step};
@@ -40,7 +40,7 @@ impl Tasks {
         };
         self.workflows.suspensions += 1;
         let progress = self.progress_of(&[id]).pop().filter(|_| self.version >= Version::V9);
-        self.wait(id, grant, not_before, Process::Over, step);
+        self.wait(id, grant, not_before, ProcessStatus::Over, step);
         if let Some((_, progress)) = progress {
             self.reports.set_progress(id, progress);
         }
@@ -68,7 +68,11 @@ impl Tasks {
             return now + STEP_PAUSE;
         }
         let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
-        let standing = if let [name] = &*names { Standing::Asleep(name.clone()) } else { Standing::AsleepAny(names) };
+        let standing = if let [name] = &*names {
+            SuspensionState::Asleep(name.clone())
+        } else {
+            SuspensionState::AsleepAny(names)
+        };
         self.workflows.set_standing(id, standing);
         now
     }
@@ -83,10 +87,10 @@ impl Tasks {
         }
         let (kind, pause) = (self.records[&id].record().spec().kind.as_str().into(), Arc::new(pause));
         let (standing, duration) = if needs_remedy {
-            (Standing::Halted { kind, pause }, MAX_WAIT)
+            (SuspensionState::Halted { kind, pause }, MAX_WAIT)
         } else {
             let duration = self.duration_of_pause(attempt, &pause);
-            (Standing::Paused { kind, pause }, duration)
+            (SuspensionState::Paused { kind, pause }, duration)
         };
         self.workflows.set_standing(id, standing);
         self.note_pause(id);

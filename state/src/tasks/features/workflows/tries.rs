@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::StepKind;
 use super::bounds::MAX_WAIT;
-use super::steps::Target;
+use super::steps::TargetStep;
 use crate::answer::require;
 use crate::tasks::Tasks;
 use crate::tasks::features::plans::Moment;
@@ -19,7 +19,7 @@ impl Tasks {
     /// Records a failed try, if it is the next one of an open step.
     pub(super) fn count_try(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         fence: Fence,
         (tries, message): (u32, &str),
         pause: Duration,

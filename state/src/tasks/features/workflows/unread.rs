@@ -10,7 +10,7 @@
 use bytes::Bytes;
 
 use super::records::StoredStep;
-use super::steps::Target;
+use super::steps::TargetStep;
 use super::{StepOutcome, StepRecord, Workflows};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
@@ -39,7 +39,7 @@ impl Tasks {
     /// Replaces an unread signal by another value, and ends the pause.
     pub(super) fn replace_unread(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         wait: StoredStep,
         value: &Bytes,
         step: &mut Step<'_>,

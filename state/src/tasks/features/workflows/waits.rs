@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::bounds::MAX_WAIT;
 use super::records::{StepKey, StoredStep};
-use super::steps::Target;
+use super::steps::TargetStep;
 use super::{StepKind, StepOutcome, StepRecord};
 use crate::answer::require;
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
@@ -21,7 +21,7 @@ impl Tasks {
     /// Begins a sleep, or a wait for a signal or for the first `of` some sources. The first request fixes its end.
     pub(super) fn begin_wait(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         fence: Fence,
         (kind, of): (StepKind, &[String]),
         until: When,
@@ -78,7 +78,7 @@ impl Tasks {
         if is_known || self.version < Version::V11 { task } else { self.receiver_for(task) }
     }
 
-    pub(super) fn signal(&mut self, target: Target<'_>, value: &Bytes, step: &mut Step<'_>) -> Result<(), Refused> {
+    pub(super) fn signal(&mut self, target: TargetStep<'_>, value: &Bytes, step: &mut Step<'_>) -> Result<(), Refused> {
         self.stage(target.task).ok_or(Refused::NotFound)?;
         if let Some(wait) = self.unread_wait(target.task, target.name) {
             return self.replace_unread(target, wait, value, step);
@@ -101,7 +101,7 @@ impl Tasks {
         Ok(())
     }
 
-    pub(super) fn skip(&mut self, target: Target<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
+    pub(super) fn skip(&mut self, target: TargetStep<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
         let stage = self.stage(target.task).ok_or(Refused::NotFound)?;
         if let Some(wait) = self.unread_wait(target.task, target.name) {
             self.workflows.drop_unread(target.task, &wait.record.name, step.time);
@@ -127,7 +127,7 @@ impl Tasks {
 
     fn end_wait_for_client(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         mut stored: StoredStep,
         outcome: StepOutcome,
         step: &mut Step<'_>,

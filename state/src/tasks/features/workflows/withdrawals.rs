@@ -12,8 +12,8 @@
 //! * A withdrawn wait keeps its timeout, but has no timer. It never takes what has arrived after that timeout.
 //! * The number of a withdrawn wait in the order of ends is not used again.
 
-use super::records::{Position, StoredStep};
-use super::steps::Target;
+use super::records::{StepPosition, StoredStep};
+use super::steps::TargetStep;
 use super::{StepKind, StepOutcome, StepRecord, Workflows};
 use crate::tasks::Tasks;
 use crate::types::{Fence, TaskId};
@@ -24,7 +24,7 @@ impl Tasks {
     /// Withdraws a wait, unless it has ended without a signal or must keep its signal.
     pub(super) fn withdraw(
         &mut self,
-        Target { task, name, .. }: Target<'_>,
+        TargetStep { task, name, .. }: TargetStep<'_>,
         fence: Fence,
         (is_cancelled, requeued_as): (bool, Option<&str>),
         step: &mut Step<'_>,
@@ -83,7 +83,7 @@ impl Workflows {
     }
 
     /// Returns the position of the last step to which an attempt has come, even if that was withdrawn.
-    pub(super) fn last_reached(&self, task: TaskId) -> Option<Position> {
+    pub(super) fn last_reached(&self, task: TaskId) -> Option<StepPosition> {
         let steps = self.steps_after(task, "").map(|stored| &stored.record);
         steps.filter(|step| step.began.is_some() || step.attempt > 0).map(StepRecord::position).max()
     }
@@ -91,7 +91,7 @@ impl Workflows {
 
 impl StepRecord {
     /// Returns true if this wait is open, or if the task has come to no further step since it took its signal.
-    pub(super) fn is_unreceived_at(&self, last_reached: Option<Position>) -> bool {
+    pub(super) fn is_unreceived_at(&self, last_reached: Option<StepPosition>) -> bool {
         self.outcome.is_none() || last_reached <= self.unreceived_at
     }
 }

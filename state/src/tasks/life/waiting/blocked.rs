@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
 
-use super::{Place, Requirements, WaitingTasks};
-use crate::tasks::features::limits::permits::{Permits, Stage};
+use super::{QueuePosition, Requirements, WaitingTasks};
+use crate::tasks::features::limits::permits::{PermitStage, Permits};
 use crate::tasks::records::stored_task::StoredTask;
 use crate::types::TaskId;
 
@@ -36,7 +36,7 @@ impl WaitingTasks {
     }
 
     /// Returns the first such task of each blocked need with resources.
-    pub fn blocked(&self) -> impl Iterator<Item = (Place, Requirements)> {
+    pub fn blocked(&self) -> impl Iterator<Item = (QueuePosition, Requirements)> {
         let BlockedTasks { tasks, records } = &self.blocked;
         let firsts = std::iter::successors(tasks.get_min(), move |(requirements, _)| {
             tasks.get_next(&(requirements.clone(), TaskId(u64::MAX)))
@@ -49,6 +49,6 @@ impl WaitingTasks {
 
     /// Returns true if this is such a task.
     pub fn is_blocked(&self, task: TaskId) -> bool {
-        self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == Stage::Paused)
+        self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == PermitStage::Paused)
     }
 }

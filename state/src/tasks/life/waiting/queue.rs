@@ -12,48 +12,50 @@ use imbl::{OrdMap, OrdSet};
 use crate::types::TaskId;
 
 /// The place of a task in its queue: highest priority first, then oldest first.
-pub type Place = (Reverse<i32>, TaskId);
+pub type QueuePosition = (Reverse<i32>, TaskId);
 
 /// The places of tasks. It can be read like a set.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Queue {
-    places: OrdSet<Place>,
-    head: Option<Place>,
+pub struct TaskQueue {
+    places: OrdSet<QueuePosition>,
+    head: Option<QueuePosition>,
     /// The first task of each priority below that of the head. Most queues have none, and allocate nothing for them.
     lower: OrdMap<Reverse<i32>, TaskId>,
     /// The time limits that differ from that of the task before. So like tasks take no memory for theirs.
-    limits: OrdMap<Place, Option<Duration>>,
+    limits: OrdMap<QueuePosition, Option<Duration>>,
 }
 
-impl Queue {
+impl TaskQueue {
     /// Returns the first task.
     #[doc(hidden)]
-    pub fn head(&self) -> Option<Place> {
+    pub fn head(&self) -> Option<QueuePosition> {
         self.head
     }
 
     /// Returns the first task of each priority, from the lowest priority upwards.
     #[doc(hidden)]
-    pub fn firsts(&self) -> impl Iterator<Item = Place> {
+    pub fn firsts(&self) -> impl Iterator<Item = QueuePosition> {
         let lower = (!self.lower.is_empty()).then(|| self.lower.iter().rev());
         lower.into_iter().flatten().map(|(&priority, &task)| (priority, task)).chain(self.head)
     }
 
     /// Returns the time limit of the last task up to this place.
     #[doc(hidden)]
-    pub fn time_limit(&self, place: Place) -> Option<Duration> {
+    pub fn time_limit(&self, place: QueuePosition) -> Option<Duration> {
         if self.limits.is_empty() { None } else { *self.limits.get_prev(&place)?.1 }
     }
 
     /// Returns the later tasks at which the time limit changes.
     #[doc(hidden)]
-    pub fn time_limits_after(&self, place: Place) -> impl Iterator<Item = (Place, Option<Duration>)> {
-        self.limits.range::<_, Place>((Bound::Excluded(place), Bound::Unbounded)).map(|(&at, &limit)| (at, limit))
+    pub fn time_limits_after(&self, place: QueuePosition) -> impl Iterator<Item = (QueuePosition, Option<Duration>)> {
+        self.limits
+            .range::<_, QueuePosition>((Bound::Excluded(place), Bound::Unbounded))
+            .map(|(&at, &limit)| (at, limit))
     }
 
     /// Adds a task. Returns true if it is new.
-    pub(super) fn insert(&mut self, place @ (priority, task): Place, limit: Option<Duration>) -> bool {
+    pub(super) fn insert(&mut self, place @ (priority, task): QueuePosition, limit: Option<Duration>) -> bool {
         if self.time_limit(place) != limit {
             let next = self.places.get_next(&place).map(|&next| (next, self.time_limit(next)));
             [(place, limit)].into_iter().chain(next).for_each(|(at, limit)| self.set_time_limit(at, limit));
@@ -71,7 +73,7 @@ impl Queue {
     }
 
     /// Removes a task. Returns true if it was there.
-    pub(super) fn remove(&mut self, place @ (priority, task): Place) -> bool {
+    pub(super) fn remove(&mut self, place @ (priority, task): QueuePosition) -> bool {
         let was_there = self.places.remove(&place).is_some();
         if let Some(limit) = self.limits.remove(&place)
             && let Some(&next) = self.places.get_next(&place)
@@ -92,7 +94,7 @@ impl Queue {
         was_there
     }
 
-    fn set_time_limit(&mut self, place: Place, limit: Option<Duration>) {
+    fn set_time_limit(&mut self, place: QueuePosition, limit: Option<Duration>) {
         self.limits.remove(&place);
         if self.time_limit(place) != limit {
             self.limits.insert(place, limit);
@@ -100,8 +102,8 @@ impl Queue {
     }
 }
 
-impl Deref for Queue {
-    type Target = OrdSet<Place>;
+impl Deref for TaskQueue {
+    type Target = OrdSet<QueuePosition>;
 
     fn deref(&self) -> &Self::Target {
         &self.places
@@ -115,8 +117,8 @@ mod tests {
 
     #[test]
     fn the_first_tasks_and_the_time_limits_follow_from_the_places() {
-        let limit = |(_, task): Place| (task.0 > 0).then(|| Duration::from_secs(task.0));
-        let (mut random, mut queue) = (Dice(1), Queue::default());
+        let limit = |(_, task): QueuePosition| (task.0 > 0).then(|| Duration::from_secs(task.0));
+        let (mut random, mut queue) = (Dice(1), TaskQueue::default());
         for _ in 0..5_000 {
             let place = (Reverse(random.below(4) as i32), TaskId(random.below(3)));
             let was_there = queue.contains(&place);
@@ -126,10 +128,10 @@ mod tests {
                 assert_eq!(queue.remove(place), was_there);
             }
             assert!(queue.iter().all(|&place| queue.time_limit(place) == limit(place)));
-            let mut rebuilt = Queue::default();
+            let mut rebuilt = TaskQueue::default();
             queue.iter().for_each(|&place| _ = rebuilt.insert(place, limit(place)));
             assert_eq!(queue, rebuilt);
-            let mut firsts: Vec<Place> = queue.iter().copied().collect();
+            let mut firsts: Vec<QueuePosition> = queue.iter().copied().collect();
             firsts.dedup_by_key(|place| place.0);
             assert_eq!(queue.head(), firsts.first().copied());
             assert!(queue.firsts().eq(firsts.into_iter().rev()));

@@ -5,7 +5,7 @@
 /// Returns the JSON array in the field `command` of an object, as far as it is within the first [`SEARCHED_MAX`] bytes.
 pub(super) fn words(input: &[u8]) -> Option<&[u8]> {
     let fields = input[..input.len().min(SEARCHED_MAX)].trim_ascii_start().strip_prefix(b"{")?;
-    let mut nesting = Nesting::default();
+    let mut nesting = JsonNesting::default();
     let rest = fields
         .split(|&byte| nesting.ends_field(byte))
         .find_map(|field| field.trim_ascii_start().strip_prefix(b"\"command\""))?;
@@ -14,13 +14,13 @@ pub(super) fn words(input: &[u8]) -> Option<&[u8]> {
 
 /// The place of a reader within a field of a JSON object.
 #[derive(Default)]
-struct Nesting {
+struct JsonNesting {
     depth: usize,
     is_in_string: bool,
     is_escaped: bool,
 }
 
-impl Nesting {
+impl JsonNesting {
     /// Reads the next byte. Returns true if the field ends before it.
     fn ends_field(&mut self, byte: u8) -> bool {
         match byte {

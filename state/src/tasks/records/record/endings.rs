@@ -10,7 +10,7 @@
 use bytes::Bytes;
 
 use super::Record;
-use crate::task_history::{Ending, Mark, PastTask};
+use crate::task_history::{EndedTask, Mark, PastTask};
 use crate::tasks::Tasks;
 use crate::tasks::definition::once_keys::is_drawn_key;
 use crate::types::{ClusterTime, TaskId};
@@ -24,7 +24,7 @@ pub(in crate::tasks) struct Endings(Option<Vec<Collected>>);
 /// An end that lacks the facts from other parts of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Collected {
-    ending: Ending,
+    ending: EndedTask,
     submitted: ClusterTime,
     grant: Option<Assigned>,
 }
@@ -36,7 +36,7 @@ impl State {
     }
 
     /// Returns the collected ends in their order. Call it before the next entry, because they get the present date.
-    pub fn take_endings(&mut self) -> impl Iterator<Item = Ending> {
+    pub fn take_endings(&mut self) -> impl Iterator<Item = EndedTask> {
         let collected = self.tasks.endings.0.take().unwrap_or_default();
         let (state, ended) = (&*self, self.date());
         collected.into_iter().map(move |Collected { mut ending, submitted, grant }| {
@@ -103,7 +103,7 @@ impl Tasks {
             message,
             ..PastTask::new(serial, record.id, kind, state.stage(), record.attempts, None, None, None, None, input)
         };
-        Collected { ending: Ending { task, output }, submitted: record.submitted, grant: record.grant() }
+        Collected { ending: EndedTask { task, output }, submitted: record.submitted, grant: record.grant() }
     }
 
     /// Returns the serial number of the last end. Each id is used once, by a task or an upload, and a task is pending

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, FileName, Files, Unavailable};
+use state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings, ArchiveStats, BundleFiles, FileName, Unavailable};
 use state::bounds::Quota;
 use state::dice::Dice;
 
@@ -20,7 +20,7 @@ struct Archived {
 #[derive(Default)]
 struct Disk(BTreeMap<(u64, TaskId), Vec<Bytes>>);
 
-impl Files for Disk {
+impl BundleFiles for Disk {
     fn frames(&mut self, file: FileName, task: TaskId) -> Result<Option<Vec<Bytes>>, Unavailable> {
         self.0.get(&(file.bundle, task)).cloned().map(Some).ok_or(Unavailable(file))
     }

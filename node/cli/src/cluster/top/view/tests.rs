@@ -14,7 +14,7 @@ fn task(id: &str, kind: &str, node: &str, since_ms: u64) -> Task {
     Task { id: id.into(), kind: kind.into(), label, since_ms, progress, ..Task::default() }
 }
 
-fn snapshot(node: &str, results_recorded: u64) -> Snapshot {
+fn snapshot(node: &str, results_recorded: u64) -> ClusterSnapshot {
     let member = |label: &str, state, role, assigned| Member {
         label: label.into(),
         state: Some(state),
@@ -33,7 +33,7 @@ fn snapshot(node: &str, results_recorded: u64) -> Snapshot {
     };
     let kind = |kind: &str, pending| Kind { kind: kind.into(), state: KindState::Open, pending, ..Kind::default() };
     let tasks = Counts { pending: 9, assigned: 3, results_recorded, time_ms: 100_000, ..Counts::default() };
-    Snapshot {
+    ClusterSnapshot {
         at: Instant::now(),
         node: node.into(),
         status: Status {
@@ -62,7 +62,7 @@ fn snapshot(node: &str, results_recorded: u64) -> Snapshot {
 }
 
 /// Returns the ids of the tasks in the order in which they are shown.
-fn shown(view: &View, rows: Option<usize>) -> Vec<String> {
+fn shown(view: &TopView, rows: Option<usize>) -> Vec<String> {
     let lines = view.lines(rows, &output());
     let tasks = lines.iter().skip_while(|line| !line.contains("  TASK")).skip(1);
     tasks
@@ -74,7 +74,7 @@ fn shown(view: &View, rows: Option<usize>) -> Vec<String> {
 
 #[test]
 fn everything_is_on_one_page() {
-    let mut view = View::new(snapshot("a:1", 0));
+    let mut view = TopView::new(snapshot("a:1", 0));
     view.set_age(3, Some(Duration::from_secs(200)));
     let text = view.lines(None, &output()).join("\n");
     for part in [
@@ -95,46 +95,46 @@ fn everything_is_on_one_page() {
 
 #[test]
 fn tasks_are_sorted_selected_and_scrolled_into_view() {
-    let mut view = View::new(snapshot("a:1", 0));
+    let mut view = TopView::new(snapshot("a:1", 0));
     assert_eq!(shown(&view, None), ["t3", "t5", "t7"]);
     assert_eq!(view.selected(), None);
-    view.press(Key::Down);
+    view.press(KeyPress::Down);
     assert_eq!(view.selected(), Some("t3"));
-    view.press(Key::PageDown);
+    view.press(KeyPress::PageDown);
     assert_eq!(view.selected(), Some("t7"));
     assert_eq!(shown(&view, Some(10)), ["t5", "t7"], "a small terminal shows the selected task");
-    view.press(Key::Char('s'));
+    view.press(KeyPress::Char('s'));
     assert_eq!(shown(&view, None), ["t3", "t5", "t7"], "by kind");
-    view.press(Key::Char('s'));
+    view.press(KeyPress::Char('s'));
     assert_eq!(shown(&view, None), ["t7", "t3", "t5"], "by node");
-    view.take(News::Snapshot(Box::new(snapshot("a:1", 0))));
+    view.take(ViewUpdate::Snapshot(Box::new(snapshot("a:1", 0))));
     assert_eq!((shown(&view, None), view.selected()), (["t7", "t3", "t5"].map(str::to_owned).into(), Some("t7")));
-    view.press(Key::Char('s'));
+    view.press(KeyPress::Char('s'));
     assert_eq!(shown(&view, None), ["t3", "t5", "t7"], "by time");
-    view.press(Key::Up);
+    view.press(KeyPress::Up);
     assert_eq!(view.selected(), Some("t5"));
-    view.press(Key::PageUp);
+    view.press(KeyPress::PageUp);
     assert_eq!(view.selected(), Some("t3"));
 }
 
 #[test]
 fn the_view_says_that_another_node_answers_or_none() {
-    let mut view = View::new(snapshot("a:1", 10));
-    view.take(News::Silence(Diagnostic::new(Code::Unreachable, "no node was reached")));
-    let text = |view: &View| view.lines(Some(40), &output()).join("\n");
+    let mut view = TopView::new(snapshot("a:1", 10));
+    view.take(ViewUpdate::Silence(Diagnostic::new(Code::Unreachable, "no node was reached")));
+    let text = |view: &TopView| view.lines(Some(40), &output()).join("\n");
     assert!(text(&view).contains("trying again: no node was reached"), "{}", text(&view));
     assert_eq!(shown(&view, Some(40)), ["t3", "t5", "t7"], "the last view stays");
-    view.take(News::Snapshot(Box::new(snapshot("b:1", 30))));
+    view.take(ViewUpdate::Snapshot(Box::new(snapshot("b:1", 30))));
     assert!(text(&view).contains("a:1 did not answer; b:1 answers instead"), "{}", text(&view));
     assert!(text(&view).contains(" done per second") && !text(&view).contains("trying again"), "{}", text(&view));
 }
 
 #[test]
 fn an_explanation_is_shown_until_a_key_is_pressed() {
-    let mut view = View::new(snapshot("a:1", 0));
-    view.take(News::Explained(vec!["t3  render  running".into()]));
+    let mut view = TopView::new(snapshot("a:1", 0));
+    view.take(ViewUpdate::Explained(vec!["t3  render  running".into()]));
     assert!(view.lines(Some(24), &output()).iter().any(|line| line == "t3  render  running"));
-    view.press(Key::Char('s'));
+    view.press(KeyPress::Char('s'));
     assert_eq!(shown(&view, None), ["t3", "t5", "t7"], "the key did nothing else");
 }
 
@@ -144,7 +144,7 @@ fn a_thousand_nodes_fit_on_a_terminal_and_a_pipe_gets_all() {
     for member in &mut members {
         (member.link, member.http) = (Some("127.0.0.1:1".into()), Some(Some("127.0.0.1:2".into())));
     }
-    let view = View::new(Snapshot { members, ..snapshot("a:1", 0) });
+    let view = TopView::new(ClusterSnapshot { members, ..snapshot("a:1", 0) });
     let lines = view.lines(Some(24), &output());
     assert!(lines[2].starts_with("nodes  667 alive  333 unreachable"), "{lines:#?}");
     assert!(lines[5].starts_with("n999 "), "the unreachable voter is first: {lines:#?}");

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use encoding_rs::Encoding;
 
 use super::encodings;
-use super::table::{Dialect, Quoting, is_separator};
+use super::table::{Quoting, TableDialect, is_separator};
 use crate::tasks::map::template::Syntax;
 use crate::tasks::options::{CommandOptions, headings};
 
@@ -68,14 +68,14 @@ pub(crate) struct InputArgs {
 
 impl InputArgs {
     /// Returns the dialect of the input, if it is a table.
-    pub(super) fn dialect(&self) -> Option<Dialect> {
+    pub(super) fn dialect(&self) -> Option<TableDialect> {
         let separator = self.colsep.or(self.tsv.then_some(b'\t'));
         let quoting = match (self.csv, self.no_quotes) {
             (true, _) => Quoting::Certain,
             (false, false) => Quoting::Assumed,
             (false, true) => Quoting::Off,
         };
-        (self.csv || separator.is_some()).then_some(Dialect {
+        (self.csv || separator.is_some()).then_some(TableDialect {
             separator,
             quoting,
             trims: self.trim,

@@ -10,7 +10,7 @@ use sdk::handler::word::Word;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Input, Item};
+use super::{Input, InputItem};
 use crate::shell::exit::Exit;
 use crate::shell::output::Output;
 
@@ -29,7 +29,7 @@ impl Input {
     }
 }
 
-fn show(item: &Item, kind: Option<&str>, output: &Output) {
+fn show(item: &InputItem, kind: Option<&str>, output: &Output) {
     let command = item.refusal.is_none().then(|| command(&item.payload, kind));
     if output.is_json() {
         let (input, encoding) = encoded(&item.text);

@@ -7,11 +7,11 @@ use std::collections::BTreeSet;
 
 use api::diagnostic::Diagnostic;
 
-use super::table::{ONE_BY_ONE, Row, invalid};
+use super::table::{InputRow, ONE_BY_ONE, invalid};
 use crate::tasks::map::lines::UTF8_MARK;
 
 /// The search for joins in the rows of one table.
-pub(super) struct Joins {
+pub(super) struct JoinedFileDetector {
     header: Vec<String>,
     /// The names of the header that have several letters.
     words: BTreeSet<String>,
@@ -21,7 +21,7 @@ pub(super) struct Joins {
 
 /// A sign that files were joined at a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Join {
+pub(super) enum JoinedFileSign {
     /// The row is a header, and does not run.
     Header,
     PossibleHeader,
@@ -29,7 +29,7 @@ pub(super) enum Join {
     WithinRow,
 }
 
-impl Joins {
+impl JoinedFileDetector {
     pub(super) fn new(header: &[String]) -> Self {
         let header = names(header.iter().map(String::as_bytes));
         let words = header.iter().filter(|name| name.matches(char::is_alphabetic).count() > 1).cloned().collect();
@@ -37,13 +37,17 @@ impl Joins {
     }
 
     /// Examines the next row. A header with other columns is an error, because later cells would get the wrong names.
-    pub(super) fn find(&mut self, row: &Row, is_new_file: bool) -> Result<Option<Join>, Diagnostic> {
+    pub(super) fn find(&mut self, row: &InputRow, is_new_file: bool) -> Result<Option<JoinedFileSign>, Diagnostic> {
         let cells = names(row.cells.iter().map(Vec::as_slice));
         let has_other_width = self.width.replace(row.cells.len()).is_some_and(|width| width != row.cells.len());
         let is_in_row = |word: &String| cells.contains(word);
         let has_all_words = self.words.len() > 1 && self.words.iter().all(is_in_row);
         if !self.header.is_empty() && cells == self.header {
-            return Ok(Some(if is_new_file || has_all_words { Join::Header } else { Join::PossibleHeader }));
+            return Ok(Some(if is_new_file || has_all_words {
+                JoinedFileSign::Header
+            } else {
+                JoinedFileSign::PossibleHeader
+            }));
         }
         // Another file may have another separator, too.
         let parts = names(row.cells.iter().flat_map(|cell| cell.split(|byte| b",;\t".contains(byte))));
@@ -52,16 +56,16 @@ impl Joins {
             return Err(invalid(row.line.number, "it is a header that differs from the first").hint(ONE_BY_ONE));
         }
         if row.line.text.windows(UTF8_MARK.len()).any(|bytes| bytes == UTF8_MARK) {
-            return Ok(Some(Join::WithinRow));
+            return Ok(Some(JoinedFileSign::WithinRow));
         }
         if known > 0 && 2 * known >= parts.len() {
-            return Ok(Some(Join::PossibleHeader));
+            return Ok(Some(JoinedFileSign::PossibleHeader));
         }
-        Ok((is_new_file && has_other_width).then_some(Join::OtherWidth))
+        Ok((is_new_file && has_other_width).then_some(JoinedFileSign::OtherWidth))
     }
 }
 
-impl Join {
+impl JoinedFileSign {
     pub(super) fn warning(self, line: u64) -> String {
         let what = match self {
             Self::Header => "repeats the header; all such lines are skipped",

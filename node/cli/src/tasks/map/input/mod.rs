@@ -23,15 +23,15 @@ use api::text::truncated;
 use api::types::{NewTask, Schedule};
 pub(crate) use args::InputArgs;
 use files::{LineFiles, SharedFiles};
-use joins::{Join, Joins};
-use payloads::Payloads;
+use joins::{JoinedFileDetector, JoinedFileSign};
+use payloads::PayloadFormat;
 use protocol::text::hex;
 use sdk::handler::exec::{self, ExecPayload};
 use sha2::{Digest as _, Sha256};
-use table::{NOT_UTF8, Row, Table};
+use table::{InputRow, InputTable, NOT_UTF8};
 use tokio::sync::mpsc;
 
-use super::lines::{self, Line};
+use super::lines::{self, InputLine};
 use super::template::{Syntax, Template};
 use crate::compat::KnownFields;
 use crate::shell::output::Output;
@@ -51,7 +51,7 @@ pub(crate) struct Input {
 
 /// A line or a row, with the input of its task.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Item {
+pub(crate) struct InputItem {
     /// The line in which the item begins, counted from 1. Empty lines and the header count, too.
     pub(crate) number: u64,
     /// The text of the item, without its line end.
@@ -130,7 +130,7 @@ impl Input {
     }
 
     /// Starts to read the items. An error is the last message.
-    pub(crate) fn read(self) -> mpsc::Receiver<Result<Item, Diagnostic>> {
+    pub(crate) fn read(self) -> mpsc::Receiver<Result<InputItem, Diagnostic>> {
         let (items, receiver) = mpsc::channel(ITEMS_AHEAD);
         // The input has a thread of its own, because reading from a terminal or a pipe may block for ever.
         std::thread::spawn(move || {
@@ -142,19 +142,20 @@ impl Input {
     }
 
     /// Passes item after item to `take`, as long as it returns true.
-    fn for_each(self, mut take: impl FnMut(Item) -> bool) -> Result<(), Diagnostic> {
+    fn for_each(self, mut take: impl FnMut(InputItem) -> bool) -> Result<(), Diagnostic> {
         let Self { args, source, order, shared, output } = self;
         let Some(dialect) = args.dialect() else {
             let payloads = payloads(&args, order, shared, &[], &output)?;
-            let take = |line: Line| take(Item::new(Row { cells: vec![line.text.clone()], line }, &payloads));
+            let take =
+                |line: InputLine| take(InputItem::new(InputRow { cells: vec![line.text.clone()], line }, &payloads));
             return lines::for_each(source, args.null, |text| output.warning(text), take);
         };
-        let mut table = Table::open(source, dialect)?;
+        let mut table = InputTable::open(source, dialect)?;
         if args.header && !table.read_header()? {
             return Ok(());
         }
         let (payloads, mut has_warned) = (payloads(&args, order, shared, &table.header, &output)?, false);
-        let (mut joins, mut reported) = (Joins::new(&table.header), BTreeSet::new());
+        let (mut joins, mut reported) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
         let mut has_padding = false;
         while let Some(row) = table.next_row()? {
             let join = joins.find(&row, table.is_at_new_file())?;
@@ -163,7 +164,7 @@ impl Input {
             {
                 output.warning(&join.warning(row.line.number));
             }
-            if join == Some(Join::Header) {
+            if join == Some(JoinedFileSign::Header) {
                 continue;
             }
             if !has_padding && table.has_padding(&row) {
@@ -171,7 +172,7 @@ impl Input {
                 output.warning(&format!("line {line} has spaces around a cell, which are kept; --trim removes them"));
                 has_padding = true;
             }
-            let item = Item::new(row, &payloads);
+            let item = InputItem::new(row, &payloads);
             if !has_warned && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
                 output.warning(&format!("line {} is passed on unchanged, but {NOT_UTF8}", item.number));
                 has_warned = true;
@@ -184,9 +185,9 @@ impl Input {
     }
 }
 
-impl Item {
-    fn new(Row { line, cells }: Row, payloads: &Payloads) -> Self {
-        let Line { number, text, refusal } = line;
+impl InputItem {
+    fn new(InputRow { line, cells }: InputRow, payloads: &PayloadFormat) -> Self {
+        let InputLine { number, text, refusal } = line;
         match refusal.map_or_else(|| payloads.of(number, &cells), Err) {
             Ok((payload, sent)) => Self { number, text, refusal: None, payload, sent },
             Err(why) => Self { number, text, refusal: Some(why), ..Self::default() },
@@ -206,17 +207,17 @@ fn payloads(
     shared: SharedFiles,
     header: &[String],
     output: &Output,
-) -> Result<Payloads, Diagnostic> {
+) -> Result<PayloadFormat, Diagnostic> {
     match (order, args.syntax()) {
         (Some(order), syntax) => {
             let template = Template::parse(&args.command, syntax, args.line_numbers, header)?;
             let files = Box::new(LineFiles::new(args, shared, header)?);
             template.hint.as_ref().or(files.hint()).into_iter().for_each(|hint| output.note(hint));
-            Ok(Payloads::Command { template, order: Box::new(order), files })
+            Ok(PayloadFormat::Command { template, order: Box::new(order), files })
         }
-        (None, Syntax::Line | Syntax::Paths) => Ok(Payloads::Line),
-        (None, Syntax::Numbers) => Ok(Payloads::Array),
-        (None, Syntax::Names) => Payloads::objects(header),
+        (None, Syntax::Line | Syntax::Paths) => Ok(PayloadFormat::Line),
+        (None, Syntax::Numbers) => Ok(PayloadFormat::Array),
+        (None, Syntax::Names) => PayloadFormat::objects(header),
     }
 }
 

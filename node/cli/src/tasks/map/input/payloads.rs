@@ -11,7 +11,7 @@ use crate::tasks::map::template::{Template, index};
 use crate::tasks::sending::SentPath;
 
 /// The way in which cells become the input of a task.
-pub(super) enum Payloads {
+pub(super) enum PayloadFormat {
     /// A command for the kind `exec`. `order` has the fields that all lines share.
     Command { template: Template, order: Box<ExecPayload>, files: Box<LineFiles> },
     /// The unchanged line.
@@ -22,7 +22,7 @@ pub(super) enum Payloads {
     Object(Vec<String>),
 }
 
-impl Payloads {
+impl PayloadFormat {
     /// Returns the objects for a header. The number of a column stands for a missing name.
     pub(super) fn objects(header: &[String]) -> Result<Self, Diagnostic> {
         let name = |(number, name): (usize, &String)| if name.is_empty() { number.to_string() } else { name.clone() };

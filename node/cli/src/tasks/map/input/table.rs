@@ -17,11 +17,11 @@ use api::diagnostic::{Code, Diagnostic};
 use csv_core::{ReadFieldResult, Reader, ReaderBuilder};
 use encoding_rs::Encoding;
 
-use crate::tasks::map::lines::{Entries, LINE_MAX, Line, UTF8_MARK, strip_marks, unreadable};
+use crate::tasks::map::lines::{InputLine, InputSplitter, LINE_MAX, UTF8_MARK, strip_marks, unreadable};
 
 /// A table that is read row by row.
-pub(super) struct Table<R> {
-    lines: Lines<R>,
+pub(super) struct InputTable<R> {
+    lines: DecodedLines<R>,
     parser: Reader,
     separator: u8,
     /// The separator in a first line such as `sep=;`.
@@ -34,7 +34,7 @@ pub(super) struct Table<R> {
 
 /// The properties of a table that the user has named.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Dialect {
+pub(super) struct TableDialect {
     pub(super) separator: Option<u8>,
     pub(super) quoting: Quoting,
     /// True if blanks around cells are removed.
@@ -54,25 +54,25 @@ pub(super) enum Quoting {
 
 /// A row with its text.
 #[derive(Debug)]
-pub(super) struct Row {
-    pub(super) line: Line,
+pub(super) struct InputRow {
+    pub(super) line: InputLine,
     pub(super) cells: Vec<Vec<u8>>,
 }
 
-impl<R: Read> Table<R> {
+impl<R: Read> InputTable<R> {
     /// Reads as much as is needed to know the separator.
-    pub(super) fn open(source: R, dialect: Dialect) -> Result<Self, Diagnostic> {
-        let mut lines = Lines::new(source, dialect.encoding)?;
+    pub(super) fn open(source: R, dialect: TableDialect) -> Result<Self, Diagnostic> {
+        let mut lines = DecodedLines::new(source, dialect.encoding)?;
         let declared = lines.read_declaration()?;
         let separator = dialect.separator.or(declared).map_or_else(|| lines.find_separator(), Ok)?;
         let parser = ReaderBuilder::new().delimiter(separator).quoting(dialect.quoting != Quoting::Off).build();
-        let Dialect { quoting, trims, .. } = dialect;
+        let TableDialect { quoting, trims, .. } = dialect;
         Ok(Self { lines, parser, separator, declared, quoting, trims, header: Vec::new() })
     }
 
     /// Takes the next row as the header. Returns false if there is none.
     pub(super) fn read_header(&mut self) -> Result<bool, Diagnostic> {
-        let Some(Row { line, cells }) = self.next_row()? else { return Ok(false) };
+        let Some(InputRow { line, cells }) = self.next_row()? else { return Ok(false) };
         if let Some(why) = line.refusal {
             return Err(invalid(line.number, &why));
         }
@@ -84,7 +84,7 @@ impl<R: Read> Table<R> {
     }
 
     /// Returns the next row that is not blank.
-    pub(super) fn next_row(&mut self) -> Result<Option<Row>, Diagnostic> {
+    pub(super) fn next_row(&mut self) -> Result<Option<InputRow>, Diagnostic> {
         self.lines.is_after_mark = false;
         while let Some(first) = self.lines.next_filled()? {
             match declaration(&first.text).filter(|_| self.declared.is_some() || self.is_at_new_file()) {
@@ -107,7 +107,7 @@ impl<R: Read> Table<R> {
     }
 
     /// Returns true if a cell of a row has blanks around it, outside of quotes.
-    pub(super) fn has_padding(&self, row: &Row) -> bool {
+    pub(super) fn has_padding(&self, row: &InputRow) -> bool {
         self.without_padding(&row.line.text, false).len() < row.line.text.len()
     }
 
@@ -142,7 +142,7 @@ impl<R: Read> Table<R> {
         kept
     }
 
-    fn read_row(&mut self, mut line: Line) -> Result<Row, Diagnostic> {
+    fn read_row(&mut self, mut line: InputLine) -> Result<InputRow, Diagnostic> {
         line.text = self.trimmed(line.text, false);
         let (mut cells, mut parsed) = (vec![Vec::new()], 0);
         while !self.parse(&line.text[parsed..], &mut cells) {
@@ -156,7 +156,7 @@ impl<R: Read> Table<R> {
             }
         }
         line.text.pop();
-        Ok(Row { line, cells })
+        Ok(InputRow { line, cells })
     }
 
     /// Adds a line to the cells. Returns true if it ends the row.
@@ -176,7 +176,7 @@ impl<R: Read> Table<R> {
     }
 
     /// Returns the reason why a row must not run.
-    fn refusal(&self, row: &Row) -> Result<Option<String>, Diagnostic> {
+    fn refusal(&self, row: &InputRow) -> Result<Option<String>, Diagnostic> {
         let (cells, columns) = (row.cells.len(), self.header.len());
         let is_wider = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
         let has_rows = |cell: &Vec<u8>| has_line_end(cell) && cell.contains(&self.separator);
@@ -194,11 +194,11 @@ impl<R: Read> Table<R> {
 }
 
 /// The decoded lines of a table, each with a CR or an LF at its end. The LF of a CRLF comes as a line of its own.
-struct Lines<R> {
-    entries: Entries<R>,
+struct DecodedLines<R> {
+    entries: InputSplitter<R>,
     encoding: Option<&'static Encoding>,
     /// Lines that were read and put back.
-    ahead: VecDeque<Line>,
+    ahead: VecDeque<InputLine>,
     number: u64,
     is_after_cr: bool,
     /// True if a byte order mark was skipped since the previous row.
@@ -207,9 +207,9 @@ struct Lines<R> {
     has_utf8: bool,
 }
 
-impl<R: Read> Lines<R> {
+impl<R: Read> DecodedLines<R> {
     fn new(source: R, encoding: Option<&'static Encoding>) -> Result<Self, Diagnostic> {
-        let entries = Entries::new(source, false).map_err(unreadable)?;
+        let entries = InputSplitter::new(source, false).map_err(unreadable)?;
         let has_utf8 = entries.has_mark;
         let encoding = encoding.filter(|encoding| !has_utf8 || encoding.is_ascii_compatible());
         if encoding.is_some_and(|encoding| !encoding.is_ascii_compatible()) {
@@ -266,7 +266,7 @@ impl<R: Read> Lines<R> {
     }
 
     /// Returns the line in which the next row begins.
-    fn next_filled(&mut self) -> Result<Option<Line>, Diagnostic> {
+    fn next_filled(&mut self) -> Result<Option<InputLine>, Diagnostic> {
         while let Some(mut line) = self.next_line()? {
             self.is_after_mark |= strip_marks(&mut line.text);
             if !is_blank(&line.text) {
@@ -276,7 +276,7 @@ impl<R: Read> Lines<R> {
         Ok(None)
     }
 
-    fn next_line(&mut self) -> Result<Option<Line>, Diagnostic> {
+    fn next_line(&mut self) -> Result<Option<InputLine>, Diagnostic> {
         if let Some(line) = self.ahead.pop_front() {
             return Ok(Some(line));
         }
@@ -287,7 +287,7 @@ impl<R: Read> Lines<R> {
         self.has_utf8 |= text.starts_with(UTF8_MARK);
         let mut text = self.decode(text)?;
         text.push(ending.unwrap_or(b'\n'));
-        Ok(Some(Line { number: self.number, text, refusal: None }))
+        Ok(Some(InputLine { number: self.number, text, refusal: None }))
     }
 
     fn decode(&self, text: Vec<u8>) -> Result<Vec<u8>, Diagnostic> {
@@ -314,7 +314,7 @@ fn declaration(line: &[u8]) -> Option<u8> {
 }
 
 /// Returns the index of the first cell that has text after its closing quote, or blanks before its opening one.
-fn misquoted(row: &Row) -> Option<usize> {
+fn misquoted(row: &InputRow) -> Option<usize> {
     let mut rest = row.line.text.as_slice();
     row.cells.iter().position(|cell| {
         let has_quotes = rest.starts_with(b"\"") || cell.trim_ascii_start().starts_with(b"\"");

@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use sdk::handler::word::Word;
 
-use super::table::Dialect;
+use super::table::TableDialect;
 use super::*;
 use crate::shell::output::{Color, Format};
 
@@ -27,8 +27,8 @@ fn input(flags: &str, file: &[u8]) -> Input {
 /// Returns the number of each item with its command, payload or refusal, and then the error.
 fn read(flags: &str, file: &[u8]) -> Vec<String> {
     let mut items = input(flags, file).read();
-    let shown = |item: Result<Item, Diagnostic>| match item {
-        Ok(Item { number, refusal: Some(why), .. }) => format!("{number} {}", why.split(';').next().unwrap()),
+    let shown = |item: Result<InputItem, Diagnostic>| match item {
+        Ok(InputItem { number, refusal: Some(why), .. }) => format!("{number} {}", why.split(';').next().unwrap()),
         Ok(item) if flags.contains("--kind") => format!("{} {}", item.number, String::from_utf8_lossy(&item.payload)),
         Ok(item) => format!("{} {}", item.number, dry_run::command(&item.payload, None)),
         Err(error) => error.message,
@@ -36,8 +36,8 @@ fn read(flags: &str, file: &[u8]) -> Vec<String> {
     std::iter::from_fn(|| items.blocking_recv()).map(shown).collect()
 }
 
-fn rows(file: &[u8], separator: Option<u8>) -> Result<Vec<Row>, Diagnostic> {
-    let mut table = Table::open(file, Dialect { separator, ..Dialect::default() })?;
+fn rows(file: &[u8], separator: Option<u8>) -> Result<Vec<InputRow>, Diagnostic> {
+    let mut table = InputTable::open(file, TableDialect { separator, ..TableDialect::default() })?;
     std::iter::from_fn(|| table.next_row().transpose()).collect()
 }
 
@@ -117,17 +117,17 @@ fn a_joined_file_with_other_columns_ends_the_input() {
 #[test]
 fn a_row_that_may_be_data_runs_with_a_warning() {
     for (file, expected) in [
-        ("word\nword", Some(Join::PossibleHeader)),
-        ("0,1\n0,1", Some(Join::PossibleHeader)),
-        ("from,to\nfrom,via", Some(Join::PossibleHeader)),
+        ("word\nword", Some(JoinedFileSign::PossibleHeader)),
+        ("0,1\n0,1", Some(JoinedFileSign::PossibleHeader)),
+        ("from,to\nfrom,via", Some(JoinedFileSign::PossibleHeader)),
         ("x,y\ny,x", None),
         ("from,to\n\u{feff}1,2", None),
-        ("from,to\n1,2\n\u{feff}1;2", Some(Join::OtherWidth)),
-        ("word\na\u{feff}b", Some(Join::WithinRow)),
+        ("from,to\n1,2\n\u{feff}1;2", Some(JoinedFileSign::OtherWidth)),
+        ("word\na\u{feff}b", Some(JoinedFileSign::WithinRow)),
     ] {
-        let mut table = Table::open(file.as_bytes(), Dialect::default()).unwrap();
+        let mut table = InputTable::open(file.as_bytes(), TableDialect::default()).unwrap();
         table.read_header().unwrap();
-        let (mut joins, mut found) = (Joins::new(&table.header), None);
+        let (mut joins, mut found) = (JoinedFileDetector::new(&table.header), None);
         while let Some(row) = table.next_row().unwrap() {
             found = joins.find(&row, table.is_at_new_file()).unwrap();
         }
@@ -175,7 +175,7 @@ fn blanks_around_cells_are_found_and_removed_on_request() {
     assert_eq!(read("--kind k --tsv --no-quotes --trim", b"\" a \t\t b\""), [r#"1 ["\" a","","b\""]"#]);
     assert_eq!(read("--kind k --csv", b"a, b"), [r#"1 ["a"," b"]"#]);
     for (file, has_padding) in [("a, b", true), ("a,b ", true), ("a b,\" c, d \"", false)] {
-        let mut table = Table::open(file.as_bytes(), Dialect::default()).unwrap();
+        let mut table = InputTable::open(file.as_bytes(), TableDialect::default()).unwrap();
         let row = table.next_row().unwrap().unwrap();
         assert_eq!(table.has_padding(&row), has_padding, "{file}");
     }

@@ -10,31 +10,31 @@ use api::text::quoted;
 use api::types::{self, Job, JobTasks, RetryJob, TaskState};
 use futures_util::stream::{self, StreamExt as _};
 use protocol::access::HIDDEN;
-use sdk::handler::exec::Waiting;
+use sdk::handler::exec::WaitGuard;
 
-use super::deliveries::Deliveries;
 use super::handle::JobHandle;
+use super::pending_acknowledgements::PendingAcknowledgements;
 use super::saver::Saver;
 use super::{numbering, retry, view};
 use crate::shell::exit::Exit;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::signals::unread;
-use crate::tasks::map::counts::Counts;
-use crate::tasks::map::ended::Ended;
-use crate::tasks::map::printer::{FETCHES_MAX, Printer};
+use crate::tasks::map::counts::LineCounts;
+use crate::tasks::map::ended::EndedLine;
+use crate::tasks::map::printer::{FETCHES_MAX, LinePrinter};
 use crate::tasks::map::progress;
-use crate::tasks::map::work::{Open, Task};
-use crate::tasks::outputs::{Copied, OutputError};
+use crate::tasks::map::work::{OpenTasks, SubmittedLine};
+use crate::tasks::outputs::{CopiedPrefix, OutputError};
 
 /// A reader of the results of a job.
 pub(super) struct Attachment<'a> {
     job: &'a JobHandle,
-    printer: &'a Printer,
+    printer: &'a LinePrinter,
     if_missing: IfMissing,
     /// The line at which the outputs begin.
     from: u64,
     next: NextLine,
-    counts: Counts,
+    counts: LineCounts,
     /// True if a line was reported because its output is missing.
     has_missed: bool,
 }
@@ -54,22 +54,22 @@ struct NextLine {
     number: u64,
     /// The line after the last printed one.
     line: u64,
-    copied: Copied,
+    copied: CopiedPrefix,
     remakes: u32,
 }
 
 impl<'a> Attachment<'a> {
-    pub(super) fn new(job: &'a JobHandle, printer: &'a Printer, if_missing: IfMissing, from: u64) -> Self {
+    pub(super) fn new(job: &'a JobHandle, printer: &'a LinePrinter, if_missing: IfMissing, from: u64) -> Self {
         let next = NextLine { line: from, ..NextLine::default() };
-        Self { job, printer, if_missing, from, next, counts: Counts::default(), has_missed: false }
+        Self { job, printer, if_missing, from, next, counts: LineCounts::default(), has_missed: false }
     }
 
     /// Prints all lines and a summary, and returns the exit code.
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.job;
-        let (awaited, reported, mut waiting) = (Open::default(), RefCell::new(None), Waiting::begin());
+        let (awaited, reported, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
         self.printer.outputs.keep_receipts(self.job.identity());
-        let deliveries = Deliveries::new(self.job, self.printer.folder.as_ref());
+        let deliveries = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
         let printed = tokio::select! {
             printed = self.print_all(&deliveries, &awaited, &reported) => printed,
             () = deliveries.keep_sending() => unreachable!("it never ends"),
@@ -94,8 +94,8 @@ impl<'a> Attachment<'a> {
     /// that it has `reported`.
     async fn print_all(
         &mut self,
-        deliveries: &Deliveries<'_>,
-        awaited: &Open,
+        deliveries: &PendingAcknowledgements<'_>,
+        awaited: &OpenTasks,
         reported: &RefCell<Option<String>>,
     ) -> Result<Job, Diagnostic> {
         let mut line = ProgressLine::default();
@@ -119,7 +119,7 @@ impl<'a> Attachment<'a> {
     }
 
     /// Saves a line before its turn. A fault of only this line shows again in its turn, and is handled then.
-    async fn save_early(&self, task: types::Task, deliveries: &Deliveries<'_>) -> Result<(), Diagnostic> {
+    async fn save_early(&self, task: types::Task, deliveries: &PendingAcknowledgements<'_>) -> Result<(), Diagnostic> {
         if numbering::line_of(&task).number < self.from || check_visible(&task).is_err() {
             return Ok(());
         }
@@ -128,7 +128,11 @@ impl<'a> Attachment<'a> {
     }
 
     /// Prints the lines of a page. Returns false if it has stopped at one that runs again.
-    async fn print_page(&mut self, page: &JobTasks, deliveries: &Deliveries<'_>) -> Result<bool, Diagnostic> {
+    async fn print_page(
+        &mut self,
+        page: &JobTasks,
+        deliveries: &PendingAcknowledgements<'_>,
+    ) -> Result<bool, Diagnostic> {
         let (job, printer) = (self.job, self.printer);
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
         // A job that was still being uploaded may have got lines before the first wanted one.
@@ -163,11 +167,11 @@ impl<'a> Attachment<'a> {
     /// Prints and counts a line. If its output is missing and may be made again, returns the reason instead.
     async fn print(
         &mut self,
-        ended: &mut Ended,
+        ended: &mut EndedLine,
         fetched: Result<(), OutputError>,
         may_remake: bool,
     ) -> Result<Option<Diagnostic>, Diagnostic> {
-        let mut settle = |ended: &mut Ended, transfer: Result<(), OutputError>| match transfer {
+        let mut settle = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
             Err(OutputError::Missing(why)) if may_remake => Ok(Some(why)),
             transfer => {
                 self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
@@ -186,8 +190,12 @@ impl<'a> Attachment<'a> {
     }
 }
 
-async fn fetch(task: &types::Task, printer: &Printer, deliveries: &Deliveries<'_>) -> (Ended, Result<(), OutputError>) {
-    let mut ended = Ended::new(Task { line: numbering::line_of(task), id: task.id.clone() }, task);
+async fn fetch(
+    task: &types::Task,
+    printer: &LinePrinter,
+    deliveries: &PendingAcknowledgements<'_>,
+) -> (EndedLine, Result<(), OutputError>) {
+    let mut ended = EndedLine::new(SubmittedLine { line: numbering::line_of(task), id: task.id.clone() }, task);
     let fetched = if is_unstarted(task) { Ok(()) } else { printer.fetch(&mut ended).await };
     if fetched.is_ok() {
         deliveries.add(task).await;

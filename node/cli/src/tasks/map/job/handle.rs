@@ -8,14 +8,14 @@ use api::parse;
 use api::tasks::jobs::{self, JobQuery, JobTasksQuery};
 use api::text::counted;
 use api::types::{Job, JobTasks, RetriedJob, RetryJob};
-use sdk::handler::exec::Waiting;
+use sdk::handler::exec::WaitGuard;
 
 use super::view;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
-use crate::tasks::map::work::Open;
+use crate::tasks::map::work::OpenTasks;
 
 /// A job in a cluster that has answered.
 pub(super) struct JobHandle {
@@ -58,8 +58,8 @@ impl JobHandle {
     }
 
     /// Shows the progress until the job has ended, and returns the job. Keeps the task that it waits for in `awaited`.
-    pub(super) async fn ended(&self, awaited: &Open) -> Result<Job, Diagnostic> {
-        let (mut waiting, mut progress) = (Waiting::begin(), ProgressLine::default());
+    pub(super) async fn ended(&self, awaited: &OpenTasks) -> Result<Job, Diagnostic> {
+        let (mut waiting, mut progress) = (WaitGuard::begin(), ProgressLine::default());
         // The first answer comes at once, so that a short wait names its task, too.
         let mut wait = None;
         loop {

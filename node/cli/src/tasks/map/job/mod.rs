@@ -7,15 +7,15 @@
 //! * An input, a command or an option that differs from the job's is refused before anything changes.
 
 mod attach;
-mod deliveries;
 mod handle;
+mod job_input;
 mod numbering;
+mod pending_acknowledgements;
 mod retry;
 mod saver;
 mod sent_files;
 mod settings;
 mod spool;
-mod upload;
 mod view;
 
 use std::cell::{Cell, RefCell};
@@ -26,19 +26,19 @@ use api::text::{counted, quoted};
 use api::types::{CancelJob, JobState, NewJob, NewTask};
 use attach::{Attachment, IfMissing};
 use handle::JobHandle;
-use upload::Upload;
+use job_input::JobInput;
 
 use super::input::Input;
-use super::printer::{Printer, ResultsArgs};
+use super::printer::{LinePrinter, ResultsArgs};
 use super::settings::may_run_twice;
-use super::work::Open;
+use super::work::OpenTasks;
 use super::{expiry, progress};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::signals::{Interrupts, exit_if_insisted};
 use crate::tasks::outputs::erase;
-use crate::tasks::task_list::{self, Filter};
-use crate::tasks::task_logs::{self, Reading, Source};
+use crate::tasks::task_list::{self, TaskFilterArgs};
+use crate::tasks::task_logs::{self, LogSelection, LogSubject};
 
 /// The verbs under `job`.
 #[derive(Debug, clap::Subcommand)]
@@ -51,9 +51,9 @@ pub enum Verb {
         name: String,
     },
     /// List the tasks of a job
-    Tasks(Tasks),
+    Tasks(JobTasksArgs),
     /// Print the log of one task of a job
-    Logs(Logs),
+    Logs(JobLogsArgs),
     /// Print the outputs of a job in the order of its input lines, until the job has finished
     ///
     /// Ctrl-C detaches from the job, which keeps running. Exits with 1 if a line has failed or an output is missing.
@@ -72,7 +72,7 @@ pub enum Verb {
     /// other resource requests are kept.
     Retry(retry::Retry),
     /// Change or clear some settings of a job, and keep the others
-    Set(settings::Set),
+    Set(settings::SetJobArgs),
     /// Stop starting the tasks of a job; running tasks continue
     Pause {
         /// Name of the job
@@ -115,16 +115,16 @@ pub enum Verb {
 
 /// Flags of `job tasks`.
 #[derive(Debug, clap::Args)]
-pub struct Tasks {
+pub struct JobTasksArgs {
     /// Name of the job
     name: String,
     #[command(flatten)]
-    filter: Filter,
+    filter: TaskFilterArgs,
 }
 
 /// Flags of `job logs`.
 #[derive(Debug, clap::Args)]
-pub struct Logs {
+pub struct JobLogsArgs {
     /// Name of the job
     name: String,
     /// Number of the input line, as shown by `job tasks` and in reports of failures [default: the first failed task, or
@@ -132,7 +132,7 @@ pub struct Logs {
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     line: Option<u64>,
     #[command(flatten)]
-    reading: Reading,
+    reading: LogSelection,
 }
 
 /// Flags of `job attach`.
@@ -156,21 +156,21 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls => view::list(frame).await?,
         Verb::Get { name } => view::get(&name, frame).await?,
-        Verb::Tasks(Tasks { name, filter }) => {
+        Verb::Tasks(JobTasksArgs { name, filter }) => {
             let job = JobHandle::find(&name, frame).await?;
             task_list::of_job(job.name, filter, frame).await?;
         }
-        Verb::Logs(Logs { name, line, reading }) => {
+        Verb::Logs(JobLogsArgs { name, line, reading }) => {
             let source = match line {
-                Some(line) => Source::Line(name, line),
-                None => Source::Job(name, None),
+                Some(line) => LogSubject::Line(name, line),
+                None => LogSubject::Job(name, None),
             };
             return task_logs::print(source, reading, frame).await;
         }
         Verb::Attach(Attach { name, from, results }) => {
             let work = async {
                 let job = JobHandle::find(&name, frame).await?;
-                Attachment::new(&job, &Printer::new(&results, frame, None)?, IfMissing::Report, from).run().await
+                Attachment::new(&job, &LinePrinter::new(&results, frame, None)?, IfMissing::Report, from).run().await
             };
             return until_stopped(work, || detached(&name), frame).await;
         }
@@ -198,7 +198,7 @@ pub(super) async fn map(
     input: Input,
     task: NewTask,
     wanted: NewJob,
-    printer: Option<Printer>,
+    printer: Option<LinePrinter>,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
     let if_missing = if may_run_twice(&task) { IfMissing::Remake } else { IfMissing::Report };
@@ -207,7 +207,7 @@ pub(super) async fn map(
         if input.sends_files() {
             sent_files::warn_of_dependencies(&wanted.after, &frame.cluster()?, &frame.output).await;
         }
-        let (handle, job) = Upload::read(name, input, task, frame).await?.send(wanted).await?;
+        let (handle, job) = JobInput::read(name, input, task, frame).await?.send(wanted).await?;
         is_uploaded.set(true);
         if let Some(printer) = &printer {
             return Attachment::new(&handle, printer, if_missing, 1).run().await;
@@ -219,12 +219,12 @@ pub(super) async fn map(
         view::note_retry(&job, &handle).await;
         Ok(Exit::OK)
     };
-    until_stopped(work, || if is_uploaded.get() { detached(name) } else { upload::RESUME.to_owned() }, frame).await
+    until_stopped(work, || if is_uploaded.get() { detached(name) } else { job_input::RESUME.to_owned() }, frame).await
 }
 
 async fn wait(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let handle = JobHandle::find(name, frame).await?;
-    let (awaited, reported) = (Open::default(), RefCell::new(None));
+    let (awaited, reported) = (OpenTasks::default(), RefCell::new(None));
     let job = tokio::select! {
         job = handle.ended(&awaited) => job?,
         () = progress::follow(handle.cluster.clone(), &awaited, &reported, &frame.output) => unreachable!("it never ends"),

@@ -4,13 +4,13 @@ use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, decoded};
 
 use super::handle::JobHandle;
-use crate::tasks::map::input::Item;
+use crate::tasks::map::input::InputItem;
 use crate::tasks::task_name::lines::{COUNTING, JobLines, number_of};
 
 /// Returns the line of a task. In a job without lines, its number and its summary stand for it.
-pub(super) fn line_of(task: &Task) -> Item {
+pub(super) fn line_of(task: &Task) -> InputItem {
     let text = decoded(task.line_text.as_deref().or(task.summary.as_deref()), task.line_text_encoding.as_ref());
-    Item { number: number_of(task), text: text.unwrap_or_default(), ..Item::default() }
+    InputItem { number: number_of(task), text: text.unwrap_or_default(), ..InputItem::default() }
 }
 
 /// Returns the number of the first task that does not come before a line. That task may not exist.

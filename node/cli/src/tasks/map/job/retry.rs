@@ -14,9 +14,9 @@ use crate::shell::frame::Frame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
 use crate::tasks::map::progress::warn_if_stuck;
-use crate::tasks::options::changes::Changes;
+use crate::tasks::options::changes::OptionChanges;
 use crate::tasks::options::headings;
-use crate::tasks::outputs::{CommandOutput, OutputError, Outputs, ResultsDirectory};
+use crate::tasks::outputs::{CommandOutput, OutputError, OutputFetcher, ResultsDirectory};
 use crate::tasks::sending::FileOptions;
 
 /// Flags of `job retry`.
@@ -41,7 +41,7 @@ pub struct Retry {
     #[arg(long, value_name = "PATH", help_heading = headings::ENVIRONMENT)]
     send: Vec<PathBuf>,
     #[command(flatten)]
-    changes: Box<Changes>,
+    changes: Box<OptionChanges>,
 }
 
 pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
@@ -119,7 +119,7 @@ async fn retry_missing(
     folder: Option<&ResultsDirectory>,
     sum: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
-    let outputs = Outputs::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
+    let outputs = OutputFetcher::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
         let (page, mut tasks) = (job.tasks(from, PAGE).await?, Vec::new());
@@ -149,7 +149,7 @@ pub(super) fn naming(tasks: &[&Task], wanted: RetryJob) -> RetryJob {
 /// Returns the tasks that are done, but whose whole output is neither in the folder nor on a node that answers.
 pub(super) async fn missing<'a>(
     tasks: impl Iterator<Item = &'a Task>,
-    outputs: &Outputs,
+    outputs: &OutputFetcher,
     folder: Option<&ResultsDirectory>,
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {

@@ -19,7 +19,7 @@ use crate::tasks::options::note_short_keep;
 
 /// Flags of `job set`.
 #[derive(Debug, clap::Args)]
-pub struct Set {
+pub struct SetJobArgs {
     /// Name of the job
     name: String,
     /// Maximum number of tasks that run concurrently
@@ -38,12 +38,12 @@ pub struct Set {
     hook: HookArgs,
     /// Reset these settings to their defaults. `after` ends the wait for other jobs
     #[arg(long, value_enum, value_delimiter = ',', value_name = "SETTING")]
-    clear: Vec<Setting>,
+    clear: Vec<SettingFlag>,
 }
 
 /// A setting, by the name of its flag.
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum Setting {
+enum SettingFlag {
     Jobs,
     MaxFailures,
     Keep,
@@ -51,7 +51,7 @@ enum Setting {
     After,
 }
 
-pub(super) async fn set(args: Set, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn set(args: SetJobArgs, frame: &Frame) -> Result<(), Diagnostic> {
     note_short_keep(args.keep, &frame.output);
     let set = NewJobSettings {
         max_running: args.jobs.map(NonZeroU32::get),
@@ -65,11 +65,11 @@ pub(super) async fn set(args: Set, frame: &Frame) -> Result<(), Diagnostic> {
         return Err(Diagnostic::new(Code::Usage, "no setting was given").hint("`tenure help job set` lists them"));
     }
     let clear = args.clear.iter().map(|setting| match setting {
-        Setting::Jobs => JobSetting::MaxRunning,
-        Setting::MaxFailures => JobSetting::MaxFailures,
-        Setting::Keep => JobSetting::Keep,
-        Setting::OnFailure => JobSetting::OnFailure,
-        Setting::After => JobSetting::After,
+        SettingFlag::Jobs => JobSetting::MaxRunning,
+        SettingFlag::MaxFailures => JobSetting::MaxFailures,
+        SettingFlag::Keep => JobSetting::Keep,
+        SettingFlag::OnFailure => JobSetting::OnFailure,
+        SettingFlag::After => JobSetting::After,
     });
     let job = configure(&args.name, set, clear.collect(), frame).await?;
     view::confirm(&job, &format!("{}: {}", job.name, view::settings(&job)), &frame.output);

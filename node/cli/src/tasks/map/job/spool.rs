@@ -14,7 +14,7 @@ use crate::tasks::sending::{SentPath, without_times};
 
 /// A file that takes lines. Each is stored as its number, followed by its text, its payload and its files, each after
 /// its length.
-pub(super) struct Spool {
+pub(super) struct LineSpool {
     file: BufWriter<File>,
     payloads: Sha256,
     numbers: Sha256,
@@ -23,9 +23,9 @@ pub(super) struct Spool {
 }
 
 /// A line with its payload and the files that it sends.
-type Entry = (SourceLine, Vec<u8>, Vec<SentPath>);
+type SpooledLine = (SourceLine, Vec<u8>, Vec<SentPath>);
 
-impl Spool {
+impl LineSpool {
     pub(super) fn create() -> Result<Self, Diagnostic> {
         let file = BufWriter::new(tempfile::tempfile().map_err(failure)?);
         Ok(Self { file, payloads: Sha256::new(), numbers: Sha256::new(), lines: 0, bytes: 0 })
@@ -56,14 +56,14 @@ impl Spool {
     }
 
     /// Returns the lines in their order.
-    pub(super) fn read(self) -> Result<impl Iterator<Item = Result<Entry, Diagnostic>>, Diagnostic> {
+    pub(super) fn read(self) -> Result<impl Iterator<Item = Result<SpooledLine, Diagnostic>>, Diagnostic> {
         let mut file = BufReader::new(self.file.into_inner().map_err(|error| failure(error.into_error()))?);
         file.rewind().map_err(failure)?;
         Ok((0..self.lines).map(move |_| read_entry(&mut file).map_err(failure)))
     }
 }
 
-fn read_entry(file: &mut BufReader<File>) -> io::Result<Entry> {
+fn read_entry(file: &mut BufReader<File>) -> io::Result<SpooledLine> {
     let line = SourceLine::new(read_number(file)?, read_bytes(file)?);
     Ok((line, read_bytes(file)?, serde_json::from_slice(&read_bytes(file)?)?))
 }
@@ -94,8 +94,8 @@ const BYTES_MAX: u64 = 2 << 30;
 mod tests {
     use super::*;
 
-    fn spool(payloads: &[&str]) -> Spool {
-        let mut spool = Spool::create().unwrap();
+    fn spool(payloads: &[&str]) -> LineSpool {
+        let mut spool = LineSpool::create().unwrap();
         payloads.iter().for_each(|payload| spool.push(&SourceLine::new(7, "text"), payload.as_bytes(), &[]).unwrap());
         spool
     }

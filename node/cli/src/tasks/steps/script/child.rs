@@ -14,30 +14,30 @@ use protocol::state::bounds::MAX_STEP_VALUE;
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use super::probe::Probes;
+use super::probe::SignalProbes;
 use crate::shell::exit::Exit;
 use crate::shell::output::Output;
 use crate::shell::signals::Interrupts;
 
 /// The end of a command.
-pub(super) enum End {
-    Succeeded(Printed),
+pub(super) enum ChildEnd {
+    Succeeded(CapturedStdout),
     /// It has failed, or could not be started.
-    Failed(Exit, Printed),
+    Failed(Exit, CapturedStdout),
     /// It was told to stop.
     Stopped(Exit),
 }
 
 /// The stdout of a command.
 #[derive(Default)]
-pub(super) struct Printed {
+pub(super) struct CapturedStdout {
     /// Its beginning, with at most one byte more than a step keeps.
     kept: Vec<u8>,
     /// The reason why not all of it was passed on.
     pub(super) write_error: Option<io::Error>,
 }
 
-impl Printed {
+impl CapturedStdout {
     /// Returns all bytes, unless they are too many for a step.
     pub(super) fn whole(&self) -> Option<&[u8]> {
         (self.kept.len() <= MAX_STEP_VALUE).then_some(self.kept.as_slice())
@@ -50,7 +50,7 @@ pub(super) async fn run(
     variables: &[(&str, OsString)],
     interrupts: &mut Interrupts,
     output: &Output,
-) -> io::Result<End> {
+) -> io::Result<ChildEnd> {
     let (reader, writer) = io::pipe()?;
     let (program, arguments) = words.split_first().expect("clap asks for at least one word");
     let mut child = match start(program, arguments, variables, writer) {
@@ -58,7 +58,7 @@ pub(super) async fn run(
         Err(error) => {
             output.warning(&format!("cannot start `{}`: {error}", program.display()));
             let exit = Exit(if error.kind() == ErrorKind::NotFound { 127 } else { 126 });
-            return Ok(End::Failed(exit, Printed::default()));
+            return Ok(ChildEnd::Failed(exit, CapturedStdout::default()));
         }
     };
     let printer = output.clone();
@@ -68,16 +68,17 @@ pub(super) async fn run(
     if let Some(interrupt) = interrupt {
         let _ = timeout(LAST_OUTPUT, relayed).await;
         // Many programs exit with 0 when they were asked to end.
-        return Ok(End::Stopped(if exit == Exit::OK { interrupt } else { exit }));
+        return Ok(ChildEnd::Stopped(if exit == Exit::OK { interrupt } else { exit }));
     }
     let mut is_noted = false;
     loop {
         tokio::select! {
             biased;
-            interrupt = interrupts.next() => return Ok(End::Stopped(interrupt)),
+            interrupt = interrupts.next() => return Ok(ChildEnd::Stopped(interrupt)),
             printed = &mut relayed => {
                 let printed = printed.map_err(io::Error::other)??;
-                return Ok(if exit == Exit::OK { End::Succeeded(printed) } else { End::Failed(exit, printed) });
+                let end = if exit == Exit::OK { ChildEnd::Succeeded(printed) } else { ChildEnd::Failed(exit, printed) };
+                return Ok(end);
             }
             () = sleep(QUIET), if !is_noted => {
                 is_noted = true;
@@ -103,7 +104,7 @@ async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exi
     let mut last = None;
     loop {
         // They start after the command, so they get no signal that the command has missed.
-        let probes = Probes::start();
+        let probes = SignalProbes::start();
         let interrupt = tokio::select! {
             biased;
             interrupt = interrupts.next() => Some(interrupt),
@@ -136,8 +137,8 @@ fn exit_of(status: ExitStatus) -> Exit {
 }
 
 /// Prints and keeps the bytes of a source. If they cannot be printed, it goes on for as long as a step could keep them.
-fn relay(mut source: impl Read, mut print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<Printed> {
-    let (mut printed, mut buffer) = (Printed::default(), vec![0; PART_MAX]);
+fn relay(mut source: impl Read, mut print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<CapturedStdout> {
+    let (mut printed, mut buffer) = (CapturedStdout::default(), vec![0; PART_MAX]);
     while printed.write_error.is_none() || printed.whole().is_some() {
         let part = match source.read(&mut buffer) {
             Ok(0) => break,

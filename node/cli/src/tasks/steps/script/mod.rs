@@ -11,8 +11,8 @@
 mod child;
 mod failure;
 mod probe;
-mod record;
 mod scope;
+mod script_step;
 mod undo;
 
 use std::collections::BTreeMap;
@@ -28,10 +28,10 @@ use protocol::sorting::CollectTree as _;
 use protocol::state::bounds::MAX_STEP_VALUE;
 use sdk::handler::exec::{STEP_KEY, StepFiles};
 
-use self::child::{End, Printed};
+use self::child::{CapturedStdout, ChildEnd};
 use self::failure::Failure;
-use self::record::{Record, Success};
-use self::scope::Scope;
+use self::scope::AttemptScope;
+use self::script_step::{ScriptStep, Success};
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
 use crate::shell::output::Output;
@@ -65,11 +65,11 @@ pub struct Args {
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // Not left to the parser of arguments, whose last line names no cause.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
-    let (scope, output) = (Scope::read(|name| std::env::var(name).ok())?, &frame.output);
+    let (scope, output) = (AttemptScope::read(|name| std::env::var(name).ok())?, &frame.output);
     let claimed = StepFiles::claim(&args.name)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
-    let files = claimed.ok_or_else(|| record::used_twice(&args.name))?;
-    let record = Record::new(&scope, &args.name, frame)?;
+    let files = claimed.ok_or_else(|| script_step::used_twice(&args.name))?;
+    let record = ScriptStep::new(&scope, &args.name, frame)?;
     if let Some(stored) = record.finished().await? {
         files.finish();
         let stdout = stored.output().or_else(|| Failure::of(&stored)?.stdout());
@@ -88,11 +88,11 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let end = end.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot run the step: {error}")))?;
     let took = begin.elapsed();
     let (stored, write_error) = match end {
-        End::Succeeded(printed) => {
+        ChildEnd::Succeeded(printed) => {
             let store = record.store(success(&printed, &files)?, took);
             (with_grace(store, interrupts.next()).await, printed.write_error)
         }
-        End::Failed(exit, printed) if args.keeps_failure() => {
+        ChildEnd::Failed(exit, printed) if args.keeps_failure() => {
             // The end of the attempt may be the cause, and the next one must not take that for the outcome.
             if tokio::time::timeout(SIGNAL_LAG, interrupts.next()).await.is_ok() {
                 return Ok(exit);
@@ -100,7 +100,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             let failure = Failure::new(exit, printed.whole());
             (with_grace(record.store_failure(&failure, took), interrupts.next()).await, None)
         }
-        End::Failed(exit, _) | End::Stopped(exit) => return Ok(exit),
+        ChildEnd::Failed(exit, _) | ChildEnd::Stopped(exit) => return Ok(exit),
     };
     let stored = match stored {
         Ok(stored) => stored?,
@@ -120,7 +120,7 @@ impl Args {
         &self,
         step: &Step,
         write_error: Option<io::Error>,
-        record: &Record<'_>,
+        record: &ScriptStep<'_>,
         output: &Output,
     ) -> Result<Exit, Diagnostic> {
         if step.state == StepState::Done {
@@ -139,13 +139,13 @@ impl Args {
     }
 
     /// Returns the task of the undo command, if the user has named one.
-    async fn undo_task(&self, key: &str, record: &Record<'_>) -> Result<Option<NewTask>, Diagnostic> {
+    async fn undo_task(&self, key: &str, record: &ScriptStep<'_>) -> Result<Option<NewTask>, Diagnostic> {
         let Some(script) = &self.undo else { return Ok(None) };
         let needs: BTreeMap<_, _> = self.undo_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.undo_needs.iter().find(|(label, value)| needs[label] != *value) {
             return Err(Diagnostic::new(Code::Usage, format!("--undo-needs has two values for `{label}`")));
         }
-        let mut declared = record.declared().await.map_err(record::unrecorded)?;
+        let mut declared = record.declared().await.map_err(script_step::unrecorded)?;
         if !needs.is_empty() {
             declared.needs = needs;
         }
@@ -168,7 +168,7 @@ async fn with_grace<T>(store: impl Future<Output = T>, interrupt: impl Future<Ou
 }
 
 /// Returns the value and the effects of a command that has succeeded.
-fn success<'a>(printed: &'a Printed, files: &StepFiles) -> Result<Success<'a>, Diagnostic> {
+fn success<'a>(printed: &'a CapturedStdout, files: &StepFiles) -> Result<Success<'a>, Diagnostic> {
     let effects = files.effects();
     // Checked afterwards, because the file may be emptied while it is read.
     if !files.is_intact() {

@@ -17,24 +17,24 @@ use tokio::time::timeout;
 
 /// A probe in the group of this process, one in its own group, and one in its own session. A probe that could not start
 /// shows no signal.
-pub(super) struct Probes {
-    group: Option<Probe>,
-    session: Option<Probe>,
-    descendants: Option<Probe>,
+pub(super) struct SignalProbes {
+    group: Option<SignalProbe>,
+    session: Option<SignalProbe>,
+    descendants: Option<SignalProbe>,
 }
 
-impl Probes {
+impl SignalProbes {
     pub(super) fn start() -> Self {
         Self {
-            group: Probe::start(&mut Command::new("cat")).ok(),
-            session: Probe::start(Command::new("cat").process_group(0)).ok(),
-            descendants: Probe::start(Command::new("setsid").arg("cat")).ok(),
+            group: SignalProbe::start(&mut Command::new("cat")).ok(),
+            session: SignalProbe::start(Command::new("cat").process_group(0)).ok(),
+            descendants: SignalProbe::start(Command::new("setsid").arg("cat")).ok(),
         }
     }
 
     /// Ends the probes. Returns true if a signal went to a group or session that includes this command.
     pub(super) async fn end(self, command: Option<Pid>) -> bool {
-        let end = async |probe: Option<Probe>| if let Some(probe) = probe { probe.end().await } else { false };
+        let end = async |probe: Option<SignalProbe>| if let Some(probe) = probe { probe.end().await } else { false };
         let (is_for_group, is_for_session, is_for_all) =
             tokio::join!(end(self.group), end(self.session), end(self.descendants));
         command.is_some_and(|id| {
@@ -46,13 +46,13 @@ impl Probes {
 }
 
 /// An idle `cat`. It ends by a signal, or with its input.
-struct Probe {
+struct SignalProbe {
     child: Child,
     /// A socket, because a node takes the reader of a pipe for a filter, and waits for it.
     input: UnixStream,
 }
 
-impl Probe {
+impl SignalProbe {
     fn start(command: &mut Command) -> io::Result<Self> {
         let (input, stdin) = UnixStream::pair()?;
         command.kill_on_drop(true);

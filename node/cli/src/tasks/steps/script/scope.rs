@@ -8,7 +8,7 @@ use sdk::handler::exec::{STEP_KEY, STEP_PREFIX, WORKER_NODES};
 
 /// The attempt that this process belongs to.
 #[derive(Debug)]
-pub(super) struct Scope {
+pub(super) struct AttemptScope {
     pub(super) task: TaskId,
     pub(super) fence: u64,
     /// The number of the attempt.
@@ -19,7 +19,7 @@ pub(super) struct Scope {
     prefix: String,
 }
 
-impl Scope {
+impl AttemptScope {
     /// Reads the variables of the attempt. Fails outside of a task, and inside another step.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, Diagnostic> {
         let refusal = |why: &str, hint: &str| Diagnostic::new(Code::Usage, why).hint(hint);
@@ -59,8 +59,10 @@ fn task_and_fence(text: &str) -> Option<(TaskId, u64)> {
 mod tests {
     use super::*;
 
-    fn read(variables: &[(&str, &str)]) -> Result<Scope, Diagnostic> {
-        Scope::read(|wanted| variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| (*value).to_owned()))
+    fn read(variables: &[(&str, &str)]) -> Result<AttemptScope, Diagnostic> {
+        AttemptScope::read(|wanted| {
+            variables.iter().find(|(name, _)| *name == wanted).map(|(_, value)| (*value).to_owned())
+        })
     }
 
     #[test]

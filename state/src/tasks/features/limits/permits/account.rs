@@ -10,7 +10,7 @@ use crate::version::Version;
 
 /// One limit, or a name that tasks use for one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Account {
+pub(super) struct LimitAccount {
     pub(super) limit: Option<Limit>,
     pub(super) window: Option<Window>,
     /// Tasks that name it and have not ended.
@@ -28,7 +28,7 @@ pub(crate) struct Window {
     starts: u32,
 }
 
-impl Account {
+impl LimitAccount {
     /// Returns true if one more task may take a permit.
     pub(super) fn has_room(&self) -> bool {
         self.has_room_for(1)

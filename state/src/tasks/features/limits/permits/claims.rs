@@ -19,7 +19,7 @@ use crate::digest::{Tag, fingerprint};
 use crate::types::TaskId;
 
 /// The task that has the claim of each limit.
-pub(super) type Claims = OrdMap<Arc<str>, TaskId>;
+pub(super) type LimitClaims = OrdMap<Arc<str>, TaskId>;
 
 impl Permits {
     /// Adds a claim from a snapshot image. Returns false if it is invalid.

@@ -15,9 +15,9 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::lines::first;
+use super::permit_lines::LinePosition;
 use super::recall::set;
-use super::turns::Position;
-use super::{LimitedTask, Permits, Stage};
+use super::{LimitedTask, PermitStage, Permits};
 use crate::types::{JobId, TaskId};
 
 /// The members of jobs that name limits.
@@ -26,10 +26,10 @@ pub(super) struct Gates {
     /// The number of further members that may start, for the jobs that limit it.
     room: OrdMap<JobId, i64>,
     /// The members that lead their lanes.
-    groups: OrdSet<(Group, Position)>,
+    groups: OrdSet<(GateKey, LinePosition)>,
     /// The members that are admitted or on standby. No set is empty.
-    admitted: OrdMap<JobId, OrdSet<Position>>,
-    parked: OrdSet<(JobId, Position)>,
+    admitted: OrdMap<JobId, OrdSet<LinePosition>>,
+    parked: OrdSet<(JobId, LinePosition)>,
     /// The jobs with more admitted members than room.
     crowded: OrdSet<JobId>,
     /// The jobs with a parked member, and room for it.
@@ -37,7 +37,7 @@ pub(super) struct Gates {
 }
 
 /// A job, the names of limits, and a priority.
-type Group = (JobId, Vec<Arc<str>>, Reverse<i32>);
+type GateKey = (JobId, Vec<Arc<str>>, Reverse<i32>);
 
 impl Gates {
     /// Returns true if a member must lose its permits, or may return to the lines.
@@ -51,11 +51,11 @@ impl Gates {
     }
 
     /// Adds a member to the index of its stage, or removes it.
-    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: Stage, is_new: bool) {
+    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
         let Some(job) = task.job else { return };
         match stage {
-            Stage::Parked => set(&mut self.parked, &(job, task.position(id)), is_new),
-            Stage::Admitted | Stage::Standby => {
+            PermitStage::Parked => set(&mut self.parked, &(job, task.position(id)), is_new),
+            PermitStage::Admitted | PermitStage::Standby => {
                 let admitted = self.admitted.entry(job).or_default();
                 set(admitted, &task.position(id), is_new);
                 if admitted.is_empty() {
@@ -80,11 +80,11 @@ impl Gates {
         self.room.get(&job).map_or(i64::MAX, |room| room - admitted as i64)
     }
 
-    fn first_parked(&self, job: JobId) -> Option<Position> {
+    fn first_parked(&self, job: JobId) -> Option<LinePosition> {
         first(&self.parked, &job)
     }
 
-    fn first_of(&self, group: &Group) -> Option<Position> {
+    fn first_of(&self, group: &GateKey) -> Option<LinePosition> {
         first(&self.groups, group)
     }
 }
@@ -100,7 +100,7 @@ impl Permits {
     }
 
     /// Records whether a task leads its lane, and lets the first of its group stand in the lines of its limits.
-    pub(super) fn set_at_gate(&mut self, place: Position, is_waiting: bool) {
+    pub(super) fn set_at_gate(&mut self, place: LinePosition, is_waiting: bool) {
         let Some(group) = self.group_of(place) else {
             return if is_waiting { self.join_lines(place) } else { self.leave_lines(place) };
         };
@@ -118,7 +118,7 @@ impl Permits {
         let Some(&place) = self.ready.get_min() else { return self.unpark_next() };
         let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
         if is_full {
-            self.set_stage(place.task, Stage::Parked);
+            self.set_stage(place.task, PermitStage::Parked);
             self.leave_lines(place);
         }
         is_full
@@ -126,7 +126,7 @@ impl Permits {
 
     fn unpark_next(&mut self) -> bool {
         let Some(place) = self.gates.open.get_min().and_then(|job| self.gates.first_parked(*job)) else { return false };
-        self.set_stage(place.task, Stage::InLine);
+        self.set_stage(place.task, PermitStage::InLine);
         // Another task may have come before it meanwhile.
         if self.group_of(place).and_then(|group| self.gates.first_of(&group)) == Some(place) {
             self.join_lines(place);
@@ -134,7 +134,7 @@ impl Permits {
         true
     }
 
-    fn group_of(&self, place: Position) -> Option<Group> {
+    fn group_of(&self, place: LinePosition) -> Option<GateKey> {
         let task = self.tasks.get(&place.task)?;
         Some((task.job?, task.names.clone(), place.priority))
     }

@@ -3,38 +3,39 @@
 //! Of the tasks with the same key (`one_per`), one runs at a time. Only the first of them stands in the
 //! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
 //!
-//! A task may reserve its key for the tasks of a [`Rank`] and above: a closing task for undo tasks (W11), and the run of
-//! a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that it admits.
+//! A task may reserve its key for the tasks of a [`KeyRank`] and above: a closing task for undo tasks (W11), and the
+//! run of a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that
+//! it admits.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use super::limited_task::Place;
-use super::turns::Position;
-use super::{LimitedTask, Permits, Rank, recall};
+use super::limited_task::KeyPosition;
+use super::permit_lines::LinePosition;
+use super::{KeyRank, LimitedTask, Permits, recall};
 use crate::mutants::{Bug, is_on};
 use crate::types::TaskId;
 
 impl Permits {
     /// Begins or ends the reservation of the key of a closing task, if it has one.
     pub(in crate::tasks) fn reserve_key(&mut self, id: TaskId, is_reserved: bool) {
-        self.reserve(id, Rank::Undoing, is_reserved && !is_on(Bug::ClosesWithoutKey));
+        self.reserve(id, KeyRank::Undoing, is_reserved && !is_on(Bug::ClosesWithoutKey));
     }
 
     /// Returns the key of a task of the lowest rank.
     pub(in crate::tasks) fn plain_key(&self, id: TaskId) -> Option<&str> {
-        self.tasks.get(&id).filter(|task| task.rank == Rank::Plain)?.one_per.as_deref()
+        self.tasks.get(&id).filter(|task| task.rank == KeyRank::Plain)?.one_per.as_deref()
     }
 
     /// Lets a running task reserve its key until its end. It is in no line, so its place may change.
     pub(in crate::tasks) fn keep_key(&mut self, id: TaskId) {
-        self.edit(id, |task| task.rank = Rank::Begun);
-        self.reserve(id, Rank::Begun, true);
+        self.edit(id, |task| task.rank = KeyRank::Begun);
+        self.reserve(id, KeyRank::Begun, true);
     }
 
-    pub(super) fn reserve(&mut self, id: TaskId, rank: Rank, is_reserved: bool) {
+    pub(super) fn reserve(&mut self, id: TaskId, rank: KeyRank, is_reserved: bool) {
         if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
             let entry = (key.clone(), Reverse(rank), id);
             self.change_key(&key, |permits| recall::set(&mut permits.reserved, &entry, is_reserved));
@@ -66,7 +67,7 @@ impl Permits {
     }
 
     /// Returns the task that may run next for a key, if none runs.
-    fn candidate(&self, key: &Arc<str>) -> Option<Position> {
+    fn candidate(&self, key: &Arc<str>) -> Option<LinePosition> {
         if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) {
             return None;
         }
@@ -77,13 +78,14 @@ impl Permits {
     /// Returns a task whose reservation keeps this one from its key.
     pub(super) fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
         let key = task.one_per.as_ref()?;
-        let (found, Reverse(rank), id) = self.reserved.get_next(&(key.clone(), Reverse(Rank::Undoing), TaskId(0)))?;
+        let (found, Reverse(rank), id) =
+            self.reserved.get_next(&(key.clone(), Reverse(KeyRank::Undoing), TaskId(0)))?;
         (found == key && task.rank < *rank).then_some(*id)
     }
 }
 
 /// Returns the first of the tasks in line with a key.
-pub(super) fn first_of_key(keyed: &OrdSet<(Arc<str>, Place)>, key: &Arc<str>) -> Option<Place> {
-    let begin = (key.clone(), (Reverse((Rank::Undoing, i32::MAX)), TaskId(0)));
+pub(super) fn first_of_key(keyed: &OrdSet<(Arc<str>, KeyPosition)>, key: &Arc<str>) -> Option<KeyPosition> {
+    let begin = (key.clone(), (Reverse((KeyRank::Undoing, i32::MAX)), TaskId(0)));
     keyed.get_next(&begin).filter(|(found, _)| found == key).map(|(_, place)| *place)
 }

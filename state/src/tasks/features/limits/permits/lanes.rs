@@ -14,8 +14,8 @@ use std::time::Duration;
 use imbl::OrdSet;
 
 use super::lines::{first, line};
+use super::permit_lines::LinePosition;
 use super::recall::set;
-use super::turns::Position;
 use super::{LimitedTask, Permits};
 use crate::types::{JobId, TaskId};
 use crate::{Depth, Requirements};
@@ -24,15 +24,15 @@ use crate::{Depth, Requirements};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lanes {
     /// The tasks that wait for permits, and not for their key.
-    waiting: OrdSet<(Arc<Lane>, Position)>,
-    on_standby: OrdSet<(Arc<Lane>, Position)>,
+    waiting: OrdSet<(Arc<PermitLane>, LinePosition)>,
+    on_standby: OrdSet<(Arc<PermitLane>, LinePosition)>,
     /// The first tasks of the open lanes, and the waiting tasks without a lane, by limit.
-    heads: OrdSet<(Arc<str>, Position)>,
+    heads: OrdSet<(Arc<str>, LinePosition)>,
 }
 
 /// The facts that the tasks of a lane share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Lane {
+pub(super) struct PermitLane {
     names: Vec<Arc<str>>,
     job: Option<JobId>,
     priority: i32,
@@ -53,31 +53,31 @@ pub(super) struct FirstTry {
 
 impl LimitedTask {
     /// Returns its lane. A task has none after an attempt, because it may avoid workers, nor in a foremost seat.
-    pub(super) fn lane(&self, place: Position) -> Option<Arc<Lane>> {
+    pub(super) fn lane(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
         let Self { job, priority, .. } = *self;
         let first_try = self.first_try.filter(|_| !self.names.is_empty() && !place.is_foremost())?;
         let (names, need, tenant) = (self.names.clone(), self.need.clone(), self.tenant.clone());
-        Some(Arc::new(Lane { names, job, priority, first_try, need, submitter: self.submitter.clone(), tenant }))
+        Some(Arc::new(PermitLane { names, job, priority, first_try, need, submitter: self.submitter.clone(), tenant }))
     }
 }
 
 impl Lanes {
-    pub(super) fn is_closed(&self, lane: &Arc<Lane>) -> bool {
+    pub(super) fn is_closed(&self, lane: &Arc<PermitLane>) -> bool {
         first(&self.on_standby, lane).is_some()
     }
 
     /// Returns one task of each open lane that waits for a limit.
-    pub(super) fn heads(&self, name: &Arc<str>) -> impl Iterator<Item = Position> {
+    pub(super) fn heads(&self, name: &Arc<str>) -> impl Iterator<Item = LinePosition> {
         line(&self.heads, name)
     }
 
-    fn head(&self, lane: &Arc<Lane>) -> Option<Position> {
+    fn head(&self, lane: &Arc<PermitLane>) -> Option<LinePosition> {
         first(&self.waiting, lane).filter(|_| !self.is_closed(lane))
     }
 
     /// Returns an equal lane whose memory the waiting tasks share.
-    fn shared(&self, lane: &Arc<Lane>) -> Arc<Lane> {
-        let next = self.waiting.get_next(&(lane.clone(), Position::before(i32::MAX)));
+    fn shared(&self, lane: &Arc<PermitLane>) -> Arc<PermitLane> {
+        let next = self.waiting.get_next(&(lane.clone(), LinePosition::before(i32::MAX)));
         next.map(|(known, _)| known).filter(|known| *known == lane).unwrap_or(lane).clone()
     }
 }
@@ -93,23 +93,23 @@ impl Permits {
     }
 
     /// Records whether a task waits for the permits of its limits.
-    pub(super) fn set_waiting(&mut self, place: Position, is_waiting: bool) {
+    pub(super) fn set_waiting(&mut self, place: LinePosition, is_waiting: bool) {
         let Some(lane) = self.lane_of(place) else { return self.set_head(place, is_waiting) };
         let entry = (self.lanes.shared(&lane), place);
         self.change_lane(&lane, |lanes| set(&mut lanes.waiting, &entry, is_waiting));
     }
 
     /// Records whether a task is on standby.
-    pub(super) fn close_lane(&mut self, place: Position, is_on_standby: bool) {
+    pub(super) fn close_lane(&mut self, place: LinePosition, is_on_standby: bool) {
         let Some(lane) = self.lane_of(place) else { return };
         self.change_lane(&lane, |lanes| set(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));
     }
 
-    pub(super) fn lane_of(&self, place: Position) -> Option<Arc<Lane>> {
+    pub(super) fn lane_of(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
         self.tasks.get(&place.task)?.lane(place)
     }
 
-    fn change_lane(&mut self, lane: &Arc<Lane>, change: impl FnOnce(&mut Lanes)) {
+    fn change_lane(&mut self, lane: &Arc<PermitLane>, change: impl FnOnce(&mut Lanes)) {
         let before = self.lanes.head(lane);
         change(&mut self.lanes);
         let after = self.lanes.head(lane);
@@ -119,7 +119,7 @@ impl Permits {
         }
     }
 
-    fn set_head(&mut self, place: Position, is_head: bool) {
+    fn set_head(&mut self, place: LinePosition, is_head: bool) {
         self.set_at_gate(place, is_head);
         let Some(task) = self.tasks.get(&place.task).cloned() else { return };
         for name in &task.names {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::lanes::FirstTry;
-use super::turns::PermitSeat;
+use super::permit_lines::PermitSeat;
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::features::limits::{TaskLimits, weight};
 use crate::types::{ClusterTime, JobId, TaskId};
@@ -18,7 +18,7 @@ pub(crate) struct LimitedTask {
     pub(in crate::tasks) names: Vec<Arc<str>>,
     pub(in crate::tasks) one_per: Option<Arc<str>>,
     pub(in crate::tasks) priority: i32,
-    pub(in crate::tasks) stage: Stage,
+    pub(in crate::tasks) stage: PermitStage,
     /// Stored beside this record in a snapshot image.
     #[serde(skip)]
     pub(in crate::tasks) seat: Option<PermitSeat>,
@@ -39,12 +39,12 @@ pub(crate) struct LimitedTask {
     pub(super) first_try: Option<FirstTry>,
     /// Its rank, from its record, its steps and its ancestors.
     #[serde(skip)]
-    pub(in crate::tasks) rank: Rank,
+    pub(in crate::tasks) rank: KeyRank,
 }
 
 /// The precedence of a task among those with its key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::tasks) enum Rank {
+pub(in crate::tasks) enum KeyRank {
     /// Any other task, and each one that is dead or has no key.
     #[default]
     Plain,
@@ -55,11 +55,11 @@ pub(in crate::tasks) enum Rank {
 }
 
 /// The place of a task among those with its key: by rank, then by priority, then by age.
-pub(super) type Place = (Reverse<(Rank, i32)>, TaskId);
+pub(super) type KeyPosition = (Reverse<(KeyRank, i32)>, TaskId);
 
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Stage {
+pub(crate) enum PermitStage {
     /// Its plan or an in-doubt mark holds it back, it sleeps, or it is about to line up for the first time.
     Planned,
     /// It lines up for its next attempt at this time.
@@ -87,7 +87,7 @@ pub(crate) enum Stage {
 impl LimitedTask {
     pub(in crate::tasks) fn new(limits: &TaskLimits, priority: i32) -> Self {
         let names = limits.names.iter().map(|name| name.as_str().into()).collect();
-        let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), Stage::Planned);
+        let (one_per, stage) = (limits.one_per.as_deref().map(Into::into), PermitStage::Planned);
         Self {
             names,
             one_per,
@@ -99,7 +99,7 @@ impl LimitedTask {
             tenant: Arc::default(),
             job: None,
             first_try: None,
-            rank: Rank::Plain,
+            rank: KeyRank::Plain,
         }
     }
 
@@ -124,14 +124,14 @@ impl LimitedTask {
     }
 
     /// Returns its place among the tasks with its key.
-    pub(super) fn place(&self, id: TaskId) -> Place {
+    pub(super) fn place(&self, id: TaskId) -> KeyPosition {
         (Reverse((self.rank, self.priority)), id)
     }
 
     /// Returns the limits in whose lines it stands. There are none if its stage is invalid.
     pub(in crate::tasks) fn lines(&self) -> &[Arc<str>] {
         match self.stage {
-            Stage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
+            PermitStage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
             _ => &self.names,
         }
     }
@@ -141,7 +141,7 @@ impl LimitedTask {
     }
 }
 
-impl Stage {
+impl PermitStage {
     /// Returns true if the task has a seat, and waits for its permits.
     pub(super) fn is_waiting(self) -> bool {
         matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)

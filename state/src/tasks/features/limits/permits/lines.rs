@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use super::turns::Position;
-use super::{Permits, Stage, recall};
+use super::permit_lines::LinePosition;
+use super::{PermitStage, Permits, recall};
 
 impl Permits {
-    pub(super) fn join_lines(&mut self, place: Position) {
-        let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != Stage::Parked).cloned() else {
+    pub(super) fn join_lines(&mut self, place: LinePosition) {
+        let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != PermitStage::Parked).cloned() else {
             return;
         };
         for name in task.lines() {
@@ -24,7 +24,7 @@ impl Permits {
         self.review(place);
     }
 
-    pub(super) fn leave_lines(&mut self, place: Position) {
+    pub(super) fn leave_lines(&mut self, place: LinePosition) {
         self.ready.remove(&place);
         self.stalled.remove(&place);
         let Some(task) = self.tasks.get(&place.task).cloned() else { return };
@@ -42,16 +42,16 @@ impl Permits {
     }
 
     /// Finds out if a task in the lines of its limits may take its permits.
-    fn review(&mut self, place: Position) {
+    fn review(&mut self, place: LinePosition) {
         let Some(task) = self.tasks.get(&place.task) else { return };
         let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
         let is_ready = free == task.names.len();
-        let may_stay = task.stage == Stage::Collecting && self.has_claim(place.task, task);
+        let may_stay = task.stage == PermitStage::Collecting && self.has_claim(place.task, task);
         recall::set(&mut self.ready, &place, is_ready);
         recall::set(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);
     }
 
-    pub(super) fn is_free_for(&self, name: &Arc<str>, place: Position) -> bool {
+    pub(super) fn is_free_for(&self, name: &Arc<str>, place: LinePosition) -> bool {
         let ahead = self.front(name).iter().position(|it| *it == Some(place));
         ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
     }
@@ -66,24 +66,27 @@ impl Permits {
         first(&self.lines, name).is_some_and(|head| self.is_collector(head)).into()
     }
 
-    pub(super) fn is_collector(&self, place: Position) -> bool {
-        self.tasks.get(&place.task).is_some_and(|task| task.stage == Stage::Collecting)
+    pub(super) fn is_collector(&self, place: LinePosition) -> bool {
+        self.tasks.get(&place.task).is_some_and(|task| task.stage == PermitStage::Collecting)
     }
 
-    fn front(&self, name: &Arc<str>) -> [Option<Position>; 2] {
+    fn front(&self, name: &Arc<str>) -> [Option<LinePosition>; 2] {
         let head = first(&self.lines, name);
         [head, head.filter(|head| self.is_collector(*head)).and_then(|_| line(&self.lines, name).nth(1))]
     }
 }
 
 /// Returns the tasks of one limit in an index, in the order of its line.
-pub(super) fn line(index: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
-    let all = (name.clone(), Position::before(i32::MAX))..=(name.clone(), Position::after(i32::MIN));
+pub(super) fn line(
+    index: &OrdSet<(Arc<str>, LinePosition)>,
+    name: &Arc<str>,
+) -> impl DoubleEndedIterator<Item = LinePosition> {
+    let all = (name.clone(), LinePosition::before(i32::MAX))..=(name.clone(), LinePosition::after(i32::MIN));
     index.range(all).map(|(_, place)| *place)
 }
 
 /// Returns the first task in one of the lines.
-pub(super) fn first<L: Clone + Ord>(lines: &OrdSet<(L, Position)>, line: &L) -> Option<Position> {
-    let begin = (line.clone(), Position::before(i32::MAX));
+pub(super) fn first<L: Clone + Ord>(lines: &OrdSet<(L, LinePosition)>, line: &L) -> Option<LinePosition> {
+    let begin = (line.clone(), LinePosition::before(i32::MAX));
     lines.get_next(&begin).filter(|(found, _)| found == line).map(|(_, position)| *position)
 }

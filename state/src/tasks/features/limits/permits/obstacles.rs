@@ -2,7 +2,7 @@
 
 use super::keys::first_of_key;
 use super::lines::first;
-use super::{Permits, Rank};
+use super::{KeyRank, Permits};
 use crate::tasks::views::survey::deadlocks::Vertex;
 use crate::types::TaskId;
 use crate::version::Version;
@@ -32,7 +32,7 @@ impl Permits {
     pub(in crate::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
         self.busy.get(key).copied().or_else(|| {
             let (_, next) = first_of_key(&self.keyed, &key.into())?;
-            let run = self.reserver(&self.tasks[&next]).filter(|id| self.tasks[id].rank == Rank::Begun);
+            let run = self.reserver(&self.tasks[&next]).filter(|id| self.tasks[id].rank == KeyRank::Begun);
             Some(run.unwrap_or(next))
         })
     }

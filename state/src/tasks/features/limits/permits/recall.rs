@@ -22,8 +22,8 @@ use imbl::OrdSet;
 use super::keys::first_of_key;
 use super::lines::first;
 use super::needs::Needs;
-use super::turns::Position;
-use super::{Account, LimitedTask, Permits, Stage};
+use super::permit_lines::LinePosition;
+use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::types::{NodeId, TaskId};
 use crate::{Requirements, WorkerOffer};
 
@@ -33,7 +33,7 @@ pub(super) struct Recalls {
     /// The tasks that are admitted or on standby, by need.
     pub(super) by_need: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The admitted tasks, by limit, in the order of the lines.
-    pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
+    pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
     /// The tasks that are in no line because their need was blocked, by need.
     paused: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The blocked needs with admitted tasks, and the other needs with tasks in `paused`.
@@ -107,7 +107,7 @@ impl Permits {
     /// Takes the permits back from one task that must not keep them, and returns it.
     pub(in crate::tasks) fn recall_next(&mut self) -> Option<TaskId> {
         if let Some(id) = self.recalls.unsettled(&self.needs, true) {
-            self.move_to(id, Stage::Paused);
+            self.move_to(id, PermitStage::Paused);
             return Some(id);
         }
         let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
@@ -123,34 +123,34 @@ impl Permits {
         if let Some(id) = self.recalls.unsettled(&self.needs, false) {
             return self.line_up(id);
         }
-        let Some(&Position { task: id, .. }) = self.ready.get_min() else { return false };
+        let Some(&LinePosition { task: id, .. }) = self.ready.get_min() else { return false };
         let is_paused = self.tasks.get(&id).is_some_and(|task| self.needs.is_blocked(&task.need));
         if is_paused {
-            self.move_to(id, Stage::Paused);
+            self.move_to(id, PermitStage::Paused);
         }
         is_paused
     }
 
     /// Adds a task to the indexes of its stage, or removes it.
-    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: Stage, is_new: bool) {
+    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
         self.gates.index(id, task, stage, is_new);
         let entry = (task.need.clone(), id);
         match (stage, is_new) {
-            (Stage::Admitted, true) => {
+            (PermitStage::Admitted, true) => {
                 self.recalls.by_need.insert(entry);
                 for name in &task.names {
                     self.recalls.by_limit.insert((name.clone(), task.position(id)));
                 }
             }
-            (Stage::Admitted, false) => {
+            (PermitStage::Admitted, false) => {
                 self.recalls.by_need.remove(&entry);
                 for name in &task.names {
                     self.recalls.by_limit.remove(&(name.clone(), task.position(id)));
                 }
             }
-            (Stage::Standby, _) => set(&mut self.recalls.by_need, &entry, is_new),
-            (Stage::Paused, true) => drop(self.recalls.paused.insert(entry)),
-            (Stage::Paused, false) => drop(self.recalls.paused.remove(&entry)),
+            (PermitStage::Standby, _) => set(&mut self.recalls.by_need, &entry, is_new),
+            (PermitStage::Paused, true) => drop(self.recalls.paused.insert(entry)),
+            (PermitStage::Paused, false) => drop(self.recalls.paused.remove(&entry)),
             _ => return,
         }
         self.recalls.review(&self.needs, &task.need);
@@ -158,7 +158,7 @@ impl Permits {
 
     /// Finds out if the first task in line has a higher priority than an admitted task whose permit it needs.
     pub(super) fn compare_line(&mut self, name: &Arc<str>) {
-        let has_room = self.accounts.get(name).is_none_or(Account::has_room);
+        let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
         let last = if has_room { None } else { last(&self.recalls.by_limit, name) };
         let is_overtaken =
             last.is_some_and(|last| first(&self.lines, name).is_some_and(|next| next.priority < last.priority));
@@ -169,7 +169,7 @@ impl Permits {
     /// Does the same for the tasks with this key.
     pub(super) fn compare_key(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
-        let holder = holder.filter(|task| matches!(task.stage, Stage::Admitted | Stage::Standby));
+        let holder = holder.filter(|task| matches!(task.stage, PermitStage::Admitted | PermitStage::Standby));
         let is_overtaken = holder.is_some_and(|holder| {
             first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
         });
@@ -192,8 +192,8 @@ fn first_of(tasks: &OrdSet<(Arc<Requirements>, TaskId)>, need: &Arc<Requirements
 }
 
 /// Returns the last of the tasks with this limit.
-fn last(tasks: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>) -> Option<Position> {
-    let end = (name.clone(), Position::after(i32::MIN));
+fn last(tasks: &OrdSet<(Arc<str>, LinePosition)>, name: &Arc<str>) -> Option<LinePosition> {
+    let end = (name.clone(), LinePosition::after(i32::MIN));
     tasks.get_prev(&end).filter(|(found, _)| found == name).map(|(_, position)| *position)
 }
 

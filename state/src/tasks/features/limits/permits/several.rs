@@ -11,12 +11,12 @@
 //! * `stalled` contains exactly the tasks for which some but not all limits are free, except collectors with a claim.
 //! * A task goes behind a limit that is not free for it. So it rests until that limit or an earlier task changes.
 
-use super::turns::Position;
-use super::{Permits, Stage};
+use super::permit_lines::LinePosition;
+use super::{PermitStage, Permits};
 use crate::version::Version;
 
 impl Permits {
-    pub(super) fn next_stalled(&self) -> Option<Position> {
+    pub(super) fn next_stalled(&self) -> Option<LinePosition> {
         self.stalled.get_min().copied().filter(|_| self.version >= Version::V9)
     }
 
@@ -30,11 +30,11 @@ impl Permits {
         let used_up = task.names.iter().position(|name| self.accounts[name].is_used_up());
         let has_rate = |number: u8| self.limit(&task.names[usize::from(number)]).is_some_and(|it| it.rate.is_some());
         let lacking = match task.stage {
-            Stage::Behind(number) => used_up.filter(|_| !has_rate(number)),
+            PermitStage::Behind(number) => used_up.filter(|_| !has_rate(number)),
             _ => used_up.or_else(|| task.names.iter().position(|name| !self.is_free_for(name, place))),
         };
         self.leave_lines(place);
-        self.set_stage(place.task, lacking.map_or(Stage::Collecting, |number| Stage::Behind(number as u8)));
+        self.set_stage(place.task, lacking.map_or(PermitStage::Collecting, |number| PermitStage::Behind(number as u8)));
         self.join_lines(place);
         true
     }

@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
-use super::claims::Claims;
+use super::claims::LimitClaims;
 use super::lines::{first, line};
+use super::permit_lines::LinePosition;
 use super::recall::set;
-use super::turns::Position;
-use super::{Account, LimitedTask, Permits, Stage};
+use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
@@ -27,7 +27,7 @@ use crate::version::Version;
 /// The tasks on standby, and the facts that decide about further ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standby {
-    pub(super) by_limit: OrdSet<(Arc<str>, Position)>,
+    pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
     contested: OrdSet<Arc<str>>,
 }
 
@@ -35,9 +35,9 @@ pub(super) struct Standby {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::tasks) struct Contests {
     limits: OrdSet<Arc<str>>,
-    admitted: OrdSet<(Arc<str>, Position)>,
-    claims: Claims,
-    lines: OrdSet<(Arc<str>, Position)>,
+    admitted: OrdSet<(Arc<str>, LinePosition)>,
+    claims: LimitClaims,
+    lines: OrdSet<(Arc<str>, LinePosition)>,
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
 }
 
@@ -66,13 +66,13 @@ impl Permits {
     }
 
     pub(in crate::tasks) fn is_on_standby(&self, id: TaskId) -> bool {
-        self.tasks.get(&id).is_some_and(|task| task.stage == Stage::Standby)
+        self.tasks.get(&id).is_some_and(|task| task.stage == PermitStage::Standby)
     }
 
     /// Puts a task on standby, if it is admitted and has no claim.
     pub(in crate::tasks) fn put_on_standby(&mut self, id: TaskId) {
-        if self.tasks.get(&id).is_some_and(|task| task.stage == Stage::Admitted && !self.has_claim(id, task)) {
-            self.move_to(id, Stage::Standby);
+        if self.tasks.get(&id).is_some_and(|task| task.stage == PermitStage::Admitted && !self.has_claim(id, task)) {
+            self.move_to(id, PermitStage::Standby);
         }
     }
 
@@ -96,14 +96,15 @@ impl Permits {
                 recalled.push(other);
             }
         }
-        self.move_to(id, Stage::Admitted);
+        self.move_to(id, PermitStage::Admitted);
         recalled
     }
 
     /// Returns a task on standby, and younger ones that would get the same worker next. Each would cost a refused grant.
     fn with_successors(&self, id: TaskId, task: &LimitedTask) -> Vec<TaskId> {
-        let is_alike =
-            |it: &LimitedTask| it.stage == Stage::Standby && (&it.names, it.priority) == (&task.names, task.priority);
+        let is_alike = |it: &LimitedTask| {
+            it.stage == PermitStage::Standby && (&it.names, it.priority) == (&task.names, task.priority)
+        };
         let same_need = self.recalls.by_need.range((task.need.clone(), id)..=(task.need.clone(), TaskId(u64::MAX)));
         same_need.take(REFUSED_MAX).map(|(_, id)| *id).filter(|id| is_alike(&self.tasks[id])).collect()
     }
@@ -135,29 +136,29 @@ impl Permits {
     }
 
     /// Returns true if a limit has a permit for a task on standby, at least after a recall.
-    fn is_available(&self, name: &Arc<str>, standby: Position) -> bool {
+    fn is_available(&self, name: &Arc<str>, standby: LinePosition) -> bool {
         let (account, freed) = (self.accounts[name], u64::from(self.yielder(name, standby).is_some()));
-        let rest = Account { taken: account.taken - freed, queued: account.queued - freed, ..account };
+        let rest = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
         rest.has_room_for(self.kept(name) + 1)
     }
 
     /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one.
-    fn yielder(&self, name: &Arc<str>, standby: Position) -> Option<TaskId> {
+    fn yielder(&self, name: &Arc<str>, standby: LinePosition) -> Option<TaskId> {
         let last = self.unclaimed(name).next_back()?;
         (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
     }
 
-    fn unclaimed(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = Position> {
+    fn unclaimed(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = LinePosition> {
         without_claim(&self.recalls.by_limit, &self.claims, name)
     }
 }
 
 /// Returns the admitted tasks of a limit that have no claim, in the order of its line.
 fn without_claim(
-    admitted: &OrdSet<(Arc<str>, Position)>,
-    claims: &Claims,
+    admitted: &OrdSet<(Arc<str>, LinePosition)>,
+    claims: &LimitClaims,
     name: &Arc<str>,
-) -> impl DoubleEndedIterator<Item = Position> {
+) -> impl DoubleEndedIterator<Item = LinePosition> {
     let claimant = claims.get(name).copied();
     line(admitted, name).filter(move |place| Some(place.task) != claimant)
 }

@@ -12,15 +12,15 @@
 //!   may be short or empty, but it names the place at which the search continues.
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
-use super::{Access, ClientRole, Forbidden, Request, Unnamed, judge};
+use super::{Access, AccessRequest, ClientRole, Forbidden, Unnamed, judge};
 use crate::state::{
     ActorQuery, Answer, HeldQuery, JobQuery, Query, RightId, RightKind, ScheduleRange, ShardQuery, WorkerView,
 };
 
-/// One read of a client. The caller sends [`Reading::query`] to the cluster, and passes the answer to
-/// [`Reading::take`], until that returns the answer for the client.
+/// One read of a client. The caller sends [`CheckedRead::query`] to the cluster, and passes the answer to
+/// [`CheckedRead::take`], until that returns the answer for the client.
 #[derive(Debug)]
-pub struct Reading<'a> {
+pub struct CheckedRead<'a> {
     access: &'a Access,
     /// The next query for the cluster.
     query: Query,
@@ -40,7 +40,7 @@ enum Goal {
     OtherNodes(u64),
 }
 
-impl<'a> Reading<'a> {
+impl<'a> CheckedRead<'a> {
     /// Decides if a client may read this. Also returns the objects whose names the caller must still check, like
     /// [`judge`].
     ///
@@ -50,9 +50,9 @@ impl<'a> Reading<'a> {
     pub fn begin(access: &'a Access, mut query: Query) -> Result<(Self, Vec<Unnamed>), Forbidden> {
         let goal = if access.prefix.is_empty() { Goal::Answer } else { narrow(&mut query, &access.prefix) };
         let unnamed = match goal {
-            Goal::Answer => judge(access, Request::Read(&query))?,
+            Goal::Answer => judge(access, AccessRequest::Read(&query))?,
             // The answers are filtered, so only the role counts.
-            Goal::Rows(_) | Goal::OtherNodes(_) => judge(&without_prefix(access.role), Request::Read(&query))?,
+            Goal::Rows(_) | Goal::OtherNodes(_) => judge(&without_prefix(access.role), AccessRequest::Read(&query))?,
         };
         Ok((Self { access, query, goal, found: None }, unnamed))
     }

@@ -15,14 +15,14 @@ use crate::state::bounds::WINDOW;
 
 /// The limit, and the answer time on which it depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Pace {
+pub(super) struct InFlightLimit {
     /// An answer that takes no longer is quick. One that takes more than twice as long is slow.
     quick: Duration,
     /// Twice the limit, because a slow answer lowers the limit by one half.
     halves: u64,
 }
 
-impl Pace {
+impl InFlightLimit {
     /// Creates the limit of a new client. `timeout` is the time after which a silent node counts as lost: two election
     /// timeouts.
     pub(super) fn new(timeout: Duration) -> Self {
@@ -63,8 +63,8 @@ mod tests {
 
     #[test]
     fn a_round_of_quick_answers_doubles_the_limit_and_a_round_of_slow_ones_halves_it() {
-        let mut pace = Pace::new(TIMEOUT);
-        let round = |pace: &mut Pace, took| (0..pace.limit()).for_each(|_| pace.on_answer(took));
+        let mut pace = InFlightLimit::new(TIMEOUT);
+        let round = |pace: &mut InFlightLimit, took| (0..pace.limit()).for_each(|_| pace.on_answer(took));
         round(&mut pace, TIMEOUT / 100);
         assert_eq!(pace.limit(), 2 * FIRST as usize);
         round(&mut pace, TIMEOUT / 5);
@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn the_limit_stays_within_its_bounds() {
-        let mut pace = Pace::new(TIMEOUT);
+        let mut pace = InFlightLimit::new(TIMEOUT);
         (0..10_000).for_each(|_| pace.on_answer(Duration::ZERO));
         assert_eq!(pace.limit() as u64, WINDOW);
         pace.on_silence();

@@ -15,7 +15,7 @@ use nix::unistd::{AccessFlags, access};
 use platform::Command;
 
 use super::targets::OpenTargets;
-use super::{ExecPayload, Targets};
+use super::{ExecPayload, TargetFiles};
 use crate::handler::outputs::ScratchDirectory;
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
@@ -35,7 +35,7 @@ pub(super) struct Grounds {
 
 /// The place of one command.
 #[derive(Debug, Default)]
-pub(super) struct Place {
+pub(super) struct WorkingDirectory {
     /// The working directory, or `None` for the node's working directory.
     folder: Option<PathBuf>,
     /// The value of `HOME`, or `None` for the node's own value.
@@ -63,8 +63,8 @@ impl Grounds {
     }
 
     /// Chooses the place of a command.
-    pub(super) fn place(&self, exec: &ExecPayload) -> Result<Place, TaskError> {
-        let mut place = Place::default();
+    pub(super) fn place(&self, exec: &ExecPayload) -> Result<WorkingDirectory, TaskError> {
+        let mut place = WorkingDirectory::default();
         place.home = match &exec.home {
             Some(home) => Some(self.if_usable(home, &mut place)?),
             None if self.lives_in_data && !exec.env.contains_key("HOME") => Some(self.substitute(&mut place)?),
@@ -90,7 +90,7 @@ impl Grounds {
         for path in exec.needs_paths.iter().map(|path| place.path_of(path)) {
             fs::metadata(&path).map_err(|error| self.decline("path", &path, &error.to_string()))?;
         }
-        place.targets.0 = Targets::watch(exec.targets.iter().map(|target| place.path_of(target)));
+        place.targets.0 = TargetFiles::watch(exec.targets.iter().map(|target| place.path_of(target)));
         Ok(place)
     }
 
@@ -106,7 +106,7 @@ impl Grounds {
     }
 
     /// Returns a directory, or the substitute if a command cannot start there.
-    fn if_usable(&self, Word(folder): &Word, place: &mut Place) -> Result<PathBuf, TaskError> {
+    fn if_usable(&self, Word(folder): &Word, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
         let folder = Path::new(folder);
         let is_data = || self.is_data(folder).then(|| "it is inside the node's data directory".to_owned());
         let Some(why) = why_unusable(folder).or_else(is_data) else { return Ok(folder.to_owned()) };
@@ -120,7 +120,7 @@ impl Grounds {
         self.substitute(place)
     }
 
-    fn substitute(&self, place: &mut Place) -> Result<PathBuf, TaskError> {
+    fn substitute(&self, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
         let folder = match place.substitute.take() {
             Some(folder) => folder,
             None => self.empty_folder().map_err(|error| {
@@ -142,7 +142,7 @@ impl Grounds {
     }
 }
 
-impl Place {
+impl WorkingDirectory {
     /// Lets a command start here.
     pub(super) fn apply(&self, command: &mut Command) {
         if let Some(folder) = &self.folder {
@@ -216,7 +216,7 @@ mod tests {
         Some(Word(path.into()))
     }
 
-    fn is_empty_substitute(place: &Place, folder: Option<&Path>) -> bool {
+    fn is_empty_substitute(place: &WorkingDirectory, folder: Option<&Path>) -> bool {
         let substitute = place.substitute.as_ref().map(ScratchDirectory::path);
         substitute == folder && folder.is_some_and(|folder| fs::read_dir(folder).unwrap().count() == 0)
     }

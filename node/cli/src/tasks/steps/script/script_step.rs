@@ -16,16 +16,16 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use super::failure::Failure;
-use super::scope::Scope;
+use super::scope::AttemptScope;
 use super::undo::Declared;
 use crate::shell::frame::Frame;
 use crate::shell::retry::reconnecting;
 use crate::shell::value::shown;
 
 /// The record of one step in the cluster.
-pub(super) struct Record<'a> {
+pub(super) struct ScriptStep<'a> {
     cluster: Cluster,
-    scope: &'a Scope,
+    scope: &'a AttemptScope,
     name: &'a str,
     frame: &'a Frame,
 }
@@ -38,8 +38,8 @@ pub(super) enum Success<'a> {
     Unusable(String),
 }
 
-impl<'a> Record<'a> {
-    pub(super) fn new(scope: &'a Scope, name: &'a str, frame: &'a Frame) -> Result<Self, Diagnostic> {
+impl<'a> ScriptStep<'a> {
+    pub(super) fn new(scope: &'a AttemptScope, name: &'a str, frame: &'a Frame) -> Result<Self, Diagnostic> {
         Ok(Self { cluster: frame.cluster()?.also(scope.nodes.iter().cloned()), scope, name, frame })
     }
 
@@ -243,7 +243,8 @@ mod tests {
                 node.receive("\r\n\r\n").answer(status, &refusal.to_string());
             }
         });
-        let scope = Scope::read(|name| Some(if name == "TENURE_PARENT" { "t4:17" } else { "t4" }.to_owned())).unwrap();
+        let scope =
+            AttemptScope::read(|name| Some(if name == "TENURE_PARENT" { "t4:17" } else { "t4" }.to_owned())).unwrap();
         let frame = Frame {
             output: Output::new(Format::Table, Color::Never, true, true),
             timeout: None,
@@ -252,7 +253,7 @@ mod tests {
             is_last_literal: false,
             credentials: CredentialArgs::default(),
         };
-        let record = Record { cluster, scope: &scope, name: "pay", frame: &frame };
+        let record = ScriptStep { cluster, scope: &scope, name: "pay", frame: &frame };
         assert_eq!(record.finished().await.unwrap_err().message, "another refusal");
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! # Invariants
 //!
-//! * While a [`Folder`] exists, no other process has one for the same path. The kernel releases the lock when a process
-//!   ends, for any reason. So a free lock proves that the earlier process has ended.
-//! * After [`Folder::sync`], the names in the folder are durable, and so is the folder itself.
-//! * After [`Folder::claim`], the log and the names in the folder are durable as this process reads them.
+//! * While a [`LockedDirectory`] exists, no other process has one for the same path. The kernel releases the lock when
+//!   a process ends, for any reason. So a free lock proves that the earlier process has ended.
+//! * After [`LockedDirectory::sync`], the names in the folder are durable, and so is the folder itself.
+//! * After [`LockedDirectory::claim`], the log and the names in the folder are durable as this process reads them.
 //! * The lock file says [`SYNCED`] only if the last process has closed the log, and no write of the log has failed.
 //! * The path is absolute, so it stays valid if the process changes its working directory.
 
@@ -19,10 +19,10 @@ use super::{StoreError, page_cache, recovery, spare};
 
 /// A data folder that this process has locked.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct LockedDirectory {
     path: PathBuf,
     /// The files that must not be moved or replaced.
-    watched: Vec<Watched>,
+    watched: Vec<WatchedFile>,
     /// True if the store has made its last commit, and has met no error.
     is_closed: bool,
     /// Holds the lock while it is open. It is closed on exec, so child processes do not inherit the lock.
@@ -31,7 +31,7 @@ pub(super) struct Folder {
 
 /// A file of the log.
 #[derive(Debug)]
-struct Watched {
+struct WatchedFile {
     path: PathBuf,
     /// The device and the inode.
     identity: (u64, u64),
@@ -39,7 +39,7 @@ struct Watched {
     file: File,
 }
 
-impl Folder {
+impl LockedDirectory {
     /// Locks the folder, and creates it if it does not exist. Frees the space that the log needs, completes an
     /// interrupted recovery, and makes durable what earlier processes have left.
     pub(super) fn claim(path: &Path) -> Result<Self, StoreError> {
@@ -84,12 +84,12 @@ impl Folder {
         sync(&self.path)
     }
 
-    /// Notes the device and inode of these files, for [`Folder::check`].
+    /// Notes the device and inode of these files, for [`LockedDirectory::check`].
     pub(super) fn watch(&mut self, names: [&str; 2]) -> Result<(), StoreError> {
         for path in names.map(|name| self.file(name)) {
             let identity = identity(&path).map_err(|cause| StoreError::io("look at", &path, cause))?;
             let file = File::open(&path).map_err(|cause| StoreError::io("open", &path, cause))?;
-            self.watched.push(Watched { path, identity, file });
+            self.watched.push(WatchedFile { path, identity, file });
         }
         Ok(())
     }
@@ -97,7 +97,7 @@ impl Folder {
     /// Returns an error if the next start would not find the watched files, because the folder or a file was removed,
     /// moved or replaced. Writing to the open files gives no error in these cases.
     pub(super) fn check(&self) -> Result<(), StoreError> {
-        for Watched { path, identity: expected, .. } in &self.watched {
+        for WatchedFile { path, identity: expected, .. } in &self.watched {
             let is_gone = match identity(path) {
                 Ok(found) => found != *expected,
                 // Other errors prove nothing. For example, the process may have lost the permission to read a folder
@@ -139,7 +139,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for LockedDirectory {
     /// Spares the next process the comparison of the log with the disk, if all is durable.
     fn drop(&mut self) {
         if self.is_closed && self.watched.iter().all(|log| log.file.sync_all().is_ok()) && self.sync().is_ok() {
@@ -208,7 +208,7 @@ pub(super) fn check_unused(path: &Path) -> Result<(), StoreError> {
     match lock.try_lock_shared() {
         Err(TryLockError::WouldBlock) => Err(StoreError::InUse { path: path.to_path_buf(), pid: owner(&mut lock) }),
         Ok(()) => lock.unlock().map_err(|cause| StoreError::io("unlock", path, cause)),
-        // If the file system has no locks, [`Folder::claim`] reports that.
+        // If the file system has no locks, [`LockedDirectory::claim`] reports that.
         Err(TryLockError::Error(_)) => Ok(()),
     }
 }
@@ -246,8 +246,8 @@ mod tests {
     #[test]
     fn a_copy_of_the_lock_file_in_a_starting_child_does_not_keep_the_folder() {
         let data = tempfile::tempdir().unwrap();
-        let _copy = Folder::claim(data.path()).unwrap().lock.try_clone().unwrap();
-        Folder::claim(data.path()).unwrap();
+        let _copy = LockedDirectory::claim(data.path()).unwrap().lock.try_clone().unwrap();
+        LockedDirectory::claim(data.path()).unwrap();
     }
 
     #[test]

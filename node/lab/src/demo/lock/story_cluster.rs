@@ -15,13 +15,13 @@ use harness::Processes;
 use sdk::handler::exec;
 use sdk::handler::exec::Exec;
 
-use super::journal::{BEGINS, ENDS, LOCKS, Line, SCRIPT, UNDER_LOCK, UNLOCKS};
+use super::journal::{BEGINS, ENDS, JournalLine, LOCKS, SCRIPT, UNDER_LOCK, UNLOCKS};
 use super::{Story, Way, failed};
 use crate::demo::job::{self, TIMEOUT};
 use crate::demo::screen::Screen;
 
 /// The cluster of a story, and the output.
-pub(super) struct Stage<'a> {
+pub(super) struct StoryCluster<'a> {
     processes: &'a mut Processes,
     cluster: Cluster,
     screen: Screen<'a>,
@@ -29,7 +29,7 @@ pub(super) struct Stage<'a> {
     shown: usize,
 }
 
-impl<'a> Stage<'a> {
+impl<'a> StoryCluster<'a> {
     pub(super) fn new(processes: &'a mut Processes, output: &'a Output, is_shown: bool) -> Self {
         let cluster = Cluster::new(processes.https()).timeout(TIMEOUT).patient();
         Self { processes, cluster, screen: Screen::new(output, is_shown), shown: 0 }
@@ -222,7 +222,7 @@ impl<'a> Stage<'a> {
 
     /// Returns the outcome of a task, and prints it. The effects that were there `before` do not count.
     async fn told(&self, way: &Way, task: &str, before: usize, lesson: &str) -> Result<Story, Diagnostic> {
-        let journal: Vec<Line> =
+        let journal: Vec<JournalLine> =
             self.journal(way).into_iter().filter(|line| line.attempt.split('#').next() == Some(task)).collect();
         let fences = |what| journal.iter().filter(move |line| line.what == what).map(|line| line.fence);
         let story = Story {
@@ -251,9 +251,9 @@ impl<'a> Stage<'a> {
     }
 
     /// Returns the lines that the scripts have written, oldest first.
-    fn journal(&self, way: &Way) -> Vec<Line> {
+    fn journal(&self, way: &Way) -> Vec<JournalLine> {
         let text = std::fs::read_to_string(self.file("journal", way)).unwrap_or_default();
-        text.split_inclusive('\n').filter_map(|line| Line::read(line.strip_suffix('\n')?)).collect()
+        text.split_inclusive('\n').filter_map(|line| JournalLine::read(line.strip_suffix('\n')?)).collect()
     }
 
     fn file(&self, name: &str, way: &Way) -> PathBuf {

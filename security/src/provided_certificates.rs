@@ -19,10 +19,10 @@ use crate::authority::Certified;
 use crate::clock::{is_about_dates, utc};
 use crate::file::{self, FileError};
 use crate::keyring::TlsFiles;
-use crate::tls::{self, Name, SCHEME};
+use crate::tls::{self, CertificateName, SCHEME};
 
 /// The content of [`TlsFiles`], or the certificates of a worker.
-pub(crate) struct Given {
+pub(crate) struct ProvidedCertificates {
     pub(crate) own: Certified,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     /// True if the authority belongs to an organisation. Its certificates need not name a process.
@@ -31,16 +31,16 @@ pub(crate) struct Given {
 
 /// The names under which a process shows its certificate.
 #[derive(Default)]
-pub(crate) struct Names {
+pub(crate) struct CertificateNames {
     /// The name of the process on its links.
-    pub(crate) process: Option<Name>,
+    pub(crate) process: Option<CertificateName>,
     /// The host names and addresses of its HTTPS server.
     pub(crate) hosts: Vec<String>,
 }
 
 /// The reason why others refuse a certificate. Times are in seconds since 1970.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum CertificateDefect {
     #[error("it expired at {}, and the clock of this machine shows {}", utc(*.end), utc(*.now))]
     Expired { end: u64, now: u64 },
     #[error("it is not valid before {}, and the clock of this machine shows {}", utc(*.begin), utc(*.now))]
@@ -63,7 +63,7 @@ pub(crate) enum Fault {
     Other(String),
 }
 
-impl Given {
+impl ProvidedCertificates {
     /// Reads the files, and checks that the key belongs to the certificate.
     pub(crate) fn read(files: &TlsFiles) -> Result<Self, FileError> {
         let own = Certified { key: private_key(&files.key)?, chain: chain(&files.certificate)? };
@@ -80,10 +80,10 @@ impl Given {
     }
 
     /// Returns the reason why others refuse the certificate at this time, in seconds since 1970.
-    pub(crate) fn fault(&self, now: u64) -> Option<Fault> {
+    pub(crate) fn fault(&self, now: u64) -> Option<CertificateDefect> {
         let chain = &self.own.chain;
         if let Err(error) = tls::verify_server(chain, &self.authorities, now) {
-            return Some(Fault::of(&error, Fault::NotForServers));
+            return Some(CertificateDefect::of(&error, CertificateDefect::NotForServers));
         }
         // rustls ignores the dates of an authority, but other HTTPS clients do not.
         let mut valid = self.authorities.clone();
@@ -92,37 +92,39 @@ impl Given {
             !tls::verify_server(alone, alone, now).is_err_and(|error| is_about_dates(&error))
         });
         if tls::verify_server(chain, &valid, now).is_err() {
-            return Some(Fault::AuthorityDates);
+            return Some(CertificateDefect::AuthorityDates);
         }
-        tls::verify_client(chain, &self.authorities, now).err().map(|error| Fault::of(&error, Fault::NotForClients))
+        tls::verify_client(chain, &self.authorities, now)
+            .err()
+            .map(|error| CertificateDefect::of(&error, CertificateDefect::NotForClients))
     }
 
     /// Returns an error if these certificates must not take the place of the `old` ones.
-    pub(crate) fn may_replace(&self, old: &Self, names: &Names, now: u64) -> Result<(), Fault> {
+    pub(crate) fn may_replace(&self, old: &Self, names: &CertificateNames, now: u64) -> Result<(), CertificateDefect> {
         let is_same = self.own.chain == old.own.chain;
         let lost = if is_same { None } else { self.lost_name(old, names) };
         let fault = lost.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
         let Some(fault) = fault else { return Ok(()) };
         // A faulty certificate must not block a new secret. And a single node works with one that is only for servers.
-        let is_no_worse = (is_same || fault == Fault::NotForClients) && old.fault(now).is_some();
+        let is_no_worse = (is_same || fault == CertificateDefect::NotForClients) && old.fault(now).is_some();
         if is_no_worse { Ok(()) } else { Err(fault) }
     }
 
     /// Returns a fault if peers with the same authorities as `old` accept that one, and not this one.
-    fn unknown_to(&self, old: &Self, now: u64) -> Option<Fault> {
+    fn unknown_to(&self, old: &Self, now: u64) -> Option<CertificateDefect> {
         let is_accepted = |given: &Self| tls::verify_server(&given.own.chain, &old.authorities, now).is_ok();
-        (is_accepted(old) && !is_accepted(self)).then_some(Fault::NewAuthority)
+        (is_accepted(old) && !is_accepted(self)).then_some(CertificateDefect::NewAuthority)
     }
 
     /// Returns a fault if the certificate was made for another process.
-    fn lost_name(&self, old: &Self, names: &Names) -> Option<Fault> {
+    fn lost_name(&self, old: &Self, names: &CertificateNames) -> Option<CertificateDefect> {
         if names.process.as_ref().is_some_and(|name| self.names_another(name)) {
-            return Some(Fault::OtherNode);
+            return Some(CertificateDefect::OtherNode);
         }
-        (old.is_for_any(&names.hosts) && !self.is_for_any(&names.hosts)).then_some(Fault::OtherHosts)
+        (old.is_for_any(&names.hosts) && !self.is_for_any(&names.hosts)).then_some(CertificateDefect::OtherHosts)
     }
 
-    fn names_another(&self, name: &Name) -> bool {
+    fn names_another(&self, name: &CertificateName) -> bool {
         let Some(certificate) = self.certificate() else { return false };
         let named: Vec<&str> = certificate.valid_uri_names().filter(|uri| uri.starts_with(SCHEME)).collect();
         !named.is_empty() && !named.contains(&name.as_str())
@@ -138,7 +140,7 @@ impl Given {
     }
 }
 
-impl Fault {
+impl CertificateDefect {
     /// Converts the error of a check. `usage` is the fault of a certificate that is not made for the checked side.
     fn of(error: &Error, usage: Self) -> Self {
         let Error::InvalidCertificate(why) = error else { return Self::Other(flaw(error)) };
@@ -279,7 +281,7 @@ mod tests {
     use crate::authority::{authority_params, date, end_params, server_names};
     use crate::https::{HttpsServer, pem_block};
     use crate::keyring::tests::{FIXED, file};
-    use crate::keyring::{Files, Keyring};
+    use crate::keyring::{Keyring, KeyringFiles};
     use crate::secret::Secret;
     use crate::tls::{Tls, unix_time};
 
@@ -325,8 +327,8 @@ mod tests {
             let [secret, certificate, key, authority] =
                 ["secret", "certificate", "key", "authority"].map(|name| self.folder.path().join(name));
             let tls = Some(TlsFiles { certificate, key, authority });
-            let keyring = Keyring::open("photos", Files { secret, tls }).unwrap();
-            drop(Tls::new(keyring.clone(), Name::new("photos", 1, "member"), unix_time));
+            let keyring = Keyring::open("photos", KeyringFiles { secret, tls }).unwrap();
+            drop(Tls::new(keyring.clone(), CertificateName::new("photos", 1, "member"), unix_time));
             drop(HttpsServer::new(keyring.clone(), vec!["localhost".into(), "n1.example".into()]));
             keyring
         }
@@ -337,7 +339,7 @@ mod tests {
     const DAY: u64 = 24 * 3600;
 
     fn named(node: u64) -> SanType {
-        SanType::URI(Name::new("photos", node, "member").as_str().try_into().unwrap())
+        SanType::URI(CertificateName::new("photos", node, "member").as_str().try_into().unwrap())
     }
 
     #[test]

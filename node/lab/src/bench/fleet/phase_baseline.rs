@@ -12,7 +12,7 @@ use super::cluster::Fleet;
 use crate::bench::figure::Figure;
 
 /// The state of a cluster at the start of a phase, and the deaths that were reported since.
-pub(super) struct Harm {
+pub(super) struct PhaseBaseline {
     epoch: u64,
     /// The last known session of each node.
     sessions: BTreeMap<usize, NodeView>,
@@ -22,7 +22,7 @@ pub(super) struct Harm {
     reported: BTreeSet<String>,
 }
 
-impl Harm {
+impl PhaseBaseline {
     /// Begins the first phase.
     pub(super) async fn watch(fleet: &Fleet) -> Result<Self, Diagnostic> {
         let (epoch, sessions) = (fleet.epoch().await?, fleet.sessions().await?);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use actors::links::LinkFault;
 use actors::links::cluster::Output;
-use actors::{Inspection, KnownMaster, Probe, Traces};
+use actors::{Inspection, KnownMaster, StatusReader, Traces};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::Secret;
 use futures_util::FutureExt as _;
@@ -22,18 +22,18 @@ use tokio::sync::watch;
 
 use crate::cluster::alarms::Alarms;
 use crate::cluster::members::Sightings;
-use crate::cluster::node_access::{Identity, Member, NodeAccess, Presence};
-use crate::cluster::reach::{Reach, WithoutGossip};
+use crate::cluster::node_access::{Member, NodeAccess, NodeIdentity, Presence};
+use crate::cluster::reach::{Reachability, WithoutGossip};
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::{gossip, member_tags, secrets};
 use crate::files::Files;
 use crate::tasks::http_workers::HttpWorkers;
 
 /// The state of a node that its HTTP server can read.
-pub(super) struct Inside {
-    pub(super) identity: Identity,
+pub(super) struct NodeInternals {
+    pub(super) identity: NodeIdentity,
     pub(super) client: Client,
-    pub(super) probe: Probe,
+    pub(super) probe: StatusReader,
     pub(super) traces: Traces,
     pub(super) without_gossip: watch::Receiver<WithoutGossip>,
     pub(super) membership: Membership,
@@ -50,7 +50,7 @@ pub(super) struct Inside {
     pub(super) read_only_since: OnceLock<std::time::Instant>,
 }
 
-impl Inside {
+impl NodeInternals {
     /// Waits until so many voters have left that a quorum is no longer possible, which means that the whole cluster is
     /// stopping. An unreachable voter counts only if another voter has left on purpose, because a broken network can
     /// recover.
@@ -71,8 +71,8 @@ impl Inside {
     }
 }
 
-impl NodeAccess for Inside {
-    fn identity(&self) -> &Identity {
+impl NodeAccess for NodeInternals {
+    fn identity(&self) -> &NodeIdentity {
         &self.identity
     }
 
@@ -113,9 +113,9 @@ impl NodeAccess for Inside {
         member_tags::member_in(&view, node).map(|member| Alarms::of(&member.tags)).unwrap_or_default()
     }
 
-    fn reach(&self) -> Reach {
+    fn reach(&self) -> Reachability {
         let dials = self.traces.troubles().dials.into_iter();
-        Reach {
+        Reachability {
             linked: self.traces.links().iter().map(|peer| peer.node).collect(),
             refusing: dials.filter(|(_, fault)| *fault == LinkFault::Refused).map(|(addr, _)| addr).collect(),
             without_gossip: self.without_gossip.borrow().clone(),

@@ -18,8 +18,8 @@ use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use tokio::task::coop::consume_budget;
 
-use super::earlier_files::{EarlierFiles, Ending, FileName};
-use super::{CommandOutput, Copied, LOAD_MAX, OutputError, Outputs, Sink, results_index};
+use super::earlier_files::{EarlierFiles, Ending, ResultFileName};
+use super::{CommandOutput, CopiedPrefix, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
 
 /// A folder for outputs.
 #[derive(Debug)]
@@ -53,14 +53,14 @@ impl ResultsDirectory {
 
     /// Returns true if `N.out` is the whole stdout of this command.
     pub(crate) async fn has_result(&self, line: u64, it: &CommandOutput) -> bool {
-        self.has(FileName { line, ending: Ending::Out }, it).await.unwrap_or(false)
+        self.has(ResultFileName { line, ending: Ending::Out }, it).await.unwrap_or(false)
     }
 
     /// Writes stdout to `N.out`, or to `N.failed` unless the task is done, and any stderr to `N.err`. Adds the
     /// `input` of the line to the index.
     pub(crate) async fn save(
         &self,
-        outputs: &Outputs,
+        outputs: &OutputFetcher,
         (line, input): (u64, &[u8]),
         is_done: bool,
         it: &CommandOutput,
@@ -79,18 +79,19 @@ impl ResultsDirectory {
 
     /// Returns the existing files of a line.
     pub(crate) fn files_of(&self, line: u64) -> Vec<PathBuf> {
-        let paths = [Ending::Out, Ending::Failed, Ending::Err].map(|ending| self.path_of(FileName { line, ending }));
+        let paths =
+            [Ending::Out, Ending::Failed, Ending::Err].map(|ending| self.path_of(ResultFileName { line, ending }));
         paths.into_iter().filter(|path| path.is_file()).collect()
     }
 
     /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
     pub(crate) async fn whole_files(&self, line: u64, is_done: bool, it: &CommandOutput) -> Option<Vec<PathBuf>> {
-        let stderr = FileName { line, ending: Ending::Err };
+        let stderr = ResultFileName { line, ending: Ending::Err };
         let is_whole = it.files.stderr_file.is_none() || self.has(stderr, it).await.unwrap_or(false);
         is_whole.then(|| names_of(line, is_done, it).into_iter().map(|name| self.path_of(name)).collect())
     }
 
-    /// Moves the content of small saved files into the report, as [`Outputs::load`] does with those of a node.
+    /// Moves the content of small saved files into the report, as [`OutputFetcher::load`] does with those of a node.
     pub(crate) fn load(&self, line: u64, is_done: bool, it: &mut CommandOutput) {
         for name in names_of(line, is_done, it) {
             if let Some(file) = it.files.of(name.stream()).filter(|file| file.bytes <= LOAD_MAX)
@@ -108,7 +109,7 @@ impl ResultsDirectory {
     }
 
     /// Returns true if a file equals its stream. The result has the stream or its hash, so no node is asked.
-    async fn has(&self, name: FileName, it: &CommandOutput) -> io::Result<bool> {
+    async fn has(&self, name: ResultFileName, it: &CommandOutput) -> io::Result<bool> {
         let (path, stored, inline) = (self.path_of(name), it.files.of(name.stream()), it.inline(name.stream()));
         let found = fs::metadata(&path)?;
         if !found.is_file() || found.len() != stored.map_or(inline.len() as u64, |stored| stored.bytes) {
@@ -121,21 +122,31 @@ impl ResultsDirectory {
     }
 
     /// Copies a stream into a draft.
-    async fn fetch(&self, outputs: &Outputs, it: &CommandOutput, stream: Stream) -> Result<NamedTempFile, OutputError> {
+    async fn fetch(
+        &self,
+        outputs: &OutputFetcher,
+        it: &CommandOutput,
+        stream: Stream,
+    ) -> Result<NamedTempFile, OutputError> {
         let failed = |error: io::Error| unwritable(&self.path, &error);
         let mut draft = self.draft().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| draft.write_all(bytes).map_err(failed);
         match stream {
-            Stream::Stdout | Stream::Returned => outputs.copy(it, stream, &mut Copied::default(), sink).await?,
+            Stream::Stdout | Stream::Returned => outputs.copy(it, stream, &mut CopiedPrefix::default(), sink).await?,
             Stream::Stderr => outputs.copy_stderr(it, sink).await?,
         }
         Ok(draft)
     }
 
     /// Gives the drafts their names, stdout last. Removes the files of the line that are neither `current` nor `N.out`.
-    fn replace(&self, line: u64, current: &[FileName], drafts: Vec<(FileName, NamedTempFile)>) -> io::Result<()> {
+    fn replace(
+        &self,
+        line: u64,
+        current: &[ResultFileName],
+        drafts: Vec<(ResultFileName, NamedTempFile)>,
+    ) -> io::Result<()> {
         let mut earlier = self.earlier.borrow_mut();
-        let removable = [Ending::Failed, Ending::Err].map(|ending| FileName { line, ending });
+        let removable = [Ending::Failed, Ending::Err].map(|ending| ResultFileName { line, ending });
         for name in removable.iter().filter(|name| !current.contains(name)) {
             match fs::remove_file(self.path_of(*name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -155,7 +166,7 @@ impl ResultsDirectory {
         tempfile::Builder::new().prefix(".tenure-").permissions(Permissions::from_mode(0o666)).tempfile_in(&self.path)
     }
 
-    fn path_of(&self, name: FileName) -> PathBuf {
+    fn path_of(&self, name: ResultFileName) -> PathBuf {
         self.path.join(name.to_string())
     }
 }
@@ -170,10 +181,10 @@ impl Drop for ResultsDirectory {
 }
 
 /// Returns the files for the output of a line, with that of stdout first.
-fn names_of(line: u64, is_done: bool, it: &CommandOutput) -> Vec<FileName> {
+fn names_of(line: u64, is_done: bool, it: &CommandOutput) -> Vec<ResultFileName> {
     let stdout = if is_done && it.check_whole().is_ok() { Ending::Out } else { Ending::Failed };
     let stderr = (!it.report.stderr.is_empty()).then_some(Ending::Err);
-    [stdout].into_iter().chain(stderr).map(|ending| FileName { line, ending }).collect()
+    [stdout].into_iter().chain(stderr).map(|ending| ResultFileName { line, ending }).collect()
 }
 
 async fn hash_of(path: &Path) -> io::Result<Sha256> {
@@ -207,7 +218,7 @@ mod tests {
     /// Saves line 7 in a run of its own, and returns the warnings.
     async fn save(place: &Path, stdout: &str, stderr: &str, is_done: bool) -> Result<String, OutputError> {
         let folder = ResultsDirectory::create(place).unwrap();
-        let outputs = Outputs::new(Cluster::new([]), &Output::new(Format::Table, Color::Never, true, true), None);
+        let outputs = OutputFetcher::new(Cluster::new([]), &Output::new(Format::Table, Color::Never, true, true), None);
         let result = serde_json::json!({ "stdout": stdout, "stderr": stderr }).to_string();
         folder
             .save(&outputs, (7, stdout.as_bytes()), is_done, &CommandOutput::parse("t1", result.as_bytes()).unwrap())

@@ -19,8 +19,8 @@ use tokio::task::JoinSet;
 
 /// A watch over all nodes. It asks each of them again and again, until it is dropped.
 #[derive(Debug)]
-pub(super) struct Watch {
-    seen: Arc<Mutex<Seen>>,
+pub(super) struct NodePoller {
+    seen: Arc<Mutex<NodeObservations>>,
     reign: watch::Receiver<Option<Reign>>,
     /// One task per node, so that a frozen node does not delay the others.
     _askers: JoinSet<()>,
@@ -39,15 +39,15 @@ pub(super) struct Reign {
 }
 
 #[derive(Debug, Default)]
-struct Seen {
+struct NodeObservations {
     /// The nodes that reported to be the leader, by epoch.
     leaders: BTreeMap<u64, BTreeSet<usize>>,
 }
 
-impl Watch {
+impl NodePoller {
     /// Starts to watch these nodes.
     pub(super) fn new(nodes: Vec<SocketAddr>) -> Self {
-        let seen = Arc::new(Mutex::new(Seen::default()));
+        let seen = Arc::new(Mutex::new(NodeObservations::default()));
         let (sender, reign) = watch::channel(None);
         let sender = Arc::new(sender);
         let mut askers = JoinSet::new();
@@ -84,7 +84,7 @@ impl Watch {
     }
 }
 
-fn note(index: usize, status: &Status, seen: &Mutex<Seen>, sender: &watch::Sender<Option<Reign>>) {
+fn note(index: usize, status: &Status, seen: &Mutex<NodeObservations>, sender: &watch::Sender<Option<Reign>>) {
     if status.role != Role::Leader {
         return;
     }

@@ -18,33 +18,33 @@ use sha2::{Digest as _, Sha256};
 
 use super::handle::{JobHandle, PAGE, TIMEOUT, first_answer};
 use super::settings;
-use super::spool::Spool;
+use super::spool::LineSpool;
 use crate::shell::frame::Frame;
 use crate::shell::progress_line::ProgressLine;
-use crate::tasks::map::input::{Input, Item};
+use crate::tasks::map::input::{Input, InputItem};
 use crate::tasks::map::settings::{BACKOFF_MS, RETRIES};
 use crate::tasks::map::work::BATCH_BYTES;
 use crate::tasks::options::payload_task;
 use crate::tasks::sending::{Packed, Uploader};
 
 /// An input that was read to its end.
-pub(super) struct Upload<'a> {
+pub(super) struct JobInput<'a> {
     name: &'a str,
     job: NewJob,
     /// A task with the options that all lines share.
     task: NewTask,
-    spool: Spool,
+    spool: LineSpool,
     sends_files: bool,
     packed: Packed,
     frame: &'a Frame,
 }
 
-impl<'a> Upload<'a> {
+impl<'a> JobInput<'a> {
     /// Reads the input. A line without a task is an error, because a job cannot take a corrected line later.
     pub(super) async fn read(name: &'a str, input: Input, task: NewTask, frame: &'a Frame) -> Result<Self, Diagnostic> {
         let (command, description) = (input.signature(), input.description());
         let (sends_files, packed) = (input.sends_files(), input.packed());
-        let (mut items, mut spool, mut bytes) = (input.read(), Spool::create()?, 0);
+        let (mut items, mut spool, mut bytes) = (input.read(), LineSpool::create()?, 0);
         while let Some(item) = items.recv().await.transpose()? {
             let unfit = |why: String| {
                 Diagnostic::new(Code::Usage, format!("line {} cannot run: {why}", item.number))
@@ -197,7 +197,7 @@ fn already_ended(job: &Job) -> String {
 }
 
 /// Returns the line of an item as a job stores it. A text that is too long ends with `...`.
-fn source_line(item: &Item) -> SourceLine {
+fn source_line(item: &InputItem) -> SourceLine {
     if item.text.len() <= SourceLine::TEXT_MAX {
         return SourceLine::new(item.number, item.text.clone());
     }

@@ -17,7 +17,7 @@ use protocol::profile::shortened;
 
 /// The renewals of one session.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lease {
+pub(super) struct SessionRenewals {
     timeout: Duration,
     /// The time at which the last confirmed renewal was sent. The cluster counts from a later one.
     confirmed: Nanos,
@@ -27,7 +27,7 @@ pub(super) struct Lease {
     is_wanted: bool,
 }
 
-impl Lease {
+impl SessionRenewals {
     /// Returns the lease of a session that was requested at this time.
     pub(super) fn new(timeout: Duration, asked: Nanos) -> Self {
         Self { timeout, confirmed: asked, asked, is_wanted: false }

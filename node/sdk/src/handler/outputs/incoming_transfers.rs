@@ -17,8 +17,8 @@ use super::bounds::space_of;
 
 /// The transfers to this node. Its lock admits one writer at a time.
 #[derive(Debug)]
-pub(super) struct Inbox {
-    transfers: HashMap<(NodeId, FileId), Transfer>,
+pub(super) struct IncomingTransfers {
+    transfers: HashMap<(NodeId, FileId), FileTransfer>,
     /// The bytes since the last sync.
     unsynced: u64,
     /// The end of the pause after that sync.
@@ -27,14 +27,14 @@ pub(super) struct Inbox {
 
 /// A file that is not whole yet.
 #[derive(Debug)]
-struct Transfer {
+struct FileTransfer {
     draft: NamedTempFile,
     bytes: u64,
     hash: Sha256,
     written: Instant,
 }
 
-impl Inbox {
+impl IncomingTransfers {
     pub(super) fn new() -> Self {
         Self { transfers: HashMap::new(), unsynced: 0, resumes: Instant::now() }
     }
@@ -65,7 +65,8 @@ impl Inbox {
         if self.transfers.len() >= TRANSFERS_MAX {
             return Err(io::ErrorKind::WouldBlock.into());
         }
-        self.transfers.insert((from, id), Transfer { draft, bytes: 0, hash: Sha256::new(), written: Instant::now() });
+        self.transfers
+            .insert((from, id), FileTransfer { draft, bytes: 0, hash: Sha256::new(), written: Instant::now() });
         Ok(())
     }
 

@@ -8,18 +8,18 @@ use std::path::{Path, PathBuf};
 use protocol::ClusterTime;
 use protocol::sorting::OrderBy as _;
 
-use super::class::Class;
+use super::class::HistoryClass;
 use super::excerpt::Excerpt;
 use super::segment::Segment;
 
 /// The files of one class.
-pub(super) struct Folder {
+pub(super) struct ClassDirectory {
     path: PathBuf,
-    class: Class,
+    class: HistoryClass,
 }
 
-impl Folder {
-    pub(super) fn new(path: &Path, class: Class) -> Self {
+impl ClassDirectory {
+    pub(super) fn new(path: &Path, class: HistoryClass) -> Self {
         Self { path: path.into(), class }
     }
 

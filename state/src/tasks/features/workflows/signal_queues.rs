@@ -15,7 +15,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::bounds::{KEPT_SIGNAL_IDS, MAX_QUEUED_SIGNALS, MAX_STEP_NAME, MAX_STEP_VALUE, MAX_STEP_VALUES};
-use super::steps::{Target, check_name};
+use super::steps::{TargetStep, check_name};
 use crate::answer::require;
 use crate::digest::Tag;
 use crate::table::{Row, Table};
@@ -26,14 +26,14 @@ use crate::{RefusalCode, Refused, Step};
 
 /// The queues of all tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Inbox {
+pub(super) struct SignalQueues {
     pub(super) rows: Table<QueuedSignal>,
     /// The numbers of the untaken signals, by their names.
     queued: OrdSet<(TaskId, Arc<str>, u64)>,
     taken: OrdSet<(TaskId, u64)>,
     /// The names and ids of all rows.
     ids: OrdSet<(TaskId, Arc<str>, Arc<str>)>,
-    loads: OrdMap<TaskId, Load>,
+    loads: OrdMap<TaskId, SignalUsage>,
 }
 
 /// A signal in a queue.
@@ -50,7 +50,7 @@ pub(crate) struct QueuedSignal {
 
 /// The numbers of the signals of one task, and the size of their values in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Load {
+struct SignalUsage {
     queued: usize,
     taken: usize,
     bytes: usize,
@@ -61,7 +61,7 @@ impl Tasks {
     /// goes to its replay.
     pub(super) fn send(
         &mut self,
-        target: Target<'_>,
+        target: TargetStep<'_>,
         id: &str,
         value: &Bytes,
         step: &mut Step<'_>,
@@ -75,7 +75,7 @@ impl Tasks {
         if self.has_taker(task, name, step.time) {
             self.workflows.check_values(task, value.len())?;
         } else {
-            let Load { queued, bytes, .. } = self.workflows.inbox.load(task);
+            let SignalUsage { queued, bytes, .. } = self.workflows.inbox.load(task);
             let fits = queued < MAX_QUEUED_SIGNALS && bytes + value.len() <= MAX_STEP_VALUES;
             require(fits, RefusalCode::MANY_SIGNALS, 0)?;
         }
@@ -93,7 +93,7 @@ impl Tasks {
     }
 }
 
-impl Inbox {
+impl SignalQueues {
     pub(super) fn has(&self, task: TaskId) -> bool {
         self.loads.contains_key(&task)
     }
@@ -105,7 +105,7 @@ impl Inbox {
 
     /// Returns the size of the rows of a task, in bytes. Their names and ids are not included.
     pub(super) fn bytes_of(&self, task: TaskId) -> usize {
-        let Load { queued, taken, bytes } = self.load(task);
+        let SignalUsage { queued, taken, bytes } = self.load(task);
         (queued + taken) * SIGNAL_BYTES + bytes
     }
 
@@ -191,7 +191,7 @@ impl Inbox {
         is_sound
     }
 
-    fn load(&self, task: TaskId) -> Load {
+    fn load(&self, task: TaskId) -> SignalUsage {
         self.loads.get(&task).copied().unwrap_or_default()
     }
 
@@ -239,7 +239,7 @@ impl Inbox {
             load.taken -= 1;
             self.taken.remove(&(task, number));
         }
-        if *load == Load::default() {
+        if *load == SignalUsage::default() {
             self.loads.remove(&task);
         }
         self.ids.remove(&(task, signal.name.clone(), signal.id.clone()));

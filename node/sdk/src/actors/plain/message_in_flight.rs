@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
-use protocol::sharding::Outcome;
+use protocol::sharding::MessageOutcome;
 use ractor::{ActorCell, ActorStatus, Message};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
@@ -23,7 +23,7 @@ use super::envelope;
 pub(in crate::actors) type Marker = oneshot::Receiver<Vec<u8>>;
 
 /// Puts a marker into the mailbox of an actor. See [`mark`].
-pub(in crate::actors) type Mark = fn(&ActorCell) -> Result<Marker, Unmarked>;
+pub(in crate::actors) type MailboxMarker = fn(&ActorCell) -> Result<Marker, Unmarked>;
 
 /// The reason why a mailbox has not taken a marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,19 +36,19 @@ pub(in crate::actors) enum Unmarked {
 
 /// One message on its way to an actor.
 #[derive(Default)]
-pub(in crate::actors) struct Handover(Mutex<Progress>);
+pub(in crate::actors) struct MessageInFlight(Mutex<DeliveryProgress>);
 
 #[derive(Default)]
-struct Progress {
-    before: Position,
-    after: Position,
+struct DeliveryProgress {
+    before: MessagePosition,
+    after: MessagePosition,
     is_taken: bool,
-    outcome: Option<Outcome>,
+    outcome: Option<MessageOutcome>,
     observer: Option<Waker>,
 }
 
 #[derive(Default)]
-enum Position {
+enum MessagePosition {
     #[default]
     Unsent,
     Queued(Marker),
@@ -61,24 +61,28 @@ pub(in crate::actors) fn mark<M: Message>(actor: &ActorCell) -> Result<Marker, U
     actor.send_serialized(call).map(|()| marker).map_err(|_| Unmarked::Closed)
 }
 
-impl Handover {
+impl MessageInFlight {
     /// Sends a message between its markers. `send` returns false if the mailbox has refused it.
-    pub(super) fn begin(actor: &ActorCell, mark: Mark, send: impl FnOnce() -> bool) -> Self {
+    pub(super) fn begin(actor: &ActorCell, mark: MailboxMarker, send: impl FnOnce() -> bool) -> Self {
         let before = mark(actor);
         let is_sent = !matches!(before, Err(Unmarked::Closed)) && send();
         match before {
             Ok(before) if is_sent => {
-                let after = mark(actor).map_or(Position::Unsent, Position::Queued);
-                Self(Mutex::new(Progress { before: Position::Queued(before), after, ..Progress::default() }))
+                let after = mark(actor).map_or(MessagePosition::Unsent, MessagePosition::Queued);
+                Self(Mutex::new(DeliveryProgress {
+                    before: MessagePosition::Queued(before),
+                    after,
+                    ..DeliveryProgress::default()
+                }))
             }
-            _ => Self::finished(if is_sent { Outcome::Handled } else { Outcome::NotTaken }),
+            _ => Self::finished(if is_sent { MessageOutcome::Handled } else { MessageOutcome::NotTaken }),
         }
     }
 
     /// Returns a hand-over whose outcome is known without the actor.
-    pub(in crate::actors) fn finished(outcome: Outcome) -> Self {
-        let is_taken = outcome != Outcome::NotTaken;
-        Self(Mutex::new(Progress { is_taken, outcome: Some(outcome), ..Progress::default() }))
+    pub(in crate::actors) fn finished(outcome: MessageOutcome) -> Self {
+        let is_taken = outcome != MessageOutcome::NotTaken;
+        Self(Mutex::new(DeliveryProgress { is_taken, outcome: Some(outcome), ..DeliveryProgress::default() }))
     }
 
     /// Returns true if the actor may have seen the message.
@@ -86,24 +90,24 @@ impl Handover {
         self.0.lock().is_taken
     }
 
-    pub(in crate::actors) fn outcome(&self) -> Option<Outcome> {
+    pub(in crate::actors) fn outcome(&self) -> Option<MessageOutcome> {
         self.0.lock().outcome.clone()
     }
 
     /// Is ready when the outcome is known. Only one task may wait for that.
     pub(in crate::actors) fn poll_outcome(&self, cx: &mut Context<'_>, actor: &ActorCell) -> Poll<()> {
         let progress = &mut *self.0.lock();
-        if let Position::Queued(marker) = &mut progress.after
+        if let MessagePosition::Queued(marker) = &mut progress.after
             && marker.poll_unpin(cx).is_ready()
         {
-            progress.after = Position::Dropped;
+            progress.after = MessagePosition::Dropped;
         }
         // A kill drops the markers with the mailbox, after the status has changed.
-        if matches!(progress.after, Position::Dropped)
+        if matches!(progress.after, MessagePosition::Dropped)
             && progress.is_taken
             && actor.get_status() < ActorStatus::Stopping
         {
-            progress.outcome.get_or_insert(Outcome::Handled);
+            progress.outcome.get_or_insert(MessageOutcome::Handled);
         }
         if progress.outcome.is_some() {
             return Poll::Ready(());
@@ -122,16 +126,16 @@ impl Handover {
     pub(super) fn on_end(&self, has_mailbox: bool) {
         let progress = &mut *self.0.lock();
         let outcome = match progress.is_taken {
-            true if has_mailbox && progress.after.is_dropped() => Outcome::Handled,
-            true => Outcome::Interrupted,
-            false => Outcome::NotTaken,
+            true if has_mailbox && progress.after.is_dropped() => MessageOutcome::Handled,
+            true => MessageOutcome::Interrupted,
+            false => MessageOutcome::NotTaken,
         };
         progress.outcome.get_or_insert(outcome);
         progress.observer.take().into_iter().for_each(Waker::wake);
     }
 }
 
-impl Position {
+impl MessagePosition {
     fn is_dropped(&mut self) -> bool {
         if let Self::Queued(marker) = self
             && marker.try_recv() == Err(TryRecvError::Closed)

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use nix::time::ClockId;
 use nix::unistd::Pid;
-use platform::{Mark, system};
+use platform::{ProcessMark, system};
 use protocol::state::Resources;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -21,7 +21,7 @@ use crate::handler::task_logs::AttemptLog;
 
 /// The highest values that the samples of a command have shown.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Meter {
+pub(super) struct PeakUsage {
     /// The memory that the task has asked for, in bytes.
     limit: Option<u64>,
     /// `None` before the first sample.
@@ -33,7 +33,7 @@ pub(super) struct Meter {
     has_hidden: bool,
 }
 
-impl Meter {
+impl PeakUsage {
     /// Creates the meter for a task that has asked for these amounts.
     pub(super) fn new(asked: &Resources) -> Self {
         let limit = (asked.memory > 0).then_some(asked.memory);
@@ -46,7 +46,7 @@ impl Meter {
     }
 
     /// Samples a session until it exceeds the limit. Cancellation safe.
-    pub(super) async fn watch(&mut self, leader: Pid, mark: Option<Mark>, log: &AttemptLog) {
+    pub(super) async fn watch(&mut self, leader: Pid, mark: Option<ProcessMark>, log: &AttemptLog) {
         if platform::is_portable() {
             return std::future::pending().await;
         }
@@ -65,8 +65,8 @@ impl Meter {
     }
 
     /// Returns both amounts if the command has exceeded its limit.
-    pub(super) fn excess(&self) -> Option<Excess> {
-        self.limit.filter(|limit| self.peak_memory > *limit).map(|limit| Excess { used: self.peak_memory, limit })
+    pub(super) fn excess(&self) -> Option<MemoryExcess> {
+        self.limit.filter(|limit| self.peak_memory > *limit).map(|limit| MemoryExcess { used: self.peak_memory, limit })
     }
 
     /// Returns the usage of a command whose leader has ended and is not collected yet.
@@ -78,7 +78,7 @@ impl Meter {
     }
 
     /// Returns the meter after one more sample. This may block.
-    fn sampled(mut self, leader: Pid, mark: Option<Mark>) -> Self {
+    fn sampled(mut self, leader: Pid, mark: Option<ProcessMark>) -> Self {
         if self.cpu_time.is_none() {
             system().raise_oom_scores(leader);
         }
@@ -102,12 +102,12 @@ impl Meter {
 
 /// The memory of a command that has exceeded its limit, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Excess {
+pub(super) struct MemoryExcess {
     used: u64,
     limit: u64,
 }
 
-impl fmt::Display for Excess {
+impl fmt::Display for MemoryExcess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let [used, limit] = [self.used, self.limit].map(|bytes| Resources::amount_text("memory", bytes));
         write!(f, "out of memory: the task asked for {limit}, and was killed at {used}; ask for more memory")
@@ -126,7 +126,7 @@ struct Pacer {
 
 impl Pacer {
     /// Waits for a turn, and takes a sample on another thread. Returns its result and its CPU time.
-    async fn run(&self, sample: impl FnOnce() -> Meter + Send + 'static) -> Option<(Meter, Duration)> {
+    async fn run(&self, sample: impl FnOnce() -> PeakUsage + Send + 'static) -> Option<(PeakUsage, Duration)> {
         let mut next = self.next.lock().await;
         if let Some(next) = *next {
             sleep_until(next).await;

@@ -17,7 +17,7 @@ use protocol::Fence;
 
 /// The recent reports and answers of one worker.
 #[derive(Default)]
-pub(super) struct Overlap {
+pub(super) struct RecentExchanges {
     reported: BTreeMap<Fence, Instant>,
     /// The same reports, the oldest first. A busy worker has thousands.
     order: VecDeque<(Instant, Fence)>,
@@ -25,7 +25,7 @@ pub(super) struct Overlap {
     quiet_until: Option<Instant>,
 }
 
-impl Overlap {
+impl RecentExchanges {
     /// Notes that the report of an attempt has come.
     pub(super) fn note_report(&mut self, now: Instant, fence: Fence) {
         while let Some((_, old)) = self.order.pop_front_if(|(at, _)| now >= *at + RECENT) {
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn neither_a_poll_nor_a_report_is_held_up_for_long() {
-        let (mut overlap, now) = (Overlap::default(), Instant::now());
+        let (mut overlap, now) = (RecentExchanges::default(), Instant::now());
         overlap.note_report(now, Fence(1));
         assert!(overlap.is_outdated(now, &[Fence(2), Fence(1)]));
         assert!(!overlap.is_outdated(now, &[Fence(2)]) && !overlap.is_outdated(now + RECENT, &[Fence(1)]));

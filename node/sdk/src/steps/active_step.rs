@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use protocol::client::Work;
+use protocol::client::CallWork;
 use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
 use protocol::state::{
     Answer, Operation, Query, Refusal, RefusalCode, Refused, StepAction, StepKind, StepQuery, StepRecord, Suspension,
@@ -22,20 +22,20 @@ use crate::client::until_answered;
 use crate::compat;
 use crate::error::Error;
 use crate::handler::journal::Setback;
-use crate::handler::open_steps::{Phase, Ticket};
+use crate::handler::open_steps::{StepPhase, StepTicket};
 use crate::handler::task::{TaskHandler, unreadable};
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
-use crate::handler::task_error::{Fault, TaskError};
+use crate::handler::task_error::{ErrorCause, TaskError};
 use crate::job_refusal::JobRefusal;
 use crate::step_refusal::StepRefusal;
 use crate::tasks::submit::PAUSE;
 
 /// A step that is in progress. Its methods return only if the attempt may continue, and otherwise halt the handler.
-pub(super) struct Turn<'a> {
+pub(super) struct ActiveStep<'a> {
     pub(super) cx: &'a TaskCx,
     pub(super) name: String,
     kind: StepKind,
-    ticket: Ticket,
+    ticket: StepTicket,
     is_start: bool,
     /// Set when the code of the step begins.
     pub(super) began_code: OnceLock<()>,
@@ -47,10 +47,10 @@ pub(super) struct Turn<'a> {
 
 tokio::task_local! {
     /// The step that is polled.
-    static POLLED: Ticket;
+    static POLLED: StepTicket;
 }
 
-impl<'a> Turn<'a> {
+impl<'a> ActiveStep<'a> {
     /// Opens a step, whose work belongs into [`Self::run`].
     ///
     /// A spawned task gets an error and no halt, because the executor cannot drop it. It would wait for ever.
@@ -71,7 +71,7 @@ impl<'a> Turn<'a> {
         let journal = cx.journal();
         let mut open = journal.open();
         if let Ok(outer) = POLLED.try_with(|outer| *outer) {
-            open.set_phase(outer, Phase::Halted);
+            open.set_phase(outer, StepPhase::Halted);
             let running = open.name(outer);
             let (inner, outer) = (quoted(&name), quoted(&running));
             let why = format!("the step {inner} began inside the step {outer}; await it before or after that one");
@@ -93,7 +93,7 @@ impl<'a> Turn<'a> {
         self.obey_halt().await;
         let mut whole = pin!(async {
             let returned = POLLED.scope(self.ticket, work).await;
-            self.queue_in(Phase::Returning).await;
+            self.queue_in(StepPhase::Returning).await;
             returned
         });
         let returned = poll_fn(|context| {
@@ -109,7 +109,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Waits until the driver lets the step go on. Returns only if the attempt has no halt.
-    pub(super) async fn queue_in(&self, phase: Phase) {
+    pub(super) async fn queue_in(&self, phase: StepPhase) {
         self.obey_halt().await;
         self.cx.journal().open().set_phase(self.ticket, phase);
         // `run` has stored the waker.
@@ -122,7 +122,7 @@ impl<'a> Turn<'a> {
     pub(super) async fn reach(&self) -> Option<StepRecord> {
         let known = self.find().await;
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
-            self.queue_in(Phase::Beginning).await;
+            self.queue_in(StepPhase::Beginning).await;
         }
         if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
             withdraw_waits(self.cx).await;
@@ -168,7 +168,7 @@ impl<'a> Turn<'a> {
     /// The outcome of a step's code also waits for room in a full cluster. After a pause, the code would run again.
     pub(super) async fn send(&self, action: StepAction) -> StepRecord {
         // Code that has begun a step inside this one stores nothing.
-        if self.phase() == Some(Phase::Halted) {
+        if self.phase() == Some(StepPhase::Halted) {
             return pending().await;
         }
         if let Some(why) = compat::steps::why_unsupported(self.cx.client(), &action).await {
@@ -181,7 +181,7 @@ impl<'a> Turn<'a> {
         let operation = Operation::Step { task: self.cx.task(), name: self.name.clone(), action };
         let mut pause = ROOM_PAUSE_MIN;
         loop {
-            let answer = until_answered(self.cx.client(), Work::Write(operation.clone())).await;
+            let answer = until_answered(self.cx.client(), CallWork::Write(operation.clone())).await;
             let cause = match answer.and_then(record_in).inspect(|record| self.cx.journal().note_answer(record)) {
                 Err(Error::Quota(cause)) if has_run => cause,
                 Err(error) if has_run => return self.refuse_outcome(error).await,
@@ -197,7 +197,7 @@ impl<'a> Turn<'a> {
 
     /// Returns the record of the step when it has an outcome.
     pub(super) async fn ended(&self, record: StepRecord) -> StepRecord {
-        let record = if is_finished(&record) { record } else { self.park(Phase::Parked).await };
+        let record = if is_finished(&record) { record } else { self.park(StepPhase::Parked).await };
         self.cx.journal().open().note_end(&record);
         if let Some(setback) = Setback::of(&record) {
             self.setback.get_or_init(|| setback);
@@ -206,7 +206,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Waits until the record of the step is ready. Unless other steps are active, the driver suspends the attempt.
-    pub(super) async fn park(&self, phase: Phase) -> StepRecord {
+    pub(super) async fn park(&self, phase: StepPhase) -> StepRecord {
         let journal = self.cx.journal();
         journal.open().set_phase(self.ticket, phase);
         // `run` has stored the waker.
@@ -222,13 +222,13 @@ impl<'a> Turn<'a> {
     pub(super) async fn accept<T: Send>(&self, result: Result<T, Error>) -> T {
         match result {
             Ok(value) => value,
-            Err(error) => self.halt(self.ending_for(error, Fault::Rule)).await,
+            Err(error) => self.halt(self.ending_for(error, ErrorCause::Rule)).await,
         }
     }
 
     /// Ends the attempt, because the outcome of the step's code cannot be stored.
     pub(super) fn refuse_outcome<T>(&self, error: Error) -> Pending<T> {
-        self.halt(self.ending_for(error, Fault::Outcome))
+        self.halt(self.ending_for(error, ErrorCause::Outcome))
     }
 
     /// Pauses the task at a value that this code cannot read.
@@ -256,7 +256,7 @@ impl<'a> Turn<'a> {
     /// Ends the attempt with this error. The driver drops the handler, and with it the returned future.
     pub(super) fn halt<T>(&self, error: TaskError) -> Pending<T> {
         self.cx.journal().halt(error);
-        self.cx.journal().open().set_phase(self.ticket, Phase::Halted);
+        self.cx.journal().open().set_phase(self.ticket, StepPhase::Halted);
         pending()
     }
 
@@ -267,7 +267,7 @@ impl<'a> Turn<'a> {
         }
     }
 
-    fn phase(&self) -> Option<Phase> {
+    fn phase(&self) -> Option<StepPhase> {
         self.cx.journal().open().phase(self.ticket)
     }
 
@@ -281,7 +281,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Returns the end of an attempt whose step was refused.
-    fn ending_for(&self, error: Error, fault: Fault) -> TaskError {
+    fn ending_for(&self, error: Error, fault: ErrorCause) -> TaskError {
         let pause = |why: String| self.pause_as(self.kind, &why);
         match error {
             Error::NotHeld { .. } | Error::NotFound => lost_right(),
@@ -309,7 +309,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Halts a handler that has given up this step, unless each attempt does so at the same point.
-    fn abandon(&self, phase: Phase) {
+    fn abandon(&self, phase: StepPhase) {
         let (journal, name) = (self.cx.journal(), quoted(&self.name));
         let (has_lost_race, is_order_stored, is_addition) = {
             let open = journal.open();
@@ -328,10 +328,10 @@ impl<'a> Turn<'a> {
                 "the step {name} was dropped when another step finished whose order is not stored, so the next attempt \
                  may see another order; use `first` for a race, and `join!` to continue after an error"
             );
-            let may_have_run = self.kind == StepKind::Run && phase == Phase::Active;
+            let may_have_run = self.kind == StepKind::Run && phase == StepPhase::Active;
             let mistake = if may_have_run { interrupted(&self.name, why) } else { TaskError::mistake(why) };
             journal.lost_race.get_or_init(|| mistake);
-        } else if !matches!(phase, Phase::Parked | Phase::Deferred) {
+        } else if !matches!(phase, StepPhase::Parked | StepPhase::Deferred) {
             let why = format!("the step {name} was dropped before its end; use its own `timeout`, not one around it");
             journal.halt(TaskError::retry(why));
         } else if self.cx.is_cancelled() {
@@ -342,10 +342,10 @@ impl<'a> Turn<'a> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ActiveStep<'_> {
     fn drop(&mut self) {
         let Some(phase) = self.phase() else { return };
-        if phase == Phase::Active && self.began_code.get().is_some() {
+        if phase == StepPhase::Active && self.began_code.get().is_some() {
             self.cx.journal().cut_off.get_or_init(|| self.name.clone());
         }
         if self.cx.journal().halted_by().is_none() && !std::thread::panicking() {
@@ -357,7 +357,7 @@ impl Drop for Turn<'_> {
 
 /// Returns a mistake that has cut off the code of a step. A plain pause would run that code again each minute.
 fn interrupted(step: &str, why: String) -> TaskError {
-    TaskError::fatal(why).caused_by(Fault::Outcome).at(step)
+    TaskError::fatal(why).caused_by(ErrorCause::Outcome).at(step)
 }
 
 /// Returns the pause of a handler whose timeout or other work around a wait would be lost with the attempt.

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use crate::shell::retry::retrying;
 
 /// A session in a set of shards.
-pub(super) struct Member<'a> {
+pub(super) struct ShardSession<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) set: &'a str,
     pub(super) session: &'a str,
@@ -21,14 +21,14 @@ pub(super) struct Member<'a> {
 
 /// The facts that a member must tell the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Report {
+pub(super) struct MemberReport {
     /// True if the member wants no more shards.
     pub(super) is_draining: bool,
     /// The fences of the revoked grants that have no running command.
     pub(super) stopped: Vec<u64>,
 }
 
-impl Member<'_> {
+impl ShardSession<'_> {
     /// Joins the set.
     pub(super) async fn join(&self, new: &NewShardMember) -> Result<ShardMembership, Diagnostic> {
         self.cluster.call(shards::JOIN, self.path(), new).await
@@ -41,8 +41,8 @@ impl Member<'_> {
     }
 
     /// Sends the latest report after each change. Returns only if the cluster refuses one.
-    pub(super) async fn report(&self, mut reports: watch::Receiver<Report>) -> Result<Infallible, Diagnostic> {
-        let mut sent = Report::default();
+    pub(super) async fn report(&self, mut reports: watch::Receiver<MemberReport>) -> Result<Infallible, Diagnostic> {
+        let mut sent = MemberReport::default();
         loop {
             let report = reports.wait_for(|report| *report != sent).await.expect("the holder lives longer").clone();
             if report.is_draining && !sent.is_draining {

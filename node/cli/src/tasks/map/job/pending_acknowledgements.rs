@@ -18,13 +18,13 @@ use crate::tasks::map::saved::{Saved, sync, sync_tasks};
 use crate::tasks::outputs::{CommandOutput, ResultsDirectory};
 
 /// The saved tasks that the cluster must still be told of.
-pub(super) struct Deliveries<'a> {
+pub(super) struct PendingAcknowledgements<'a> {
     job: &'a JobHandle,
     folder: Option<&'a ResultsDirectory>,
     unsent: RefCell<VecDeque<Saved>>,
 }
 
-impl<'a> Deliveries<'a> {
+impl<'a> PendingAcknowledgements<'a> {
     pub(super) fn new(job: &'a JobHandle, folder: Option<&'a ResultsDirectory>) -> Self {
         Self { job, folder, unsent: RefCell::default() }
     }

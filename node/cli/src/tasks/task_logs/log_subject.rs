@@ -14,7 +14,7 @@ use crate::tasks::task_name::{TaskName, answered_id};
 
 /// The owner of a log.
 #[derive(Debug)]
-pub(crate) enum Source {
+pub(crate) enum LogSubject {
     Task(TaskName),
     /// The member of a job with this number. Without one, it is the member that most likely needs attention.
     Job(String, Option<u64>),
@@ -24,7 +24,7 @@ pub(crate) enum Source {
     Schedule(String),
 }
 
-impl Source {
+impl LogSubject {
     /// Returns the task. A note names a member that the user has not chosen, or whose number differs from its line.
     pub(super) async fn task(&self, cluster: &Cluster, output: &Output) -> Result<TaskId, Diagnostic> {
         let id = match self {

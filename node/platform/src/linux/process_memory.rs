@@ -12,9 +12,9 @@ use super::{kib, machine, read};
 
 /// Returns the bytes that the processes of a command own, with each shared page counted once.
 pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
-    let round = || processes.iter().map(|&id| Pages::of(id, begun));
+    let round = || processes.iter().map(|&id| ProcessMemory::of(id, begun));
     // The share of a process that ends passes to the others, so a single round could count it twice.
-    let first: Vec<Pages> = round().collect();
+    let first: Vec<ProcessMemory> = round().collect();
     thread::sleep(BETWEEN_ROUNDS);
     let shares = round().zip(&first).map(|(second, first)| second.share.min(first.share)).sum();
     first.iter().map(|pages| pages.anonymous).fold(shares, u64::max)
@@ -22,14 +22,14 @@ pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
 
 /// The memory of one process, in bytes.
 #[derive(Debug, PartialEq, Eq)]
-struct Pages {
+struct ProcessMemory {
     /// Its anonymous pages, also those that it shares after a `fork`.
     anonymous: u64,
     /// All its own pages, each divided by the number of processes that have it.
     share: u64,
 }
 
-impl Pages {
+impl ProcessMemory {
     fn of(id: Pid, begun: SystemTime) -> Self {
         let file = |name| read(&format!("/proc/{id}/{name}"));
         let own_shared = || {
@@ -96,10 +96,10 @@ mod tests {
     #[test]
     fn freed_pages_and_mapped_files_do_not_count() {
         let rollup = "Pss: 90 kB\nPss_Anon: 7 kB\nPss_Shmem: 50 kB\nAnonymous: 8 kB\nLazyFree: 4 kB\n";
-        assert_eq!(Pages::parse(rollup, || 5), Some(Pages { anonymous: 4096, share: 3072 + 5 }));
+        assert_eq!(ProcessMemory::parse(rollup, || 5), Some(ProcessMemory { anonymous: 4096, share: 3072 + 5 }));
         let old = "Rss: 94 kB\nPss: 90 kB\nAnonymous: 8 kB\n";
-        assert_eq!(Pages::parse(old, || 0), Some(Pages { anonymous: 8192, share: 4096 }));
-        assert_eq!(Pages::parse("", || 5), None);
+        assert_eq!(ProcessMemory::parse(old, || 0), Some(ProcessMemory { anonymous: 8192, share: 4096 }));
+        assert_eq!(ProcessMemory::parse("", || 5), None);
     }
 
     #[test]

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
-use super::{LimitedTask, Permits, Stage};
+use super::{LimitedTask, PermitStage, Permits};
 use crate::bounds::{AGED_EVERY, PRIORITIES_MAX};
 use crate::digest::{Tag, fingerprint};
 use crate::types::TaskId;
@@ -34,14 +34,14 @@ pub(crate) struct PermitSeat {
 
 /// The place of a task in all lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Position {
+pub(super) struct LinePosition {
     pub(super) priority: Reverse<i32>,
     turn: u64,
     pub(super) task: TaskId,
 }
 
 /// The tasks in line, also those behind a key, by limit and tenant.
-pub(super) type Turns = OrdSet<(Arc<str>, Arc<str>, Position)>;
+pub(super) type PermitLines = OrdSet<(Arc<str>, Arc<str>, LinePosition)>;
 
 impl PermitSeat {
     /// Returns the seat before all others with this priority.
@@ -50,7 +50,7 @@ impl PermitSeat {
     }
 }
 
-impl Position {
+impl LinePosition {
     /// Returns the position before all tasks with this priority.
     pub(super) fn before(priority: i32) -> Self {
         Self { priority: Reverse(priority), turn: 0, task: TaskId(0) }
@@ -68,33 +68,33 @@ impl Position {
 }
 
 impl LimitedTask {
-    pub(super) fn position(&self, task: TaskId) -> Position {
+    pub(super) fn position(&self, task: TaskId) -> LinePosition {
         let PermitSeat { priority, turn } = self.seat.unwrap_or(PermitSeat::first(self.priority));
-        Position { priority: Reverse(priority), turn, task }
+        LinePosition { priority: Reverse(priority), turn, task }
     }
 }
 
 impl Permits {
     /// Returns the seat of a task that lines up. `before` is its stage until then. A task that has had its turn already
     /// goes to the front.
-    pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: Stage) -> Option<PermitSeat> {
+    pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: PermitStage) -> Option<PermitSeat> {
         task.seat?;
         let priority = task.priority;
         if self.has_claim(id, task) {
             return Some(PermitSeat::first(priority));
         }
         // From version 9 on, no task gets a foremost seat or its turn from one.
-        let begin = Position { turn: u64::from(self.version >= Version::V9), ..Position::before(priority) };
+        let begin = LinePosition { turn: u64::from(self.version >= Version::V9), ..LinePosition::before(priority) };
         // The tasks on standby stand for their lanes, which are in no line.
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
         let lasts = task.names.iter().filter_map(|name| {
-            let end = (name.clone(), task.tenant.clone(), Position::after(priority));
+            let end = (name.clone(), task.tenant.clone(), LinePosition::after(priority));
             let (limit, tenant, last) = self.turns.get_prev(&end)?;
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
         let turn = match before {
-            Stage::Later(_) | Stage::Admitted | Stage::Standby => {
+            PermitStage::Later(_) | PermitStage::Admitted | PermitStage::Standby => {
                 fronts.map(|front| front.turn).min().unwrap_or(begin.turn)
             }
             _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
@@ -143,19 +143,22 @@ impl Permits {
     }
 
     /// Returns the first tasks of the lowest priorities in a line, as far as they are below this one.
-    fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = Position> + 'a {
-        let before = move |end: Position| {
+    fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = LinePosition> + 'a {
+        let before = move |end: LinePosition| {
             let (line, last) = self.lines.get_prev(&(name.clone(), end))?;
             Some(last.priority.0).filter(|found| line == name && *found < priority)
         };
-        let priorities =
-            std::iter::successors(before(Position::after(i32::MIN)), move |&lower| before(Position::before(lower)));
-        priorities.take(PRIORITIES_MAX).filter_map(move |lower| first_from(&self.lines, name, Position::before(lower)))
+        let priorities = std::iter::successors(before(LinePosition::after(i32::MIN)), move |&lower| {
+            before(LinePosition::before(lower))
+        });
+        priorities
+            .take(PRIORITIES_MAX)
+            .filter_map(move |lower| first_from(&self.lines, name, LinePosition::before(lower)))
     }
 }
 
 /// Returns the first task of a line from this position on, if it has the same priority.
-fn first_from(lines: &OrdSet<(Arc<str>, Position)>, name: &Arc<str>, begin: Position) -> Option<Position> {
+fn first_from(lines: &OrdSet<(Arc<str>, LinePosition)>, name: &Arc<str>, begin: LinePosition) -> Option<LinePosition> {
     let (line, first) = lines.get_next(&(name.clone(), begin))?;
     Some(*first).filter(|first| line == name && first.priority == begin.priority)
 }

@@ -9,12 +9,12 @@ use api::diagnostic::{Code, Diagnostic};
 use crate::shell::output::Output;
 
 /// The notes of a run about a full cluster.
-pub(super) struct Shortage {
+pub(super) struct QuotaNotes {
     output: Output,
     noted: Cell<Option<Instant>>,
 }
 
-impl Shortage {
+impl QuotaNotes {
     pub(super) fn new(output: Output) -> Self {
         Self { output, noted: Cell::new(None) }
     }

@@ -4,23 +4,23 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use actors::store::{Contents, StoreError, inspect};
+use actors::store::{StoreError, StoredLog, inspect};
 use nix::unistd::geteuid;
 
-use super::finding::{Finding, Level};
+use super::finding::{Finding, FindingLevel};
 
 /// The state of a data folder.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct DirectoryState {
     path: PathBuf,
     /// `None` if the folder does not exist yet.
-    owner: io::Result<Option<Owner>>,
-    contents: Result<Contents, StoreError>,
+    owner: io::Result<Option<DirectoryOwner>>,
+    contents: Result<StoredLog, StoreError>,
 }
 
 /// The owner and the mode of a folder.
 #[derive(Clone, Copy, Debug)]
-struct Owner {
+struct DirectoryOwner {
     /// The user of the node.
     user: u32,
     mode: u32,
@@ -31,7 +31,7 @@ struct Owner {
     stranger: Option<u32>,
 }
 
-impl Owner {
+impl DirectoryOwner {
     /// The first argument has the owner and the mode of the folder. `files` has the owners of the files in it, and
     /// `caller` is the user who runs this command.
     fn new((user, mode): (u32, u32), is_folder: bool, files: &[u32], caller: u32) -> Self {
@@ -42,7 +42,7 @@ impl Owner {
     }
 }
 
-impl Folder {
+impl DirectoryState {
     /// Reads the state of the folder, and changes nothing.
     pub(super) fn read(path: &Path) -> Self {
         Self { path: path.to_owned(), owner: owner(path), contents: inspect(path) }
@@ -59,12 +59,14 @@ impl Folder {
         let mut findings = match &self.owner {
             Ok(None) => Vec::new(),
             Ok(Some(owner)) if !owner.is_folder => {
-                let file = Finding::new(Level::Fault, "folder", &path, "not a directory").should_be("a directory");
+                let file =
+                    Finding::new(FindingLevel::Fault, "folder", &path, "not a directory").should_be("a directory");
                 return vec![file.remedy("choose another directory with --data")];
             }
             Ok(Some(owner)) => judge_owner(&path, *owner, geteuid().as_raw()),
             Err(error) => {
-                let unread = Finding::new(Level::Fault, "folder", &path, error.to_string()).should_be("readable");
+                let unread =
+                    Finding::new(FindingLevel::Fault, "folder", &path, error.to_string()).should_be("readable");
                 return vec![unread.remedy("run this command as the user of the node")];
             }
         };
@@ -73,7 +75,7 @@ impl Folder {
     }
 }
 
-fn owner(path: &Path) -> io::Result<Option<Owner>> {
+fn owner(path: &Path) -> io::Result<Option<DirectoryOwner>> {
     let folder = match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         other => other?,
@@ -81,51 +83,53 @@ fn owner(path: &Path) -> io::Result<Option<Owner>> {
     let files = std::fs::read_dir(path).into_iter().flatten().flatten().take(FILES_MAX);
     let files = files.filter(|file| file.file_name() != LOST_AND_FOUND).filter_map(|file| file.metadata().ok());
     let owners: Vec<u32> = files.map(|file| file.uid()).collect();
-    Ok(Some(Owner::new((folder.uid(), folder.mode()), folder.is_dir(), &owners, geteuid().as_raw())))
+    Ok(Some(DirectoryOwner::new((folder.uid(), folder.mode()), folder.is_dir(), &owners, geteuid().as_raw())))
 }
 
 /// Judges the owner and the mode. `user` is the user who runs this command.
-fn judge_owner(path: &str, owner: Owner, user: u32) -> Vec<Finding> {
-    let Owner { user: own, mode, .. } = owner;
+fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
+    let DirectoryOwner { user: own, mode, .. } = owner;
     let (level, value, wanted, remedy) = match owner.stranger {
         Some(stranger) => {
             let value = format!("user {own}, but some files in it belong to user {stranger}");
             // The service has a user of its own, and a command of root has left some files.
             let service = if own == 0 { stranger } else { own };
-            (Level::Warning, value, service, format!("`chown -R {service} {path}`"))
+            (FindingLevel::Warning, value, service, format!("`chown -R {service} {path}`"))
         }
         None if own != user => {
-            (Level::Note, format!("user {own}"), user, format!("run the node and this command as user {own}"))
+            (FindingLevel::Note, format!("user {own}"), user, format!("run the node and this command as user {own}"))
         }
-        None => (Level::Ok, format!("user {own}"), own, String::new()),
+        None => (FindingLevel::Ok, format!("user {own}"), own, String::new()),
     };
     let owned = Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
     // The node needs the rights of the group in a volume, and other users seldom reach one.
     let (others, worst, wanted) =
-        if owner.is_volume { (0o007, Level::Note, "770") } else { (OTHERS, Level::Warning, "700") };
-    let level = if mode & others == 0 { Level::Ok } else { worst };
+        if owner.is_volume { (0o007, FindingLevel::Note, "770") } else { (OTHERS, FindingLevel::Warning, "700") };
+    let level = if mode & others == 0 { FindingLevel::Ok } else { worst };
     let closed = Finding::new(level, "mode", format!("mode of {path}"), format!("{mode:03o}"))
         .should_be(format!("{wanted}, so that no other user reads the data"))
         .remedy(format!("`chmod {wanted} {path}`"));
     vec![owned.remedy(remedy), closed]
 }
 
-fn judge_contents(path: &str, contents: &Result<Contents, StoreError>, is_running: bool) -> Finding {
+fn judge_contents(path: &str, contents: &Result<StoredLog, StoreError>, is_running: bool) -> Finding {
     let (level, value, remedy) = match contents {
-        Ok(Contents::Nothing) => (Level::Ok, "none yet".to_owned(), ""),
-        Ok(Contents::Format(format)) => (Level::Ok, format!("format {format}"), ""),
-        Ok(Contents::Unknown) => (Level::Ok, "not closed cleanly; the node checks it at the next start".to_owned(), ""),
+        Ok(StoredLog::Nothing) => (FindingLevel::Ok, "none yet".to_owned(), ""),
+        Ok(StoredLog::Format(format)) => (FindingLevel::Ok, format!("format {format}"), ""),
+        Ok(StoredLog::Unknown) => {
+            (FindingLevel::Ok, "not closed cleanly; the node checks it at the next start".to_owned(), "")
+        }
         Err(error @ StoreError::InUse { .. }) => {
-            let level = if is_running { Level::Ok } else { Level::Note };
+            let level = if is_running { FindingLevel::Ok } else { FindingLevel::Note };
             (level, error.to_string(), "stop that process before you start another node, or choose another --data")
         }
         Err(error @ (StoreError::Format { .. } | StoreError::Engine { .. })) => {
-            (Level::Fault, error.to_string(), "use the release that wrote the data, or a later release")
+            (FindingLevel::Fault, error.to_string(), "use the release that wrote the data, or a later release")
         }
         Err(error @ StoreError::Corrupt { .. }) => {
-            (Level::Fault, error.to_string(), "`tenure node recover --dry-run` shows what can be read")
+            (FindingLevel::Fault, error.to_string(), "`tenure node recover --dry-run` shows what can be read")
         }
-        Err(error) => (Level::Fault, error.to_string(), "run this command as the user of the node"),
+        Err(error) => (FindingLevel::Fault, error.to_string(), "run this command as the user of the node"),
     };
     Finding::new(level, "data", format!("data in {path}"), value).remedy(remedy)
 }
@@ -145,25 +149,28 @@ mod tests {
 
     #[test]
     fn the_folder_belongs_to_the_user_of_the_node_alone() {
-        let good = Owner::new((7, 0o40700), true, &[7, 7], 7);
+        let good = DirectoryOwner::new((7, 0o40700), true, &[7, 7], 7);
         let levels = |owner| judge_owner("data", owner, 7).iter().map(|finding| finding.level).collect::<Vec<_>>();
-        assert_eq!(levels(good), [Level::Ok, Level::Ok]);
-        assert_eq!(levels(Owner { mode: 0o750, ..good }), [Level::Ok, Level::Ok]);
-        assert_eq!(levels(Owner { mode: 0o755, ..good }), [Level::Ok, Level::Warning]);
-        assert_eq!(levels(Owner { user: 8, ..good }), [Level::Note, Level::Ok]);
-        assert_eq!(levels(Owner::new((7, 0o700), true, &[7, 0], 7)), [Level::Warning, Level::Ok]);
+        assert_eq!(levels(good), [FindingLevel::Ok, FindingLevel::Ok]);
+        assert_eq!(levels(DirectoryOwner { mode: 0o750, ..good }), [FindingLevel::Ok, FindingLevel::Ok]);
+        assert_eq!(levels(DirectoryOwner { mode: 0o755, ..good }), [FindingLevel::Ok, FindingLevel::Warning]);
+        assert_eq!(levels(DirectoryOwner { user: 8, ..good }), [FindingLevel::Note, FindingLevel::Ok]);
+        assert_eq!(
+            levels(DirectoryOwner::new((7, 0o700), true, &[7, 0], 7)),
+            [FindingLevel::Warning, FindingLevel::Ok]
+        );
     }
 
     #[test]
     fn a_volume_of_root_is_in_order_if_the_group_of_the_node_can_write() {
         let levels = |mode, files: &[u32]| {
-            let findings = judge_owner("data", Owner::new((0, mode), true, files, 7), 7);
+            let findings = judge_owner("data", DirectoryOwner::new((0, mode), true, files, 7), 7);
             findings.iter().map(|finding| finding.level).collect::<Vec<_>>()
         };
-        assert_eq!(levels(0o42770, &[]), [Level::Ok, Level::Ok], "before the first start");
-        assert_eq!(levels(0o42775, &[7, 7]), [Level::Ok, Level::Note]);
-        assert_eq!(levels(0o42770, &[0, 7]), [Level::Warning, Level::Ok]);
-        assert_eq!(levels(0o40755, &[7]), [Level::Warning, Level::Warning], "the node cannot write here");
+        assert_eq!(levels(0o42770, &[]), [FindingLevel::Ok, FindingLevel::Ok], "before the first start");
+        assert_eq!(levels(0o42775, &[7, 7]), [FindingLevel::Ok, FindingLevel::Note]);
+        assert_eq!(levels(0o42770, &[0, 7]), [FindingLevel::Warning, FindingLevel::Ok]);
+        assert_eq!(levels(0o40755, &[7]), [FindingLevel::Warning, FindingLevel::Warning], "the node cannot write here");
     }
 
     #[test]
@@ -179,18 +186,21 @@ mod tests {
     #[test]
     fn data_of_a_later_release_is_a_fault() {
         let level = |contents, is_running| judge_contents("data", &contents, is_running).level;
-        assert_eq!(level(Ok(Contents::Format(6)), false), Level::Ok);
-        assert_eq!(level(Err(StoreError::Format { path: PathBuf::new(), found: 99, known: 8 }), false), Level::Fault);
+        assert_eq!(level(Ok(StoredLog::Format(6)), false), FindingLevel::Ok);
+        assert_eq!(
+            level(Err(StoreError::Format { path: PathBuf::new(), found: 99, known: 8 }), false),
+            FindingLevel::Fault
+        );
         let in_use = || Err(StoreError::InUse { path: PathBuf::new(), pid: Some(1) });
-        assert_eq!([level(in_use(), true), level(in_use(), false)], [Level::Ok, Level::Note]);
+        assert_eq!([level(in_use(), true), level(in_use(), false)], [FindingLevel::Ok, FindingLevel::Note]);
     }
 
     #[test]
     fn a_file_is_no_folder() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let findings = Folder::read(file.path()).judge(false);
-        assert_eq!(findings.iter().map(|finding| finding.level).collect::<Vec<_>>(), [Level::Fault]);
-        let missing = Folder::read(&file.path().with_extension("missing")).judge(false);
-        assert!(missing.iter().all(|finding| finding.level == Level::Ok), "{missing:?}");
+        let findings = DirectoryState::read(file.path()).judge(false);
+        assert_eq!(findings.iter().map(|finding| finding.level).collect::<Vec<_>>(), [FindingLevel::Fault]);
+        let missing = DirectoryState::read(&file.path().with_extension("missing")).judge(false);
+        assert!(missing.iter().all(|finding| finding.level == FindingLevel::Ok), "{missing:?}");
     }
 }
