@@ -15,6 +15,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
+use protocol::backoff::Backoff;
 use tokio::sync::watch;
 
 /// The known addresses of the join list.
@@ -209,8 +210,8 @@ impl LookupFailure {
     fn says(&mut self, why: &str, now: Instant) -> Option<Duration> {
         let pause = match self.again {
             Some((at, _)) if self.why == why && now < at => return None,
-            Some((_, pause)) if self.why == why => (pause * 2).min(SAY_AGAIN_MAX),
-            _ => SAY_AGAIN,
+            Some((_, pause)) if self.why == why => WARNING_BACKOFF.after(pause),
+            _ => WARNING_BACKOFF.first,
         };
         self.again = Some((now + pause, pause));
         why.clone_into(&mut self.why);
@@ -221,9 +222,8 @@ impl LookupFailure {
 /// Time after which a lookup counts as late. A node that starts waits no longer for it.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// First pause between two equal warnings about a name. Each pause is twice as long as the one before.
-const SAY_AGAIN: Duration = Duration::from_secs(10);
-const SAY_AGAIN_MAX: Duration = Duration::from_secs(600);
+/// The pauses between equal warnings about a name.
+const WARNING_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_secs(600));
 
 #[cfg(test)]
 mod tests {

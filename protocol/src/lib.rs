@@ -8,6 +8,7 @@
 
 pub mod access;
 pub mod archive;
+pub mod backoff;
 pub mod client;
 pub mod consensus;
 pub mod durable;

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use mimalloc::MiMalloc;
 use nix::unistd::Pid;
+use protocol::backoff::Backoff;
 
 /// The allocator of all verbs. `.cargo/config.toml` has its settings.
 #[global_allocator]
@@ -19,7 +20,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 pub(crate) fn return_freed() {
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_min_size, PIECE_KIB.into());
     let started = std::thread::Builder::new().name("tenure-memory".into()).spawn(|| {
-        let mut pause = PAUSE;
+        let mut pause = BACKOFF.first;
         loop {
             std::thread::sleep(pause);
             let before = resident();
@@ -27,7 +28,7 @@ pub(crate) fn return_freed() {
                 mimalloc::collect(true);
             }
             let is_useful = before.saturating_sub(resident()) > before / USEFUL_PART;
-            pause = if is_useful { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
+            pause = if is_useful { BACKOFF.first } else { BACKOFF.after(pause) };
         }
     });
     if let Err(error) = started {
@@ -50,5 +51,4 @@ const WORTHWHILE: u64 = 48 * 1024 * 1024;
 const USEFUL_PART: u64 = 16;
 
 /// The shortest and the longest pause between two requests.
-const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(16);
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));

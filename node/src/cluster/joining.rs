@@ -23,6 +23,7 @@ use actors::links::cluster::{CredentialsError, ask_for_credentials};
 use api::address;
 use api::diagnostic::{Code, Diagnostic};
 use membership::Membership;
+use protocol::backoff::Backoff;
 use protocol::effects::Part;
 use protocol::text::hex;
 use security::{IssuedCredentials, JoinToken, KeyPair, Keyring, Newcomer, is_secret_text, token_hash, unix_time, utc};
@@ -244,7 +245,7 @@ async fn buy(
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
     let begin = Instant::now();
     let mut last = "the join token names no member".to_owned();
-    let mut pause = PAUSE;
+    let mut pause = BACKOFF.first;
     let mut warned = begin;
     while begin.elapsed() < timeout {
         if warned.elapsed() >= SHORT_TIMEOUT {
@@ -273,7 +274,7 @@ async fn buy(
             }
         }
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        pause = BACKOFF.after(pause);
     }
     let waited = begin.elapsed().as_secs();
     let error = Diagnostic::new(Code::Unreachable, format!("no node has admitted this worker within {waited}s"));
@@ -434,9 +435,8 @@ const TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// The same time for a worker with a wrong clock or an earlier certificate. Other workers warn at this interval.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// First pause before the members are asked again. It doubles and has jitter, because many workers may start at once.
-const PAUSE: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// The pauses before the members are asked again. They get jitter, because many workers may start at once.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
 /// Maximum size of a file with a join token, in bytes.
 const TOKEN_MAX: u64 = 16 * 1024;

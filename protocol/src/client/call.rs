@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use super::message::{Consistency, Denied};
+use crate::backoff::Backoff;
 use crate::split_mix;
 use crate::state::{Operation, Query};
 use crate::types::{Epoch, Nanos, NodeId, Seq, SessionId};
@@ -139,7 +140,7 @@ impl PendingCall {
     pub(super) fn pause(&mut self, number: u64) -> Duration {
         // A busy node should be asked less often.
         let max = if self.last == Some(Denied::Busy) { BUSY_PAUSE_MAX } else { PAUSE_MAX };
-        let longest = PAUSE_MIN.saturating_mul(1 << self.pauses.min(8)).min(max);
+        let longest = Backoff::new(PAUSE_MIN, max).nth(self.pauses);
         self.pauses += 1;
         let spread = (longest - PAUSE_MIN).as_micros() as u64;
         let mut seed = number ^ (u64::from(self.pauses) << 48);

@@ -19,6 +19,7 @@ mod learning;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::state::{Failing, FailingScope, GpuSet, LiveTask, Requirements, Site};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 
@@ -161,7 +162,7 @@ impl Faults {
                 && (fault.is_failing(now) || before.iter().any(|it| it.worker == site.worker))
             {
                 fault.probe_at = now + fault.pause;
-                fault.pause = (2 * fault.pause).min(LAPSE);
+                fault.pause = Backoff::new(PAUSE_MIN, LAPSE).after(fault.pause);
             }
         }
     }

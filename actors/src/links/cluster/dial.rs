@@ -28,6 +28,7 @@ use std::time::Duration;
 
 use platform::partition;
 use protocol::NodeId;
+use protocol::backoff::Backoff;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -321,8 +322,7 @@ fn pause(attempt: u32) -> Duration {
     if attempt == 0 {
         return Duration::ZERO;
     }
-    let most = FIRST_PAUSE.saturating_mul(1 << (attempt - 1).min(10)).min(LONGEST_PAUSE);
-    most.mul_f64(rand::random_range(0.5..1.0))
+    BACKOFF.nth(attempt - 1).mul_f64(rand::random_range(0.5..1.0))
 }
 
 /// Time that the smaller NodeId waits for the greater one to dial.
@@ -331,8 +331,8 @@ const HANDICAP: Duration = Duration::from_millis(300);
 /// After this time since the last dial, the pauses start again.
 const CALM: Duration = Duration::from_secs(2);
 
-const FIRST_PAUSE: Duration = Duration::from_millis(20);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// The pauses between dials, before the jitter shortens them.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 /// The factor of the pause after [`DialOutcome::Busy`], for a node without the log.
 const BUSY_FACTOR: u32 = 4;
@@ -361,8 +361,8 @@ mod tests {
         assert_eq!(pause(0), Duration::ZERO);
         for attempt in 1..100 {
             let pause = pause(attempt);
-            assert!(pause >= FIRST_PAUSE / 2 && pause <= LONGEST_PAUSE, "{pause:?}");
+            assert!(pause >= BACKOFF.first / 2 && pause <= BACKOFF.longest, "{pause:?}");
         }
-        assert!(pause(50) >= LONGEST_PAUSE / 2);
+        assert!(pause(50) >= BACKOFF.longest / 2);
     }
 }

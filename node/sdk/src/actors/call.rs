@@ -14,6 +14,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use protocol::MessageId;
+use protocol::backoff::Backoff;
 use protocol::state::bounds::{MAX_ACTOR_STEPS, MAX_ACTOR_VALUE};
 use protocol::state::{
     ActorAction, ActorFailure, ActorId, ActorOperation, ActorQuery, NewMessage, Operation, Query, ReplyState, Sent,
@@ -154,7 +155,7 @@ impl ActorRequests {
     /// Appends messages to the mailbox. Waits while the kind has no host, because the nodes may be starting.
     pub(super) async fn send(&self, messages: Vec<NewMessage>) -> Result<Vec<MessageId>, Error> {
         let kind = &self.actor.kind;
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF.first;
         loop {
             match self.write(messages.clone(), self.client.received().take(kind)).await? {
                 Sent::Accepted(ids) => return Ok(ids),
@@ -165,7 +166,7 @@ impl ActorRequests {
                 }
                 Sent::NoHost => tokio::time::sleep(pause).await,
             }
-            pause = PAUSE_MAX.min(pause * 2);
+            pause = BACKOFF.after(pause);
         }
     }
 
@@ -198,7 +199,7 @@ impl ActorRequests {
             let query = Query::Actors(ActorQuery::Reply(self.actor.clone(), id));
             match self.client.clone().timeout(self.left()).read(query).await.map(ReplyState::try_from) {
                 Ok(Ok(ReplyState::Done(result))) => return Ok(result),
-                Err(Error::Busy) if self.left() > PAUSE_MAX => tokio::time::sleep(PAUSE_MAX).await,
+                Err(Error::Busy) if self.left() > BACKOFF.longest => tokio::time::sleep(BACKOFF.longest).await,
                 _ => return Err(Error::NoReply { waited: self.began.elapsed() }),
             }
         }
@@ -234,5 +235,4 @@ fn checked(body: Bytes) -> Result<Bytes, Error> {
 const KEEP: Duration = Duration::from_secs(3600);
 
 /// The first and the longest pause between two tries.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));

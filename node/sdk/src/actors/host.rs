@@ -13,6 +13,7 @@ use api::diagnostic::{Code, Diagnostic};
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt as _, TryFutureExt as _, future};
 use parking_lot::Mutex;
+use protocol::backoff::Backoff;
 use protocol::client::{CallWork, Consistency};
 use protocol::hosting::{ActorHost, HostInput, HostOrder};
 use protocol::state::bounds::MAX_SHARDS;
@@ -246,7 +247,7 @@ impl Hosted {
         let _ended = ended.clone().drop_guard();
         // An ordinary ractor actor has no turns to hand over, so its guard is dropped at once.
         let _left = Some(left.clone().drop_guard()).filter(|_| is_fenced(&self.kind));
-        let mut pause = PAUSE_MIN;
+        let mut pause = BACKOFF.first;
         loop {
             let began = Instant::now();
             let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals)).await {
@@ -263,7 +264,7 @@ impl Hosted {
             if why != Error::NotFound && !leaving.is_cancelled() {
                 tracing::warn!(%why, "this node does not host {} at the moment", self.kind);
             }
-            pause = if began.elapsed() > PAUSE_MAX { PAUSE_MIN } else { PAUSE_MAX.min(pause * 2) };
+            pause = if began.elapsed() > BACKOFF.longest { BACKOFF.first } else { BACKOFF.after(pause) };
             leaving.run_until_cancelled(tokio::time::sleep(pause)).await;
         }
     }
@@ -458,5 +459,4 @@ const LEAVE_MAX: Duration = Duration::from_secs(2);
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 
 /// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));

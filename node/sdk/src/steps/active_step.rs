@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use protocol::backoff::Backoff;
 use protocol::client::CallWork;
 use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
 use protocol::state::{
@@ -179,7 +180,7 @@ impl<'a> ActiveStep<'a> {
             self.may_take_signal.get_or_init(|| ());
         }
         let operation = Operation::Step { task: self.cx.task(), name: self.name.clone(), action };
-        let mut pause = ROOM_PAUSE_MIN;
+        let mut pause = NO_SPACE_BACKOFF.first;
         loop {
             let answer = until_answered(self.cx.client(), CallWork::Write(operation.clone())).await;
             let cause = match answer.and_then(record_in).inspect(|record| self.cx.journal().note_answer(record)) {
@@ -187,11 +188,11 @@ impl<'a> ActiveStep<'a> {
                 Err(error) if has_run => return self.refuse_outcome(error).await,
                 result => return self.accept(result).await,
             };
-            if pause == ROOM_PAUSE_MIN {
+            if pause == NO_SPACE_BACKOFF.first {
                 self.cx.log(format!("the step {} waits for free space: {cause}", quoted(&self.name)));
             }
             tokio::time::sleep(pause).await;
-            pause = ROOM_PAUSE_MAX.min(pause * 2);
+            pause = NO_SPACE_BACKOFF.after(pause);
         }
     }
 
@@ -421,5 +422,4 @@ fn record_in(answer: Answer) -> Result<StepRecord, Error> {
 }
 
 /// The first and the longest pause before an outcome is sent again. A full cluster writes each refused one to its log.
-const ROOM_PAUSE_MIN: Duration = Duration::from_millis(250);
-const ROOM_PAUSE_MAX: Duration = Duration::from_secs(5);
+const NO_SPACE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use protocol::backoff::Backoff;
 use protocol::state::bounds::MAX_WAIT;
 
 use crate::handler::task_error::TaskError;
@@ -20,7 +21,7 @@ impl Tries {
     pub(super) fn pause_after(&self, number: u32, error: &TaskError) -> Option<Duration> {
         let first = self.backoff.unwrap_or(BACKOFF);
         let longest = self.backoff_max.unwrap_or(BACKOFF_MAX.max(first));
-        let backoff = first.saturating_mul(2_u32.saturating_pow(number - 1)).min(longest);
+        let backoff = Backoff::new(first, longest).nth(number - 1);
         let goes_on = error.is_retryable() && number <= self.retries.unwrap_or(RETRIES);
         goes_on.then(|| error.delay().unwrap_or(backoff).min(MAX_WAIT))
     }

@@ -22,6 +22,7 @@ use api::types::{
 use axum::http::HeaderMap;
 use bytes::Bytes;
 use futures_util::future::join_all;
+use protocol::backoff::Backoff;
 use protocol::state::bounds::MAX_EFFECTS;
 use protocol::state::{AttemptReport, Delivery, HistoryEvent, Query, StepQuery, TaskState, TaskView};
 use protocol::{Attempt, Fence};
@@ -364,7 +365,7 @@ impl HttpState {
                 let why = format!("the result of {attempt} was not recorded in time");
                 return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
             }
-            pause = (pause * 2).clamp(UNTIL_FAILED, UNTIL_DONE);
+            pause = Backoff::new(UNTIL_FAILED, UNTIL_DONE).after(pause);
         }
     }
 

@@ -15,6 +15,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use crate::backoff::Backoff;
 use crate::master::candidates::ClusterView;
 use crate::master::offer_index::OfferGroup;
 use crate::mutants::{Bug, is_on};
@@ -67,7 +68,7 @@ impl Flapping {
             None if self.losses.len() >= MAX_NODES => return,
             None => Duration::ZERO,
             Some(loss) if was_paused => loss.pause,
-            Some(loss) => (loss.pause.max(profile.session) * 2).min(PAUSE_MAX),
+            Some(loss) => Backoff::new(2 * profile.session, PAUSE_MAX).after(loss.pause),
         };
         self.losses.insert(process, LostSession { at: now, pause });
     }

@@ -14,6 +14,7 @@ use super::queue::{QueuedBatch, WaitingMessage};
 use super::responses::Responses;
 use super::shard::HostedShard;
 use super::{HostSettings, InstanceEnd, MessageOutcome, Passed, ShardHostOrder, Trouble};
+use crate::backoff::Backoff;
 use crate::mutants::{Bug, is_on};
 use crate::sharding::message::{DeliveryFailure, Endpoint, Response};
 use crate::types::{Fence, Nanos};
@@ -210,7 +211,7 @@ impl HostedActor {
         self.fail_calls(&DeliveryFailure::NotStarted(reason.clone()), |_| true, cx);
         self.settle_if(cx, |_, _| true);
         let earlier = self.failed_starts.take();
-        let (since, pause) = earlier.map_or((cx.now, PAUSE_MIN), |it| (it.since, PAUSE_MAX.min(it.pause * 2)));
+        let (since, pause) = earlier.map_or((cx.now, BACKOFF.first), |it| (it.since, BACKOFF.after(it.pause)));
         self.failed_starts =
             Some(Box::new(FailedStarts { since, pause, retry_at: cx.now + pause, last_reason: reason }));
     }
@@ -333,5 +334,4 @@ const NO_PROGRESS: Duration = Duration::from_secs(10);
 
 /// The first and the longest pause after a failed start. A call may wait for two pauses before it gets the error, and
 /// its default timeout is ten seconds.
-const PAUSE_MIN: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(4);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(4));

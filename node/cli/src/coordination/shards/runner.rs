@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use nix::sys::signal::Signal;
+use protocol::backoff::Backoff;
 use tokio::sync::{Semaphore, broadcast, watch};
 use tokio::time::{sleep, timeout};
 
@@ -165,7 +166,7 @@ async fn ordered(orders: &mut RunnerCommands, least: RunnerCommand) {
 
 /// Returns the pause before a command starts again.
 fn next_pause(last: Duration, lifetime: Duration) -> Duration {
-    if lifetime >= STEADY { PAUSE_MIN } else { (last * 2).clamp(PAUSE_MIN, PAUSE_MAX) }
+    if lifetime >= STEADY { BACKOFF.first } else { BACKOFF.after(last) }
 }
 
 /// The exit codes with which the guardian and shells report a program that is not executable or does not exist.
@@ -174,9 +175,8 @@ const CANNOT_START: [u8; 2] = [126, 127];
 /// Time after which a command counts as started, so that its earlier ends are forgotten.
 const STEADY: Duration = Duration::from_secs(10);
 
-/// The first pause before a restart. It doubles with each further one, up to [`PAUSE_MAX`].
-const PAUSE_MIN: Duration = Duration::from_millis(100);
-const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The pauses before the restarts of a command.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// Number of commands that start at the same time. Hundreds of starts would delay the renewals of the session.
 const STARTS_AT_ONCE: usize = 4;
@@ -190,7 +190,7 @@ mod tests {
 
     #[test]
     fn the_pause_has_a_limit_and_is_short_again_after_a_steady_run() {
-        assert_eq!(next_pause(PAUSE_MAX, Duration::ZERO), PAUSE_MAX);
-        assert_eq!(next_pause(PAUSE_MAX, STEADY), PAUSE_MIN);
+        assert_eq!(next_pause(BACKOFF.longest, Duration::ZERO), BACKOFF.longest);
+        assert_eq!(next_pause(BACKOFF.longest, STEADY), BACKOFF.first);
     }
 }

@@ -20,6 +20,7 @@ use api::types::{
     ResumedWorker, TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
 use protocol::TaskId;
+use protocol::backoff::Backoff;
 use protocol::profile::shortened;
 use protocol::sorting::OrderBy as _;
 use serde::de::DeserializeOwned;
@@ -338,9 +339,10 @@ impl WorkerLink {
     async fn deliver(&self, report: Request<RecordedAttempt>, outage: Duration) -> Result<(), Diagnostic> {
         let send = || retrying(self.ttl + outage, || self.send(report.clone(), Duration::ZERO));
         // An answer of a proxy has this code. It may pass, as 502 does.
-        for doubled in 0..PROXY_RETRIES {
+        let backoff = Backoff::new(PAUSE, Duration::MAX);
+        for retry in 0..PROXY_RETRIES {
             match send().await {
-                Err(error) if error.code == Code::Internal => sleep(PAUSE * (1 << doubled)).await,
+                Err(error) if error.code == Code::Internal => sleep(backoff.nth(retry)).await,
                 sent => return sent.map(drop),
             }
         }

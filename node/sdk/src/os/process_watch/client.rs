@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use protocol::backoff::Backoff;
 use protocol::client::Validity;
 use protocol::{ClusterId, NodeId, SessionId};
 use tokio::sync::watch;
@@ -169,7 +170,7 @@ impl FailedConnect {
     /// Plans the next attempt to connect. The first pauses are short, because a linked node may be about to open its
     /// socket. They become longer, because a node on another machine never will.
     fn once_more(missed: &mut BTreeMap<NodeId, Self>, node: NodeId) {
-        let pause = missed.get(&node).map_or(LOOK, |last| (last.pause * 2).min(FAR));
+        let pause = missed.get(&node).map_or(LOOK, |last| Backoff::new(LOOK, FAR).after(last.pause));
         missed.insert(node, Self { again: Instant::now() + pause, pause });
     }
 }
