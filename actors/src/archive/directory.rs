@@ -4,12 +4,13 @@
 //! shares with the original.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use platform::files::{Draft, PRIVATE, sync_directory};
 use protocol::archive::{ArchiveDisk, ArchiveSpace, BundleContents, Catalog, DiskDemand, FileName, ReadError};
 
 use super::budget::{DiskBudget, has_own_disk};
@@ -39,7 +40,7 @@ impl ArchiveDirectory {
         let directory = self.data.join(ARCHIVE);
         if !directory.is_dir() {
             DirBuilder::new().mode(0o700).create(&directory)?;
-            sync(&self.data)?;
+            sync_directory(&self.data)?;
             self.lock = None;
         }
         self.lock().map(|()| directory)
@@ -61,12 +62,9 @@ impl ArchiveDirectory {
 
     /// Writes a file under another name first, so that every file with a proper name is whole.
     fn write_durably(&mut self, file: FileName, content: &[u8]) -> io::Result<()> {
-        let directory = self.create()?;
-        let path = directory.join(DRAFT);
-        let mut draft = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        let written = draft.write_all(content).and_then(|()| draft.sync_data());
-        written.and_then(|()| fs::rename(&path, self.path(file))).inspect_err(|_| drop(fs::remove_file(&path)))?;
-        sync(&directory)
+        let mut draft = Draft::at(self.create()?.join(DRAFT), PRIVATE)?;
+        draft.write_all(content)?;
+        draft.replace_durably(&self.path(file))
     }
 
     /// Moves the files that release 0.10.0 has put into a second directory, after their `keep` times had passed.
@@ -83,7 +81,7 @@ impl ArchiveDirectory {
             }
         }
         if !files.is_empty() {
-            sync(&self.data.join(ARCHIVE))?;
+            sync_directory(&self.data.join(ARCHIVE))?;
         }
         // It stays if it has files of another program.
         let _ = fs::remove_file(old.join(DRAFT));
@@ -178,10 +176,6 @@ fn read(path: &Path, offset: u64, len: usize) -> Result<Bytes, ReadError> {
         _ if error.raw_os_error() == Some(nix::errno::Errno::EIO as i32) => ReadError::Damaged,
         _ => ReadError::Failed(words("read", path, &error)),
     })
-}
-
-fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory)?.sync_all()
 }
 
 fn words(doing: &str, path: &Path, error: &io::Error) -> String {

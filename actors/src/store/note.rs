@@ -7,9 +7,10 @@
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use bytes::Bytes;
+use platform::files::{Draft, USUAL, directory_of, sync_directory};
 use protocol::LogId;
 use protocol::durable::Durable;
 
@@ -33,23 +34,19 @@ impl NoteFile {
     pub fn write(&self) -> Result<(), StoreError> {
         let written = if fs::read(&self.path).is_ok_and(|found| found == self.text.as_bytes()) {
             // The process that wrote it may have ended before it could sync.
-            File::open(&self.path).and_then(|file| file.sync_all())
+            File::open(&self.path)
+                .and_then(|file| file.sync_all())
+                .and_then(|()| sync_directory(directory_of(&self.path)))
         } else {
             self.replace()
         };
-        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        written
-            .and_then(|()| File::open(folder)?.sync_all())
-            .map_err(|cause| StoreError::io("write", &self.path, cause))
+        written.map_err(|cause| StoreError::io("write", &self.path, cause))
     }
 
-    /// Writes a new file, makes it durable, and gives it the name of the old one.
     fn replace(&self) -> io::Result<()> {
-        let beside = self.path.with_extension("new");
-        let mut file = File::create(&beside)?;
-        file.write_all(self.text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&beside, &self.path)
+        let mut draft = Draft::at(self.path.with_extension("new"), USUAL)?;
+        draft.write_all(self.text.as_bytes())?;
+        draft.replace_durably(&self.path)
     }
 }
 

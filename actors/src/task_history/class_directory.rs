@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use platform::files::sync_directory;
 use protocol::ClusterTime;
 use protocol::sorting::OrderBy as _;
 
@@ -80,7 +81,7 @@ impl ClassDirectory {
             .try_for_each(|(excerpt, draft)| self.create_as(&draft, &excerpt.head, &excerpt.records)?.sync_data())
             .and_then(|()| drafts().try_for_each(|(excerpt, draft)| fs::rename(draft, self.path(&excerpt.head))))
             .inspect_err(|_| drafts().for_each(|(_, draft)| drop(remove(&draft))))?;
-        File::open(&self.path)?.sync_all()
+        sync_directory(&self.path)
     }
 
     pub(super) fn remove(&self, segment: &Segment) -> io::Result<()> {

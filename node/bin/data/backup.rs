@@ -21,12 +21,12 @@ use cli::shell::frame::Frame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::interrupted;
 use jiff::Timestamp;
+use platform::files::{Draft, PRIVATE};
 use protocol::archive::{BackupCheck, FileName, MissingResults};
 use protocol::replica::RecoveredIdentity;
 use protocol::state::{Contents, actors_in_chunk};
 use protocol::{ClusterId, NodeId};
 use serde::Serialize;
-use tempfile::NamedTempFile;
 
 use crate::data::in_doubt_work::InDoubtWork;
 use crate::data::start_command::starting;
@@ -248,7 +248,7 @@ fn read(file: &Path, keep: impl FnMut(FileName, &[u8])) -> Result<Backup, Diagno
 /// The destination of a backup.
 enum BackupDestination {
     /// A new file, which gets its name at the end.
-    File { draft: Option<NamedTempFile>, path: PathBuf },
+    File { draft: Option<Draft>, path: PathBuf },
     /// Standard output.
     Stdout,
 }
@@ -269,8 +269,7 @@ impl BackupDestination {
             return Err(Diagnostic::new(Code::Usage, format!("{} is not a regular file", file.display()))
                 .hint("name a file, or use `-` and send stdout there"));
         }
-        let draft = tempfile::Builder::new().prefix(".tenure-new-").tempfile_in(folder(&path));
-        let draft = draft.map_err(|error| unusable("create", file, &error))?;
+        let draft = Draft::beside(&path, PRIVATE).map_err(|error| unusable("create", file, &error))?;
         Ok(Self::File { draft: Some(draft), path })
     }
 
@@ -295,15 +294,9 @@ impl BackupDestination {
             path.as_mut_os_string().push(".incomplete");
         }
         let draft = draft.take().expect("it is finished once");
-        let named = draft.as_file().sync_all().and_then(|()| draft.persist(&*path).map_err(|error| error.error));
-        named.and_then(|_| File::open(folder(path))?.sync_all()).map_err(|error| unusable("write", path, &error))?;
+        draft.replace_durably(path).map_err(|error| unusable("write", path, &error))?;
         Ok(if must_keep_earlier { path.clone() } else { file.to_owned() })
     }
-}
-
-/// Returns the folder of a file.
-fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 fn unusable(doing: &str, file: &Path, error: &io::Error) -> Diagnostic {

@@ -3,8 +3,8 @@
 //! [`system`] returns the implementation in use. macOS uses the fallback. So does Linux if `TENURE_PORTABLE` is `1`,
 //! which lets tests run it. `docs/operating/macos.md` lists what the fallback cannot do.
 //!
-//! Durability needs no call here. On macOS, [`File::sync_all`] and [`File::sync_data`] use `F_FULLFSYNC`, which also
-//! flushes the cache of the drive.
+//! [`files`] replaces a file atomically, and needs no fallback. On macOS, [`File::sync_all`] and [`File::sync_data`]
+//! use `F_FULLFSYNC`, which also flushes the cache of the drive.
 //!
 //! # Invariants
 //!
@@ -14,6 +14,7 @@
 
 mod abort;
 pub mod conditions;
+pub mod files;
 mod launch;
 mod linger;
 #[cfg(target_os = "linux")]

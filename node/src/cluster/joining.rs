@@ -23,6 +23,7 @@ use actors::links::cluster::{CredentialsError, ask_for_credentials};
 use api::address;
 use api::diagnostic::{Code, Diagnostic};
 use membership::Membership;
+use platform::files::{Draft, PRIVATE, directory_of};
 use protocol::backoff::Backoff;
 use protocol::effects::Part;
 use protocol::text::hex;
@@ -378,17 +379,14 @@ fn store(
 
 /// Writes a text durably into a file that only its owner can read.
 fn write(path: &Path, text: &str) -> Result<(), Diagnostic> {
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let folder = directory_of(path);
     let replace = || -> io::Result<()> {
         if !folder.exists() {
             private_folder(folder)?;
         }
-        // Only the owner can read a temporary file.
-        let mut file = tempfile::NamedTempFile::new_in(folder)?;
-        file.write_all(text.as_bytes())?;
-        file.as_file().sync_all()?;
-        file.persist(path)?;
-        File::open(folder)?.sync_all()
+        let mut draft = Draft::beside(path, PRIVATE)?;
+        draft.write_all(text.as_bytes())?;
+        draft.replace_durably(path)
     };
     replace().map_err(|error| Diagnostic::new(Code::DataFolder, format!("cannot write {}: {error}", path.display())))
 }

@@ -8,12 +8,14 @@
 //! * A file is written under another name and then renamed, so a reader never sees a partial file.
 //! * The process that wrote a file removes it. If it could not, the next process that writes a context file does.
 
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
 use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
+use platform::files::{Draft, USUAL};
 use serde::{Deserialize, Serialize};
 
 /// The name and the addresses of a cluster on this machine.
@@ -91,11 +93,13 @@ impl Context {
         remove_if(&folder, |context| !context.runs());
         let path = folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid));
         let text = serde_json::to_vec_pretty(self).expect("a context has a text");
-        let beside = path.with_extension("new");
-        std::fs::create_dir_all(&folder)
-            .and_then(|()| std::fs::write(&beside, text))
-            .and_then(|()| std::fs::rename(&beside, &path))
-            .map_err(|error| unusable(&path, &error.to_string()))
+        let write = || {
+            std::fs::create_dir_all(&folder)?;
+            let mut draft = Draft::at(path.with_extension("new"), USUAL)?;
+            draft.write_all(&text)?;
+            draft.replace(&path)
+        };
+        write().map_err(|error| unusable(&path, &error.to_string()))
     }
 
     /// Writes the context file again if it is missing. A cleaner of temporary files may have removed it.

@@ -19,8 +19,8 @@ use std::path::{Path, PathBuf};
 use api::client::Credentials;
 use api::diagnostic::{Code, Diagnostic};
 use nix::unistd::geteuid;
+use platform::files::{Draft, PRIVATE, directory_of};
 use serde::{Deserialize, Serialize};
-use tempfile::NamedTempFile;
 
 use crate::shell::context::set;
 use crate::shell::credentials;
@@ -90,15 +90,13 @@ impl Contexts {
 
     pub(crate) fn write(&self, path: &Path) -> Result<(), Diagnostic> {
         let text = toml::to_string_pretty(self).expect("contexts have a text");
-        let folder = path.parent().unwrap_or(Path::new("."));
         let write = || -> io::Result<()> {
-            fs::create_dir_all(folder)?;
-            // Only its owner can read such a file.
-            let mut file = NamedTempFile::new_in(folder)?;
-            file.write_all(text.as_bytes())?;
-            file.as_file().sync_all()?;
-            file.persist(path)?;
-            Ok(())
+            fs::create_dir_all(directory_of(path))?;
+            let mut draft = Draft::beside(path, PRIVATE)?;
+            draft.write_all(text.as_bytes())?;
+            // A home directory may be on a network file system that refuses to sync a directory.
+            draft.file().sync_all()?;
+            draft.replace(path)
         };
         write().map_err(|error| Diagnostic::new(Code::Config, format!("cannot write {}: {error}", path.display())))
     }

@@ -9,11 +9,12 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
+use platform::files::{Draft, PRIVATE, USUAL, directory_of};
 use protocol::Fence;
 
 use super::Error;
 use super::fence_file::{self, FenceFile};
-use super::paths::{failed, folder, sync_folder, target};
+use super::paths::{failed, sync_folder, target};
 
 /// A file that rejects the writes of a former lock holder.
 ///
@@ -69,18 +70,17 @@ impl File {
         if path.exists() && !path.is_file() {
             return Err(failed("replace", &path)(io::Error::other("it is not a regular file")));
         }
-        let folder = folder(&path);
         // The new file has a unique name. If it replaces a file, it is private until it has the permissions of that
         // file. If not, it has the usual permissions of this process.
-        let permissions = fs::Permissions::from_mode(if path.exists() { 0o600 } else { 0o666 });
-        let made = tempfile::Builder::new().prefix(".tenure-new-").permissions(permissions).tempfile_in(folder);
-        let mut new = made.map_err(failed("create a file in", folder))?;
-        let written = like(new.as_file(), &path).and_then(|()| {
+        let mode = if path.exists() { PRIVATE } else { USUAL };
+        let mut new = Draft::beside(&path, mode).map_err(failed("create a file in", directory_of(&path)))?;
+        let written = like(new.file(), &path).and_then(|()| {
             new.write_all(content)?;
-            new.as_file().sync_all()
+            new.file().sync_all()
         });
         written.map_err(failed("write", new.path()))?;
-        new.persist(&path).map_err(|error| failed("replace", &path)(error.error))?;
+        // Each step has its own error, which tells the caller whether the file was replaced.
+        new.replace(&path).map_err(failed("replace", &path))?;
         sync_folder(&path)
     }
 

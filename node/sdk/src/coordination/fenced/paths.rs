@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use platform::files::{directory_of, sync_directory};
+
 use super::Error;
 
 /// Returns the path of the file behind all symbolic links. The file need not exist.
@@ -11,7 +13,7 @@ pub(super) fn target(name: &Path) -> Result<PathBuf, Error> {
     match fs::metadata(name) {
         Ok(_) => fs::canonicalize(name).map_err(failed("find", name)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            let follow = |link: &PathBuf| Some(folder(link).join(fs::read_link(link).ok()?));
+            let follow = |link: &PathBuf| Some(directory_of(link).join(fs::read_link(link).ok()?));
             let chain = std::iter::successors(Some(name.to_owned()), follow);
             Ok(chain.take(LINKS_MAX + 1).last().expect("it begins with the name"))
         }
@@ -19,15 +21,10 @@ pub(super) fn target(name: &Path) -> Result<PathBuf, Error> {
     }
 }
 
-/// Returns the folder that contains a file.
-pub(super) fn folder(path: &Path) -> &Path {
-    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
-}
-
 /// Makes a new file name in a folder durable.
 pub(super) fn sync_folder(path: &Path) -> Result<(), Error> {
-    let folder = folder(path);
-    fs::File::open(folder).and_then(|folder| folder.sync_all()).map_err(failed("sync", folder))
+    let folder = directory_of(path);
+    sync_directory(folder).map_err(failed("sync", folder))
 }
 
 /// Returns a function that adds the operation and the path to an error of the system.

@@ -15,6 +15,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use platform::files::sync_directory;
 use tempfile::TempDir;
 
 use super::entries::{self, EntryContent, TarEntry, outside};
@@ -206,7 +207,7 @@ impl Staging {
     /// Makes the names of the files durable, on file systems that can sync a directory.
     pub fn sync_names(&self) {
         for parent in BTreeSet::from_iter(self.files.iter().flat_map(|file| file.name.ancestors().skip(1))) {
-            let _ = File::open(self.root.join(parent)).and_then(|directory| directory.sync_all());
+            let _ = sync_directory(&self.root.join(parent));
         }
     }
 
