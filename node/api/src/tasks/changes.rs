@@ -6,46 +6,35 @@ use std::time::Duration;
 use protocol::state::TaskChanges;
 use serde::{Deserialize, Serialize};
 
+use super::policy::with_attempt_settings;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
 use crate::types::{AttemptSettings, Jitter};
 
-/// New options for tasks that run again. An option that is omitted keeps its current value.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-pub struct ChangedOptions {
-    /// The number of retries after failed attempts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retries: Option<u32>,
-    /// The time limit for each attempt. 0 means no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout_ms: Option<u64>,
-    /// The delay before the first retry.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backoff_ms: Option<u64>,
-    /// The maximum retry delay.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backoff_max_ms: Option<u64>,
-    /// The way in which the retry delay is randomized.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub jitter: Option<Jitter>,
-    /// The priority.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub priority: Option<i32>,
-    /// The labels that the worker must have. A `null` value removes that label. Labels that are not listed are kept.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub needs: BTreeMap<String, Option<String>>,
-    /// The headers to set. A `null` value removes that header. Headers that are not listed are kept.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub headers: BTreeMap<String, Option<String>>,
-    /// The tenant. An empty string removes the task from its tenant.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub tenant: Option<String>,
-    /// The retention period: how long the record is kept after the task has finished. A task that belongs to a job is
-    /// kept as long as the job.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub keep_ms: Option<u64>,
+with_attempt_settings! {
+    /// New options for tasks that run again. An option that is omitted keeps its current value.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    #[serde(deny_unknown_fields)]
+    pub struct ChangedOptions {
+        /// The priority.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub priority: Option<i32>,
+        /// The labels that the worker must have. A `null` value removes that label. Labels that are not listed are
+        /// kept.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub needs: BTreeMap<String, Option<String>>,
+        /// The headers to set. A `null` value removes that header. Headers that are not listed are kept.
+        #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+        pub headers: BTreeMap<String, Option<String>>,
+        /// The tenant. An empty string removes the task from its tenant.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub tenant: Option<String>,
+        /// The retention period: how long the record is kept after the task has finished. A task that belongs to a job
+        /// is kept as long as the job.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        pub keep_ms: Option<u64>,
+    }
 }
 
 impl ChangedOptions {

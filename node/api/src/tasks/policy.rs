@@ -7,27 +7,40 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Code, Diagnostic};
 
-/// The retry and timeout settings of a task. Each field has the same meaning as in a submission.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-#[serde(deny_unknown_fields)]
-#[non_exhaustive]
-pub struct AttemptSettings {
-    /// The number of retries after failed attempts.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub retries: Option<u32>,
-    /// The time limit for each attempt. 0 means no limit.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout_ms: Option<u64>,
-    /// The delay before the first retry.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backoff_ms: Option<u64>,
-    /// The maximum retry delay.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub backoff_max_ms: Option<u64>,
-    /// The way in which the retry delay is randomized.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub jitter: Option<Jitter>,
+/// Declares a request type that begins with the retry and timeout settings. Serde cannot flatten a struct into one that
+/// denies unknown fields.
+macro_rules! with_attempt_settings {
+    ($(#[$attribute:meta])* pub struct $name:ident { $($fields:tt)* }) => {
+        $(#[$attribute])*
+        pub struct $name {
+            /// The number of retries after failed attempts.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub retries: Option<u32>,
+            /// The time limit for each attempt. 0 means no limit.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub timeout_ms: Option<u64>,
+            /// The delay before the first retry.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub backoff_ms: Option<u64>,
+            /// The maximum retry delay.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub backoff_max_ms: Option<u64>,
+            /// The way in which the retry delay is randomized.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            pub jitter: Option<Jitter>,
+            $($fields)*
+        }
+    };
+}
+pub(super) use with_attempt_settings;
+
+with_attempt_settings! {
+    /// The retry and timeout settings of a task. Each field has the same meaning as in a submission.
+    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
+    #[cfg_attr(test, derive(schemars::JsonSchema))]
+    #[serde(deny_unknown_fields)]
+    #[non_exhaustive]
+    pub struct AttemptSettings {}
 }
 
 words! {

@@ -4,13 +4,14 @@ pub(crate) mod changes;
 mod commands;
 mod exported;
 pub(super) mod headings;
+mod retries;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{Delivery, Encoding, Jitter, NewTask, millis};
+use api::types::{Delivery, Encoding, NewTask, millis};
 use jiff::Timestamp;
 use protocol::UnixTime;
 use protocol::state::bounds::MIN_KEEP;
@@ -18,27 +19,15 @@ use protocol::state::{Resources, When};
 use sdk::error::Error;
 
 pub(crate) use self::commands::{CommandOptions, command_task, folder, real_folder};
+use self::retries::RetryFlags;
 use crate::shell::output::Output;
 use crate::shell::value::shown;
 
 /// The settings of new tasks. A command with another default changes the flag with `mut_arg`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct TaskOptionArgs {
-    /// Number of retries after failed attempts [default: 3, or 0 with --at-most-once]
-    #[arg(long, value_name = "N", visible_alias = "max-retries", help_heading = headings::RETRIES)]
-    retries: Option<u32>,
-    /// Delay before the first retry; the delay doubles with each further retry
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(visible_alias = "retry-delay", help_heading = headings::RETRIES)]
-    backoff: Option<Duration>,
-    /// Maximum retry delay; set it to the value of --backoff for a constant delay
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(alias = "max-retry-delay", help_heading = headings::RETRIES)]
-    backoff_max: Option<Duration>,
-    /// Random variation of the retry delay: `quarter` turns 8s into 8 to 10s, `full` turns it into 0 to 8s, and `none`
-    /// leaves it unchanged [default: quarter]
-    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE", help_heading = headings::RETRIES)]
-    jitter: Option<String>,
+    #[command(flatten)]
+    retry: RetryFlags,
     /// Time limit for each attempt. A command that exceeds it receives SIGTERM, and SIGKILL at most two seconds later
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
@@ -110,10 +99,10 @@ impl TaskOptionArgs {
             start_at: self.at.map(in_words),
             deadline_in_ms,
             deadline_at,
-            retries: self.retries,
-            backoff_ms: self.backoff.map(millis),
-            backoff_max_ms: self.backoff_max.map(millis),
-            jitter: self.jitter.as_deref().map(Jitter::from),
+            retries: self.retry.retries,
+            backoff_ms: self.retry.backoff_ms(),
+            backoff_max_ms: self.retry.backoff_max_ms(),
+            jitter: self.retry.jitter(),
             timeout_ms: self.attempt_timeout.map(millis),
             priority: self.priority,
             needs: self.needs.iter().cloned().collect(),

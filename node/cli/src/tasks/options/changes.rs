@@ -5,32 +5,22 @@ use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::types::{ChangedOptions, Jitter, millis};
+use api::types::{ChangedOptions, millis};
 
+use super::retries::{RetryFlags, with_help_for_changes};
 use super::{AskedResources, check_needs, header};
 use crate::tasks::options::headings;
 
 /// New options for tasks that run again.
 #[derive(Debug, clap::Args)]
+#[command(mut_args = with_help_for_changes)]
 pub(crate) struct OptionChanges {
     /// New time limit for each attempt; 0s removes the limit
     #[arg(long, value_parser = parse::duration, value_name = "TIME")]
     #[arg(alias = "time-limit", help_heading = headings::RETRIES)]
     attempt_timeout: Option<Duration>,
-    /// New number of retries after failed attempts
-    #[arg(long, value_name = "N", visible_alias = "max-retries", help_heading = headings::RETRIES)]
-    retries: Option<u32>,
-    /// New delay before the first retry
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(visible_alias = "retry-delay", help_heading = headings::RETRIES)]
-    backoff: Option<Duration>,
-    /// New maximum retry delay
-    #[arg(long, value_parser = parse::duration, value_name = "TIME")]
-    #[arg(alias = "max-retry-delay", help_heading = headings::RETRIES)]
-    backoff_max: Option<Duration>,
-    /// New random variation of the retry delay
-    #[arg(long, value_parser = ["quarter", "full", "none"], value_name = "CHOICE", help_heading = headings::RETRIES)]
-    jitter: Option<String>,
+    #[command(flatten)]
+    retry: RetryFlags,
     /// New priority
     #[arg(long, allow_negative_numbers = true, help_heading = headings::SCHEDULING)]
     priority: Option<i32>,
@@ -63,11 +53,11 @@ impl OptionChanges {
     pub(crate) fn options(&self) -> Result<Option<ChangedOptions>, Diagnostic> {
         check_needs(&self.needs)?;
         let options = ChangedOptions {
-            retries: self.retries,
+            retries: self.retry.retries,
             timeout_ms: self.attempt_timeout.map(millis),
-            backoff_ms: self.backoff.map(millis),
-            backoff_max_ms: self.backoff_max.map(millis),
-            jitter: self.jitter.as_deref().map(Jitter::from),
+            backoff_ms: self.retry.backoff_ms(),
+            backoff_max_ms: self.retry.backoff_max_ms(),
+            jitter: self.retry.jitter(),
             priority: self.priority,
             needs: texts(&self.needs, &self.without_label)?,
             headers: texts(&self.headers, &self.without_header)?,
