@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::client::Request;
-use api::types::{Claim, Counter, NewClaim, Part, RosterStatus, Task, TaskState};
+use api::types::{Counter, Part, RosterStatus, Task, TaskState};
 use axum::http::Method;
 use serde_json::{Value, json};
 use tenure::diagnostic::Code;
@@ -53,7 +53,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
     assert!(err(&refused).contains(&end), "{}", err(&refused));
 
     // The backup does not contain these numbers.
-    let (old_fence, old) = (lock(&cluster, "stock"), cluster.answer(0));
+    let (old_fence, old) = (cluster.take_lock("stock"), cluster.answer(0));
     cluster.processes.kill_all();
     let new = cluster.processes.folder().join("new");
     let nameless = ask(&cluster, &["backup", "restore", text(&file), "--data", text(&new), "--cluster", ""]);
@@ -75,7 +75,7 @@ fn a_backup_brings_everything_back_after_all_disks_are_lost() {
     let new = cluster.answer(0);
     assert_eq!(restored["restored"]["cluster_id"], new.cluster_id.as_str());
     assert!(new.cluster_id != old.cluster_id && new.epoch > old.epoch, "{new:?}");
-    assert!(lock(&cluster, "stock") > old_fence, "fences only grow");
+    assert!(cluster.take_lock("stock") > old_fence, "fences only grow");
     cluster.processes.restart(late).expect("it starts");
     let log = || fs::read_to_string(cluster.processes.log(late)).unwrap_or_default();
     cluster.until("it is told what to do", || log().contains("join it with new data directories"));
@@ -108,7 +108,7 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
     let [older, newer] = ["older", "newer"].map(|name| cluster.processes.folder().join(name));
     let session = cluster.open_session("holder");
     save(&cluster, 0, &older);
-    let mut fences = vec![lock(&cluster, "first")];
+    let mut fences = vec![cluster.take_lock("first")];
 
     for (number, backup) in [Some(&older), Some(&newer), None, Some(&older)].into_iter().enumerate() {
         cluster.processes.kill_all();
@@ -127,7 +127,7 @@ fn fences_grow_and_sessions_end_in_every_successor_of_a_cluster() {
         let renewal =
             cluster.wait(cluster.http().patient().send(Request::new(Method::PUT, format!("/v1/sessions/{session}"))));
         assert_eq!(renewal.err().map(|refusal| refusal.code), Some(Code::NoSession));
-        fences.push(lock(&cluster, &format!("lock-{number}")));
+        fences.push(cluster.take_lock(&format!("lock-{number}")));
         save(&cluster, 0, &newer);
     }
     assert!(fences.is_sorted_by(|earlier, later| earlier < later), "{fences:?}");
@@ -147,15 +147,6 @@ fn document(cluster: &TestCluster, args: &[&str]) -> Value {
 fn json(output: &std::process::Output) -> Value {
     assert!(output.status.success(), "{}", err(output));
     serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
-}
-
-/// Takes a lock for a new session of ten minutes. Returns its fence.
-fn lock(cluster: &TestCluster, name: &str) -> u64 {
-    let claim = NewClaim { session: cluster.open_session(name), ..NewClaim::default() };
-    let request = Request::post(format!("/v1/locks/{name}")).json(&claim);
-    let claim: Claim =
-        cluster.wait(cluster.http().patient().send(request)).and_then(|reply| reply.json()).expect("it is done");
-    claim.fence.expect("it is granted")
 }
 
 /// Returns the number of voters in the cluster of the first node.

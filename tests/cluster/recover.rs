@@ -6,10 +6,8 @@ use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use api::client::Request;
 use api::types::{
-    Claim, Counter, Key, Keys, Members, NewClaim, Presence, Right, Rights, RosterStatus, Sessions, Task, TaskState,
-    Tasks,
+    Counter, Key, Keys, Members, Presence, Right, Rights, RosterStatus, Sessions, Task, TaskState, Tasks,
 };
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -59,7 +57,7 @@ fn what_the_last_disk_holds_becomes_a_new_cluster_that_grows_again() {
     cluster.until("it serves alone", || cluster.is_ready(2));
     assert_eq!(cluster.answer(2).cluster_id, new);
     assert_eq!(read_all(&cluster, &[]), before);
-    let newer = lock(&cluster, "another");
+    let newer = cluster.take_lock("another");
     let gate = Gate::default();
     gate.run("sink", Fence(newer), || {}).expect("nobody was here before");
     assert!(gate.run("sink", Fence(fence), || {}).is_err_and(|error| error.is_stale()), "{fence} and then {newer}");
@@ -183,21 +181,12 @@ fn fill(cluster: &TestCluster) -> u64 {
         let done = tenure(cluster, args);
         assert!(done.status.success(), "{args:?}: {done:?}");
     }
-    let fence = lock(cluster, "stock");
+    let fence = cluster.take_lock("stock");
     let (master, _) = cluster.master_after(0);
     let revision = |index| cluster.answer(index).revision;
     let written = revision(master);
     cluster.until("the last node holds it", || revision(2) >= written);
     fence
-}
-
-/// Takes a lock for a session of ten minutes. Returns its fence.
-fn lock(cluster: &TestCluster, name: &str) -> u64 {
-    let claim = NewClaim { session: cluster.open_session(name), ..NewClaim::default() };
-    let request = Request::post(format!("/v1/locks/{name}")).json(&claim);
-    let claim: Claim =
-        cluster.wait(cluster.http().patient().send(request)).and_then(|reply| reply.json()).expect("it is done");
-    claim.fence.expect("it is granted")
 }
 
 /// Checks that the cluster holds the data of [`fill`]. Returns the parts with numbers that the cluster has chosen: the

@@ -24,8 +24,8 @@ use std::time::{Duration, Instant};
 
 use api::client::{Cluster, Request};
 use api::types::{
-    ClusterProblems, NewSession, NewTask, NewTasks, OpenedSession, ProblemCode, RecordedTasks, Role, Session, Sessions,
-    Status, Task, TaskEventKind, TaskState,
+    Claim, ClusterProblems, NewClaim, NewSession, NewTask, NewTasks, OpenedSession, ProblemCode, RecordedTasks, Role,
+    Session, Sessions, Status, Task, TaskEventKind, TaskState,
 };
 use harness::{Processes, Settings, StartError};
 use nix::sys::signal::{Signal, kill};
@@ -252,6 +252,15 @@ impl TestCluster {
         let reply = self.wait(self.http().patient().send(Request::post("/v1/sessions").json(&session)));
         let opened: OpenedSession = reply.and_then(|reply| reply.json()).expect("it is opened");
         opened.session
+    }
+
+    /// Takes a lock with a new session that lasts for the whole test, and returns its fencing token.
+    pub fn take_lock(&self, name: &str) -> u64 {
+        let claim = NewClaim { session: self.open_session(name), ..NewClaim::default() };
+        let request = Request::post(format!("/v1/locks/{name}")).json(&claim);
+        let claim: Claim =
+            self.wait(self.http().patient().send(request)).and_then(|reply| reply.json()).expect("it is done");
+        claim.fence.expect("it is granted")
     }
 
     /// Returns the sessions with this label.

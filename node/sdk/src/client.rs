@@ -504,50 +504,11 @@ const STATS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
 mod tests {
-    use futures_util::FutureExt as _;
-
     use super::*;
-
-    /// A backend without a cluster: it refuses every call at once.
-    struct Nowhere;
-
-    impl Client {
-        /// Returns a client for tests that send no calls.
-        pub(crate) fn nowhere() -> Self {
-            Self::new(Arc::new(Nowhere), Profile::DEV)
-        }
-    }
-
-    impl Backend for Nowhere {
-        fn version(&self) -> BoxFuture<'_, Option<Version>> {
-            std::future::ready(Some(Version::NEWEST)).boxed()
-        }
-
-        fn call(&self, work: CallWork, _: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-            // A later attempt of a task does not begin before it knows that there is no checkpoint.
-            let answer = match work {
-                CallWork::Read(protocol::state::Query::Checkpoint(_), _) => {
-                    Ok(Answer::Value { found: None, at: protocol::Revision(0) })
-                }
-                _ => Err(Error::Busy),
-            };
-            std::future::ready(answer).boxed()
-        }
-
-        fn keep(&self, _: OpenSession, _: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
-            std::future::ready(Err(Error::Busy)).boxed()
-        }
-
-        fn end(&self, _: SessionId) {}
-
-        fn host(&self) -> Option<protocol::state::Host> {
-            None
-        }
-    }
 
     #[tokio::test]
     async fn a_busy_client_names_the_limits_and_the_number_of_its_calls() {
-        let why = Client::nowhere().explain(Error::Busy).await;
+        let why = crate::fixtures::idle_client().explain(Error::Busy).await;
         assert!(why.message.contains("65,536 calls"), "{}", why.message);
         assert_eq!(why.causes, ["this process has 0 calls in progress"]);
     }

@@ -12,6 +12,8 @@ pub mod cluster;
 pub mod compat;
 pub mod coordination;
 pub mod error;
+#[doc(hidden)]
+pub mod fixtures;
 pub mod handler;
 pub mod job_refusal;
 pub mod keys;

@@ -15,13 +15,13 @@ use std::time::Duration;
 
 use protocol::client::CallWork;
 use protocol::effects::Event;
+use protocol::state::dice::Dice;
 use protocol::state::{About, MasterCommand, OpenSession, Operation, TaskSpec};
 use protocol::{Fence, Profile, TaskId};
 
 use crate::calls::work::value;
 use crate::checks::check::Verdict;
 use crate::checks::oracle::Decided;
-use crate::dice::Dice;
 use crate::host::result;
 use crate::load::SlowDisks;
 use crate::options::{MS, Options, SECOND};

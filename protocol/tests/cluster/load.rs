@@ -10,10 +10,10 @@
 //!
 //! * A generator of their own draws the loads. So seeds without a load have the run that their other settings give.
 
+use protocol::state::dice::Dice;
 use protocol::version::Version;
 
 use crate::checks::check::Verdict;
-use crate::dice::Dice;
 use crate::options::{MS, Options, SECOND};
 use crate::world::{Happening, World};
 

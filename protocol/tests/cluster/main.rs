@@ -13,14 +13,11 @@
 //! `TENURE_ARCHIVE=1` replays one with an archive.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
-#![allow(dead_code)] // Other tests use the rest of the shared module `dice`.
 
 mod bare_state;
 mod beginning;
 mod calls;
 mod checks;
-#[path = "../core/dice.rs"]
-mod dice;
 mod faults;
 mod gateway;
 mod gray;

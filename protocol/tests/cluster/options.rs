@@ -6,9 +6,9 @@
 //! * All settings follow from the seed alone.
 
 use protocol::replica::Compaction;
+use protocol::state::dice::Dice;
 use protocol::version::Version;
 
-use crate::dice::Dice;
 use crate::hosting::ActorLoad;
 use crate::load::{Backlog, SlowDisks, Starvation};
 

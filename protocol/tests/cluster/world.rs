@@ -27,6 +27,7 @@ use std::collections::BTreeMap;
 
 use protocol::effects::{Effects, Event, LocalInput, MasterAuthority, Role};
 use protocol::message::Body;
+use protocol::state::dice::Dice;
 use protocol::state::{Outcome, RightId};
 use protocol::{
     Attempt, ClaimId, ClusterId, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, TaskId, client, master, replica,
@@ -39,7 +40,6 @@ use crate::calls::work::History;
 use crate::checks::check::{Checker, Verdict, mix};
 use crate::checks::oracle::Decided;
 use crate::checks::progress::Stalls;
-use crate::dice::Dice;
 use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
 use crate::host::{Host, Part, Setup, behaviour, result, target};
 use crate::hosting::{Hosting, Ledger, ToHosting};

@@ -3,9 +3,9 @@
 
 use protocol::consensus::Input;
 use protocol::effects::Role;
+use protocol::state::dice::Dice;
 use protocol::{Epoch, Incarnation, NodeId, Profile};
 
-use crate::dice::Dice;
 use crate::laws::Laws;
 use crate::swarm::seeds;
 use crate::world::{MS, World};

@@ -6,9 +6,8 @@ use protocol::consensus::{
 };
 use protocol::durable::{ConfState, Durable, Entry, Genesis, Payload, Persist, SnapMeta};
 use protocol::effects::Role;
+use protocol::state::dice::Dice;
 use protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
-
-use crate::dice::Dice;
 
 /// Returns `about` or a number near it in most cases, and sometimes an extreme one.
 fn number(dice: &mut Dice, about: u64) -> u64 {

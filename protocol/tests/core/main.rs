@@ -2,7 +2,6 @@
 
 #![allow(clippy::disallowed_methods, reason = "a test may ask its environment which seeds to run")]
 
-mod dice;
 mod disks;
 mod failover;
 mod founding;

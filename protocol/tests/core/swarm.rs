@@ -10,9 +10,9 @@ use bytes::Bytes;
 use protocol::consensus::{Input, ReadMode, TargetConfig};
 use protocol::durable::ConfState;
 use protocol::effects::Role;
+use protocol::state::dice::Dice;
 use protocol::{Epoch, Incarnation, Index, NodeId, Profile};
 
-use crate::dice::Dice;
 use crate::laws::Laws;
 use crate::world::{MS, World};
 

@@ -14,9 +14,8 @@ use protocol::consensus::mutants::{Bug, is_on};
 use protocol::consensus::{Config, Consensus, Effect, HandOverCause, Input, Message};
 use protocol::durable::{Durable, Entry, Genesis, Persist, SnapMeta, Snapshot};
 use protocol::effects::{MasterAuthority, Role};
+use protocol::state::dice::Dice;
 use protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
-
-use crate::dice::Dice;
 
 /// One millisecond.
 pub const MS: u64 = 1_000_000;

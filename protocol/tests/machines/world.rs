@@ -20,6 +20,7 @@ use protocol::client::{
 use protocol::effects::{Effects, Event, LocalInput, Outgoing};
 use protocol::master::{self, Mastership};
 use protocol::message::Body;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Answer, ClusterChange, Command, Delivery, Operation, Outcome, Put, Query, State, Submitted, TaskSpec, TaskState,
     Ticket, WorkerOffer,
@@ -528,31 +529,4 @@ impl World {
 
 fn pair(a: NodeId, b: NodeId) -> (NodeId, NodeId) {
     (a.min(b), a.max(b))
-}
-
-/// Random numbers from a seed (SplitMix64).
-#[derive(Clone)]
-struct Dice(u64);
-
-impl Dice {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// Returns a number below `limit`, or zero if `limit` is zero.
-    fn below(&mut self, limit: u64) -> u64 {
-        if limit == 0 { 0 } else { self.next() % limit }
-    }
-
-    fn one_in(&mut self, count: u64) -> bool {
-        self.below(count) == 0
-    }
-
-    fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
-        from.get(usize::try_from(self.below(from.len() as u64)).expect("an index"))
-    }
 }

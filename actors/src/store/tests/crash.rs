@@ -5,11 +5,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use protocol::coverage::sized;
 use protocol::durable::Durable;
+use protocol::state::dice::Dice;
 use protocol::{Incarnation, NodeId};
 
 use super::super::{DiskStore, LogStore};
 use super::platter::{Fault, Loss, Platter};
-use super::script::{Dice, Script, same};
+use super::script::{Script, same};
 
 #[test]
 fn ms3_a_crash_at_any_step_loses_nothing_acknowledged() {
@@ -28,7 +29,7 @@ pub(super) fn lose_power_at_every_step(seed: u64, count: usize) -> [u64; 2] {
     let expected = Arc::new(Mutex::new((script.model.clone(), script.model.clone())));
     let checks = Arc::new(Mutex::new([0u64; 2]));
     let (known, tally) = (Arc::clone(&expected), Arc::clone(&checks));
-    let mut dice = Dice::new(seed);
+    let mut dice = Dice(seed);
     platter.watch(move |state| {
         let known = known.lock();
         for loss in [Loss::any(&mut dice), Loss::any(&mut dice), Loss::None] {
@@ -53,7 +54,7 @@ pub(super) fn lose_power_at_every_step(seed: u64, count: usize) -> [u64; 2] {
 #[test]
 fn a_node_that_crashes_again_and_again_loses_nothing_acknowledged() {
     for seed in 0..100 {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice(seed);
         let mut image = blank();
         let mut known = recover(image.clone());
         for _ in 0..6 {
@@ -95,7 +96,7 @@ fn run(platter: &Platter, dice: &mut Dice, known: &Durable) -> (Durable, Durable
         return (sure.clone(), sure);
     };
     assert!(store.load().unwrap() == *known, "it reads the same twice");
-    let mut script = Script::new(dice.roll(), known.clone());
+    let mut script = Script::new(dice.any(), known.clone());
     for _ in 0..40 {
         if store.commit(&script.commit()).is_err() {
             return (sure, script.model);
@@ -109,7 +110,7 @@ fn run(platter: &Platter, dice: &mut Dice, known: &Durable) -> (Durable, Durable
 fn blank() -> Vec<u8> {
     let platter = Platter::new(Vec::new());
     drop(DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap());
-    platter.image(Loss::All, &mut Dice::new(0))
+    platter.image(Loss::All, &mut Dice(0))
 }
 
 /// Returns the data that a node finds on such a disk.

@@ -5,19 +5,20 @@ use std::sync::mpsc;
 
 use protocol::NodeId;
 use protocol::durable::Durable;
+use protocol::state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreThread};
 use super::platter::{Fault, Loss, Platter};
-use super::script::{Dice, Script, same};
+use super::script::{Script, same};
 
 #[test]
 fn ms2_the_first_error_is_final_and_loses_nothing_acknowledged() {
     let mut failures = 0;
     for seed in 0..150 {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice(seed);
         let platter = Platter::new(Vec::new());
         let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
-        let mut script = Script::new(dice.roll(), store.load().unwrap());
+        let mut script = Script::new(dice.any(), store.load().unwrap());
         platter.arm(random_failure(&mut dice));
         let mut sure = script.model.clone();
         // Every commit takes several steps, so the error comes before the last commit.
@@ -66,7 +67,7 @@ fn a_disk_that_fails_while_a_log_is_opened_is_not_taken_for_a_damaged_log() {
         store.commit(&script.commit()).unwrap();
     }
     platter.kill();
-    let image = platter.image(Loss::None, &mut Dice::new(0));
+    let image = platter.image(Loss::None, &mut Dice(0));
     let open = |platter: &Platter| DiskStore::over(platter, 0, None).and_then(|mut store| store.load());
     type Harm = fn(&Platter, u64);
     let fail_writes: Harm =
@@ -101,7 +102,7 @@ fn fail(at: u64, kind: ErrorKind, lasts: bool) -> Result<StoreError, u64> {
         let Err(error) = store.commit(&script.commit()) else { continue };
         drop(store);
         platter.kill();
-        let mut dice = Dice::new(at);
+        let mut dice = Dice(at);
         let found = recover(platter.image(Loss::any(&mut dice), &mut dice));
         assert!(same(&found, &sure) || same(&found, &script.model), "step {at}");
         return Ok(error);
@@ -112,10 +113,10 @@ fn fail(at: u64, kind: ErrorKind, lasts: bool) -> Result<StoreError, u64> {
 #[test]
 fn ms4_nothing_is_acknowledged_after_a_failure() {
     for seed in 0..50 {
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice(seed);
         let platter = Platter::new(Vec::new());
         let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
-        let mut script = Script::without_saves(dice.roll(), store.load().unwrap());
+        let mut script = Script::without_saves(dice.any(), store.load().unwrap());
         let mut models = vec![script.model.clone()];
         platter.arm(random_failure(&mut dice));
         let (tell, events) = mpsc::channel();

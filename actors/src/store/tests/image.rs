@@ -6,11 +6,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use protocol::durable::{Persist, Snapshot};
 use protocol::image::{CHUNK_BYTES, ImageWorkDone};
+use protocol::state::dice::Dice;
 use protocol::{Epoch, Index, LogId, NodeId};
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, StoreEvent, StoreHandle};
 use super::platter::{Loss, Platter};
-use super::script::{Dice, meta};
+use super::script::meta;
 use super::thread::{Gate, batch, start};
 
 #[test]
@@ -216,7 +217,7 @@ fn a_rotten_chunk_is_reported_by_place() {
     commit(&mut store, [StoreChange::Batch(batch(1))]);
     commit(&mut store, saved(1, 3));
     drop(store);
-    let mut image = platter.image(Loss::None, &mut Dice::new(0));
+    let mut image = platter.image(Loss::None, &mut Dice(0));
     let at = image.windows(64).position(|window| window == [2; 64]).expect("the chunk is in the file");
     image[at + 10] ^= 1;
     let error = match DiskStore::over(&Platter::new(image), 0, None) {

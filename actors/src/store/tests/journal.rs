@@ -2,12 +2,12 @@
 //! unfinished write.
 
 use protocol::durable::{Durable, HardState, Persist};
+use protocol::state::dice::Dice;
 use protocol::{Epoch, Index, NodeId};
 
 use super::super::{DiskStore, LogStore, StoreChange, StoreError, journal};
 use super::image::saved;
 use super::platter::{Loss, Platter};
-use super::script::Dice;
 use super::thread::batch;
 
 #[test]
@@ -63,7 +63,7 @@ fn a_torn_record_is_cut_off_and_never_comes_back() {
     for seq in 1..=5 {
         store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
     }
-    let mut image = platter.image(Loss::All, &mut Dice::new(0));
+    let mut image = platter.image(Loss::All, &mut Dice(0));
     let last = image.windows(200).rposition(|window| window == [5; 200]).expect("it is in the journal");
     let byte = image[last + 10];
     image[last + 10] = 0;
@@ -72,7 +72,7 @@ fn a_torn_record_is_cut_off_and_never_comes_back() {
     assert_eq!(store.load().unwrap().last_index(), Index(4));
     store.commit(&[StoreChange::Batch(batch(5))]).unwrap();
     // The lost part of the record appears later. A drive may have kept it.
-    let mut image = after.image(Loss::All, &mut Dice::new(0));
+    let mut image = after.image(Loss::All, &mut Dice(0));
     image[last + 10] = byte;
     let found = DiskStore::over(&Platter::new(image), 0, None).unwrap().load().unwrap();
     assert_eq!(found.last_index(), Index(5));
@@ -84,7 +84,7 @@ fn rot_in_front_of_a_record_is_reported() {
     for seq in 1..=5 {
         store.commit(&[StoreChange::Batch(batch(seq))]).unwrap();
     }
-    let image = platter.image(Loss::All, &mut Dice::new(0));
+    let image = platter.image(Loss::All, &mut Dice(0));
     let first = image.windows(200).position(|window| window == [5; 200]).expect("it is in the journal");
     for at in [first - 30, first, first + 199] {
         let mut rotten = image.clone();
@@ -98,7 +98,7 @@ fn rot_in_front_of_a_record_is_reported() {
 fn a_file_that_is_behind_its_journal_is_reported() {
     let (platter, mut store) = start();
     store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
-    let behind = platter.image(Loss::All, &mut Dice::new(0));
+    let behind = platter.image(Loss::All, &mut Dice(0));
     // The distance does not matter: a copy of the file may be a week old.
     for seq in 2..=40 {
         store.commit(&[]).unwrap();
@@ -114,7 +114,7 @@ fn a_file_that_lost_the_commit_of_its_last_start_is_reported() {
     let (platter, mut store) = start();
     store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
-    let behind = platter.image(Loss::All, &mut Dice::new(0));
+    let behind = platter.image(Loss::All, &mut Dice(0));
     let mut store = DiskStore::over(&platter, 2, None).unwrap();
     store.commit(&[StoreChange::Batch(batch(2))]).unwrap();
     let error = rolled_back(&platter, &behind).unwrap_err().to_string();
@@ -126,7 +126,7 @@ fn the_journal_of_another_node_is_refused() {
     let [(ours, _a), (theirs, _b)] = [7, 8].map(|node| {
         let platter = Platter::new(Vec::new());
         let store = DiskStore::over(&platter, 1, Some(NodeId(node))).unwrap();
-        (platter.image(Loss::All, &mut Dice::new(0)), store)
+        (platter.image(Loss::All, &mut Dice(0)), store)
     });
     let mixed = [&theirs[..journal::LEN], &ours[journal::LEN..]].concat();
     let error = DiskStore::over(&Platter::new(mixed), 0, None).unwrap_err();
@@ -148,12 +148,12 @@ fn voting(seq: u64) -> Persist {
 
 /// Opens the current journal with an older redb file.
 fn rolled_back(platter: &Platter, behind: &[u8]) -> Result<DiskStore, StoreError> {
-    let now = platter.image(Loss::All, &mut Dice::new(0));
+    let now = platter.image(Loss::All, &mut Dice(0));
     let mixed = [&now[..journal::LEN], &behind[journal::LEN..]].concat();
     DiskStore::over(&Platter::new(mixed), 0, None)
 }
 
 /// Returns the data that is found if the power fails now.
 fn crashed(platter: &Platter, loss: Loss) -> Result<Durable, StoreError> {
-    DiskStore::over(&Platter::new(platter.image(loss, &mut Dice::new(0))), 0, None)?.load()
+    DiskStore::over(&Platter::new(platter.image(loss, &mut Dice(0))), 0, None)?.load()
 }

@@ -2,16 +2,17 @@
 
 use bytes::Bytes;
 use protocol::durable::{Ballot, Entry, GENESIS, Genesis, HardState, Payload, Persist};
+use protocol::state::dice::Dice;
 use protocol::{ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, NodeId};
 
 use super::super::{DiskStore, LogStore, MemoryStore, StoreChange, StoreError};
-use super::script::{Dice, Script, same};
+use super::script::{Script, same};
 
 #[test]
 fn a_reopened_store_equals_the_model() {
     for seed in 0..10 {
         let folder = tempfile::tempdir().unwrap();
-        let mut dice = Dice::new(seed);
+        let mut dice = Dice(seed);
         let mut store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
         let mut script = Script::new(seed, store.load().unwrap());
         for _ in 0..30 {

@@ -12,10 +12,10 @@ use std::mem;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use protocol::state::dice::Dice;
 use redb::StorageBackend;
 
 use super::super::journal;
-use super::script::Dice;
 
 /// The disk. All clones are the same disk.
 #[derive(Clone)]
@@ -192,7 +192,7 @@ impl State {
     /// Handles a failed sync. The kernel then treats the pages as written even if they are not, so no later sync writes
     /// them.
     fn forget_pending(&mut self, part: &Part) {
-        let mut dice = Dice::new(self.steps);
+        let mut dice = Dice(self.steps);
         let mut forgotten = Self { synced: self.synced.clone(), pending: self.take_pending(part), ..Self::default() };
         if !part.is_journal {
             forgotten.lengths = mem::take(&mut self.lengths);

@@ -5,11 +5,11 @@ use std::fs;
 use std::path::Path;
 
 use protocol::durable::{Ballot, ConfState, Entry, GENESIS, Genesis, Payload, Persist};
+use protocol::state::dice::Dice;
 use protocol::{ClusterId, ClusterTime, Index, LogId, NodeId};
 
 use super::super::{DiskStore, LogStore, Replaced, StoreChange, StoreError, open_or_replace};
 use super::image::saved;
-use super::script::Dice;
 use super::thread::batch;
 
 #[test]
@@ -77,7 +77,7 @@ fn whatever_rots_the_node_starts_with_its_whole_log_or_with_none() {
     let folder = tempfile::tempdir().unwrap();
     write(folder.path());
     let whole = fs::read(folder.path().join(FILE)).unwrap();
-    let mut dice = Dice::new(3);
+    let mut dice = Dice(3);
     let mut replacements = 0;
     for _ in 0..40 {
         let mut rotten = whole.clone();

@@ -3,15 +3,16 @@
 
 use protocol::NodeId;
 use protocol::durable::Durable;
+use protocol::state::dice::Dice;
 
 use super::super::{DiskStore, LogStore, StoreError};
 use super::platter::{Loss, Platter};
-use super::script::{Dice, Script, same};
+use super::script::{Script, same};
 
 #[test]
 fn a_flipped_bit_is_harmless_or_reported() {
     let (image, expected) = written();
-    let mut dice = Dice::new(5);
+    let mut dice = Dice(5);
     let mut reported = 0;
     for _ in 0..600 {
         let mut rotten = image.clone();
@@ -38,7 +39,7 @@ fn a_bit_flipped_after_a_crash_costs_the_last_commit_at_most() {
         store.commit(&script.commit()).unwrap();
     }
     platter.kill();
-    let mut dice = Dice::new(8);
+    let mut dice = Dice(8);
     let image = platter.image(Loss::All, &mut dice);
     for _ in 0..600 {
         let mut rotten = image.clone();
@@ -55,7 +56,7 @@ fn a_bit_flipped_after_a_crash_costs_the_last_commit_at_most() {
 #[test]
 fn a_misplaced_page_is_harmless_or_reported() {
     let (image, expected) = written();
-    let mut dice = Dice::new(6);
+    let mut dice = Dice(6);
     for _ in 0..200 {
         let mut rotten = image.clone();
         let pages = rotten.len() / PAGE;
@@ -87,7 +88,7 @@ fn written() -> (Vec<u8>, Durable) {
         store.commit(&script.commit()).unwrap();
     }
     drop(store);
-    (platter.image(Loss::All, &mut Dice::new(0)), script.model)
+    (platter.image(Loss::All, &mut Dice(0)), script.model)
 }
 
 fn read(image: Vec<u8>) -> Result<Durable, StoreError> {

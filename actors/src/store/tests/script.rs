@@ -2,37 +2,10 @@
 
 use bytes::Bytes;
 use protocol::durable::{Ballot, ConfState, Durable, Entry, Genesis, HardState, Payload, Persist, SnapMeta};
+use protocol::state::dice::Dice;
 use protocol::{ClusterId, ClusterTime, Epoch, Index, LogId, NodeId};
 
 use super::super::StoreChange;
-
-/// A small generator of pseudo-random numbers (splitmix64), so that a seed always gives the same numbers.
-#[derive(Clone, Debug)]
-pub(super) struct Dice(u64);
-
-impl Dice {
-    pub(super) fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    pub(super) fn roll(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
-    /// Returns a number below `limit`.
-    pub(super) fn below(&mut self, limit: u64) -> u64 {
-        self.roll() % limit
-    }
-
-    /// Returns true with a probability of 1 in `n`.
-    pub(super) fn one_in(&mut self, n: u64) -> bool {
-        self.below(n) == 0
-    }
-}
 
 /// Makes changes that follow one another, and applies them to a simple model.
 #[derive(Clone, Debug)]
@@ -49,7 +22,7 @@ pub(super) struct Script {
 impl Script {
     /// Continues from the data that a store holds when it is opened.
     pub(super) fn new(seed: u64, model: Durable) -> Self {
-        Self { dice: Dice::new(seed), model, draft: Vec::new(), is_saving: true, seq: 0 }
+        Self { dice: Dice(seed), model, draft: Vec::new(), is_saving: true, seq: 0 }
     }
 
     /// Adapts the model to a store that was opened again. Incomplete snapshots and the one before the current one are
@@ -171,7 +144,7 @@ impl Script {
 
     fn genesis(&mut self) -> Genesis {
         Genesis {
-            cluster: ClusterId(u128::from(self.dice.roll())),
+            cluster: ClusterId(u128::from(self.dice.any())),
             ballot: self.model.promised,
             voters: (1..=3).map(NodeId).collect(),
             target: 3,

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use protocol::client::{CallWork, Consistency};
 use protocol::state::bounds::{Quota, fitting};
+use protocol::state::dice::Dice;
 use protocol::state::{Operation, Purge, Query, TaskFilter, TaskRange, TaskSpec, TaskView};
 use protocol::version::Version;
 use protocol::{ClusterTime, TaskId};
@@ -19,7 +20,6 @@ use protocol::{ClusterTime, TaskId};
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;
 use crate::checks::oracle::{Oracle, token};
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::load::Backlog;
 use crate::options::SECOND;

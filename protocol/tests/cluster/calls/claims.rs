@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use protocol::client::{CallWork, Consistency};
+use protocol::state::dice::Dice;
 use protocol::state::{
     Add, Answer, Claim, ClaimState, CounterOperation, Mode, Operation, Query, Refused, RightId, RightKind,
     RightOperation,
@@ -12,7 +13,6 @@ use protocol::{ClaimId, Fence, Revision, SessionId};
 
 use crate::checks::check::Verdict;
 use crate::checks::oracle::Oracle;
-use crate::dice::Dice;
 
 /// The knowledge of all clients about rights.
 #[derive(Default)]

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use protocol::client::{CallWork, Consistency};
 use protocol::replica::Compaction;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Answer, Changes, Condition, Delete, Expect, KeyOperation, KeyPage, List, Operation, Put, Query, Refused,
     Transacted, Transaction, Watch,
@@ -17,7 +18,6 @@ use crate::calls::work::{History, Kind, value};
 use crate::checks::book::Version;
 use crate::checks::check::Verdict;
 use crate::checks::oracle::{Oracle, token};
-use crate::dice::Dice;
 use crate::options::{Options, SECOND};
 use crate::world::World;
 

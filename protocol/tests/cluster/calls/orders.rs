@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::client::CallWork;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Answer, ClusterChange, Command, KindPause, Limit, LimitOperation, LiveTask, MasterCommand, Operation,
     PauseOperation, Rate, TaskLimits, TaskPlan, TaskSpec, TaskState,
@@ -22,7 +23,6 @@ use protocol::{Attempt, ClusterTime, Epoch, NodeId, SessionId, TaskId};
 use crate::calls::work::value;
 use crate::checks::check::Verdict;
 use crate::checks::oracle::Oracle;
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::world::World;
 

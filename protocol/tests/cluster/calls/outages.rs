@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use protocol::client::CallWork;
+use protocol::state::dice::Dice;
 use protocol::state::{Command, Operation, TaskDefinition, TaskSpec};
 use protocol::{Fence, TaskId};
 
 use crate::calls::work::{History, Kind, value};
 use crate::checks::check::Verdict;
 use crate::checks::oracle::{Oracle, token};
-use crate::dice::Dice;
 use crate::host::{Host, KINDS};
 use crate::world::World;
 

@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::client::CallWork;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Answer, ClusterChange, Command, Missed, Operation, Overlap, Query, ScheduleDefinition, ScheduleOperation, State,
     TaskDefinition, TaskLimits, TaskPlan, TaskSpec, Timing, When,
@@ -24,7 +25,6 @@ use crate::checks::check::Verdict;
 use crate::checks::dates::{raise_setting, schedules};
 use crate::checks::hooks;
 use crate::checks::oracle::{Oracle, Task, token};
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::jobs::laws::definition;
 use crate::options::{Options, SECOND};

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use protocol::client::CallWork;
 use protocol::state::bounds::MIN_KEEP;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Answer, AttemptReport, ClusterChange, Command, Jitter, LiveTask, MasterCommand, Operation, Outcome, PolicyChoices,
     Query, State, TaskDefinition, TaskSpec, When, WorkerView,
@@ -19,7 +20,6 @@ use crate::calls::work::value;
 use crate::checks::check::Verdict;
 use crate::checks::hooks::details;
 use crate::checks::oracle::token;
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::options::Options;
 use crate::world::World;

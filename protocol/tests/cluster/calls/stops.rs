@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::client::CallWork;
+use protocol::state::dice::Dice;
 use protocol::state::{Answer, AttemptReport, Command, Operation, TaskLimits, TaskPlan, TaskSpec, When};
 use protocol::version::Version;
 use protocol::{Fence, TaskId};
@@ -13,7 +14,6 @@ use protocol::{Fence, TaskId};
 use crate::calls::work::{History, value};
 use crate::checks::check::Verdict;
 use crate::checks::oracle::Oracle;
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::world::World;
 

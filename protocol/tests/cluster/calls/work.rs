@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::client::{CallError, CallWork, Consistency};
+use protocol::state::dice::Dice;
 use protocol::state::{
     self, About, Answer, ClientEnd, Delete, Delivery, Expect, OpenSession, Operation, Purge, Put, Query, RefusalCode,
     Refused, RosterChange, ScheduleOperation, TaskFilter, TaskRange, TaskSpec,
@@ -26,7 +27,6 @@ use crate::checks::book::Version;
 use crate::checks::check::Verdict;
 use crate::checks::oracle::{Oracle, token};
 use crate::checks::witness::Witness;
-use crate::dice::Dice;
 use crate::host::{Host, KINDS};
 use crate::options::Options;
 use crate::travel::identity;

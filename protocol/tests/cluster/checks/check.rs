@@ -87,11 +87,6 @@ impl Checker {
         self.leaders.len()
     }
 
-    /// Returns the cluster with the first committed entry.
-    pub fn cluster(&self) -> Option<ClusterId> {
-        self.cluster
-    }
-
     /// Forgets the data about a crashed node.
     pub fn forget(&mut self, at: usize) {
         self.nodes[at] = Seen::default();

@@ -21,13 +21,13 @@ use protocol::client::CallError;
 use protocol::effects::Part;
 use protocol::replica::TreeNews;
 use protocol::state::Answer;
+use protocol::state::dice::Dice;
 use protocol::version::Version;
 use protocol::{Nanos, UnixTime};
 use zookeeper::{Config, ConnectionId, Effect, EnsembleView, Gateway, Input, Service};
 
 pub use self::client::{Clients, ToClient};
 pub use self::record::{PREFIX, TreeRecord};
-use crate::dice::Dice;
 use crate::options::{MS, Options, SECOND};
 use crate::world::{Happening, World};
 

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use protocol::MessageId;
 use protocol::client::{CallError, CallWork};
+use protocol::state::dice::Dice;
 use protocol::state::{ActorId, ActorOperation, Answer, Operation, Refused, SetId, SetPurpose};
 use protocol::version::Version;
 
@@ -27,7 +28,6 @@ pub use self::ledger::Ledger;
 use self::members::{Member, MemberId};
 pub use self::pressure::run_under_pressure;
 use self::work::Progress;
-use crate::dice::Dice;
 use crate::options::{MS, Options, SECOND};
 use crate::world::{Happening, Seen, World};
 

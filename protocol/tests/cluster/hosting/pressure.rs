@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::hosting::{ActorHost, BatchRun, HostInput, HostOrder};
 use protocol::state::bounds::{MAX_BATCH_MESSAGES, Quota};
+use protocol::state::dice::Dice;
 use protocol::state::{
     ActorAction, ActorOperation, ActorQuery, Answer, ClientEnd, Command, Mail, NewMessage, Operation, Put, Query,
     Refused, Sent, SetPurpose, ShardAction, ShardOperation, State,
@@ -21,7 +22,6 @@ use super::bank::{self, ACCOUNTS, NEW_CODE, OLD_CODE, SPARE};
 use super::ledger::dead_letters;
 use super::{Ledger, set_of};
 use crate::bare_state::{BareState, restored};
-use crate::dice::Dice;
 use crate::naive_tree::Applied;
 use crate::script::Words;
 

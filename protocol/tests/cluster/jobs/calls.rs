@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use protocol::client::CallWork;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Delivery, JobAction, JobQuery, JobRef, JobRetry, JobSetting, JobTask, JobView, NewJob, Operation, Query,
     TaskDefinition, TaskSpec,
@@ -10,7 +11,6 @@ use protocol::state::{
 use protocol::version::Version;
 
 use crate::calls::orders::LIMITS;
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::options::Options;
 use crate::world::World;

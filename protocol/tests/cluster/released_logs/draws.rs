@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use protocol::access::EXEC;
 use protocol::state::bounds::STANDARD_KEEP;
+use protocol::state::dice::Dice;
 use protocol::state::*;
 use protocol::types::{ClusterTime, Fence};
 use protocol::wire;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-
-use crate::dice::Dice;
 
 pub fn task(dice: &mut Dice) -> TaskDefinition {
     let is_once = dice.happens(300);

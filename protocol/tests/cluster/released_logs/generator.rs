@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use protocol::access::EXEC;
 use protocol::state::bounds::{MAX_TTL, QUOTAS, Quota, STANDARD_KEEP};
+use protocol::state::dice::Dice;
 use protocol::state::*;
 use protocol::types::{Attempt, Fence, Incarnation, MessageId, NodeId, Seq, SessionId, TaskId, UnixTime};
 use protocol::version::{Build, Version};
@@ -20,7 +21,6 @@ use super::census::Census;
 use super::observation::{Observation, all_tasks, is_archived};
 use super::{Entry, Record, draws};
 use crate::bare_state::successor;
-use crate::dice::Dice;
 
 pub struct Generator<'a> {
     dice: Dice,

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::state::bounds::MIN_KEEP;
+use protocol::state::dice::Dice;
 use protocol::state::{
     Limit, LimitOperation, Operation, Options, Outcome, Restart, State, StepAction, Suspension, TaskDefinition,
     TaskEffect, TaskSpec,
 };
 use protocol::{Fence, TaskId};
 
-use crate::dice::Dice;
 use crate::jobs::laws::definition;
 
 /// The work of a handler.

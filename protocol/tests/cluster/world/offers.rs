@@ -3,6 +3,7 @@
 use protocol::client::CallWork;
 use protocol::effects::LocalInput;
 use protocol::master::ToWorker;
+use protocol::state::dice::Dice;
 use protocol::state::{Operation, Parent, TaskDefinition, TaskSpec};
 use protocol::version::Version;
 use protocol::worker::{Input, Loan, OutsideInput};
@@ -12,7 +13,6 @@ use super::World;
 use super::programs::SLOTS;
 use crate::calls::work::value;
 use crate::checks::check::Verdict;
-use crate::dice::Dice;
 use crate::host::KINDS;
 use crate::options::{MS, Options, SECOND};
 

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use protocol::Epoch;
+use protocol::state::dice::Dice;
 
 use super::World;
 use crate::checks::backfill::LatestStarts;
 use crate::checks::starvation::OldestTask;
-use crate::dice::Dice;
 use crate::script::play;
 
 /// The records of these laws.

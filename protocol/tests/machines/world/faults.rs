@@ -8,12 +8,12 @@ impl World {
             return;
         }
         let names: Vec<NodeId> = self.nodes.keys().copied().collect();
-        let &name = self.dice.pick(&names).expect("there are nodes");
+        let name = self.dice.pick(&names);
         match self.dice.below(5) {
             4 => self.pause(name),
             0 => self.crash(name),
             1 | 2 => {
-                let peer = *self.dice.pick(&self.others(name)).expect("there are others");
+                let peer = self.dice.pick(&self.others(name));
                 self.counts.cuts += 1;
                 if self.links.contains_key(&pair(name, peer)) {
                     self.break_link(name, peer);

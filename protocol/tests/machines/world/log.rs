@@ -179,7 +179,7 @@ impl World {
     pub(super) fn elect(&mut self) {
         self.depose();
         let candidates: Vec<NodeId> = self.awake().into_iter().collect();
-        let Some(&leader) = self.dice.pick(&candidates) else {
+        let Some(leader) = self.dice.try_pick(&candidates) else {
             self.at(100 * MS, Happening::Elect);
             return;
         };

@@ -5,7 +5,7 @@ use super::*;
 impl World {
     pub(super) fn work(&mut self) {
         let names = self.awake();
-        if let Some(&name) = self.dice.pick(&names) {
+        if let Some(name) = self.dice.try_pick(&names) {
             self.call(name);
         }
         if self.now < START + WORK_UNTIL {

@@ -157,7 +157,6 @@ mod tests {
     use tokio_util::sync::CancellationToken;
 
     use super::*;
-    use crate::client::Client;
     use crate::handler::task::RawHandler as _;
     use crate::handler::task_cx::TaskCx;
     use crate::handler::task_error::TaskError;
@@ -175,7 +174,7 @@ mod tests {
             once_key: None,
         };
         let run = Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Default::default() };
-        TaskCx::new(&run, "test", cancel, Client::nowhere())
+        TaskCx::new(&run, "test", cancel, crate::fixtures::idle_client())
     }
 
     pub(super) fn shell(script: &str) -> Exec {
