@@ -29,7 +29,7 @@ use protocol::{ClusterId, NodeId};
 use serde::Serialize;
 
 use crate::data::in_doubt_work::InDoubtWork;
-use crate::data::start_command::starting;
+use crate::data::start_command::note_next_steps;
 use crate::data::successor_clock::warn_of_clock;
 
 /// The verbs under `backup`.
@@ -204,16 +204,7 @@ fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
     output.note(
         "note: a backup has no output files, task logs or history; to reach stored outputs, use `tenure node --store`",
     );
-    output.note("Next:");
-    output.note(format!("  {}", starting(name, &args.data)));
-    let target = saved.state().roster().target;
-    if target > 1 {
-        output.note(format!(
-            "  then start {} new nodes together, with empty data directories and `tenure node --join ADDRESS`: \
-             they become voters",
-            target - 1
-        ));
-    }
+    note_next_steps(name, &args.data, saved.state().roster().target, output);
     Ok(Exit::OK)
 }
 

@@ -25,7 +25,7 @@ use tenure::cluster::folder::NameFile;
 use tenure::cluster::member_file::{MemberFile, SavedMember};
 
 use crate::data::in_doubt_work::InDoubtWork;
-use crate::data::start_command::starting;
+use crate::data::start_command::note_next_steps;
 use crate::data::successor_clock::warn_of_clock;
 
 /// Flags of `node recover`.
@@ -88,15 +88,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             output.line(format!("  the old files are in {}; delete them when the new cluster works", aside.display()));
         }
     }
-    output.note("Next:");
-    output.note(format!("  {}", starting(&found.name, &args.data)));
-    if target > 1 {
-        output.note(format!(
-            "  then start {} new nodes together, with empty data directories and `tenure node --join ADDRESS`: \
-             they become voters",
-            target - 1
-        ));
-    }
+    note_next_steps(&found.name, &args.data, target, output);
     Ok(Exit::OK)
 }
 

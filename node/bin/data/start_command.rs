@@ -2,10 +2,24 @@
 
 use std::path::Path;
 
+use cli::shell::output::Output;
 use cli::shell::value::{cell, quoted};
 
+/// Tells the operator how to start the first node of the new cluster, and how to get to `voters` voters.
+pub(crate) fn note_next_steps(cluster: &str, data: &Path, voters: u8, output: &Output) {
+    output.note("Next:");
+    output.note(format!("  {}", starting(cluster, data)));
+    if voters > 1 {
+        output.note(format!(
+            "  then start {} new nodes together, with empty data directories and `tenure node --join ADDRESS`: \
+             they become voters",
+            voters - 1
+        ));
+    }
+}
+
 /// Returns the command that starts a node of a new cluster with this data folder, and the flags that it needs besides.
-pub(crate) fn starting(cluster: &str, data: &Path) -> String {
+fn starting(cluster: &str, data: &Path) -> String {
     // The name comes from a file, which anyone may have written.
     let word = |text: &str| quoted(&cell(Some(text), None));
     let (cluster, data) = (word(cluster), word(&data.to_string_lossy()));
