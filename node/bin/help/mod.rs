@@ -7,7 +7,6 @@ mod examples;
 mod guesses;
 pub(crate) mod headings;
 mod overview;
-mod synonyms;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timeouts;
@@ -33,7 +32,7 @@ pub(crate) struct Args {
 /// Adds examples, headings and synonyms to a command directly below `tenure`.
 pub(crate) fn complete(command: Command) -> Command {
     let name = command.get_name().to_owned();
-    synonyms::add(headings::add(examples::add(command, &name), &name))
+    with_synonyms(headings::add(examples::add(command, &name), &name))
 }
 
 /// The extent of the help.
@@ -67,6 +66,16 @@ impl HelpLength {
         let hidden = tenure.mut_args(|flag| if flag.is_global_set() { flag.hide(true) } else { flag });
         with_template(hidden, &template).override_help(overview)
     }
+}
+
+/// Gives each subcommand the synonyms of its names, as aliases that the help does not show.
+fn with_synonyms(command: Command) -> Command {
+    command.mut_subcommands(|inner| {
+        let has = |word: &&str| inner.get_name() == *word || inner.get_all_aliases().any(|alias| alias == *word);
+        let fitting = SYNONYMS.into_iter().filter(|words| words.iter().any(has));
+        let missing: Vec<&str> = fitting.flatten().copied().filter(|word| !has(word)).collect();
+        with_synonyms(inner.aliases(missing))
+    })
 }
 
 fn with_template(command: Command, template: &str) -> Command {
@@ -124,6 +133,10 @@ fn text(args: &Args, tenure: Command) -> Result<String, Diagnostic> {
 
 /// Maximum width of the help, in columns.
 pub(crate) const WIDTH: usize = 110;
+
+/// The words that users guess for a subcommand, such as `list` for `ls`.
+const SYNONYMS: [&[&str]; 5] =
+    [&["ls", "list"], &["get", "show"], &["rm", "remove", "delete", "del"], &["new", "create"], &["replay", "retry"]];
 
 /// The help of a command, up to the global options: description, examples, usage, flags and notes.
 const TEMPLATE_HEAD: &str = "{about-with-newline}\n{before-help}{usage-heading} {usage}\n\n{all-args}{after-help}\n\n";

@@ -17,7 +17,7 @@ use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Pid, getpgid};
 
 use super::chaos::LOG_MARK;
-use super::{launcher, process_tree, watchdog};
+use super::{launcher, watchdog};
 
 /// A child process, running or ended, in a process group of its own.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ impl Child {
         self.signal(Signal::SIGSTOP);
         // A descendant may start another one before it is frozen.
         while self.ended.is_none()
-            && let new = &process_tree::descendant_groups(self.group()) - &self.frozen_groups
+            && let new = &descendant_groups(self.group()) - &self.frozen_groups
             && !new.is_empty()
         {
             for group in new {
@@ -93,7 +93,7 @@ impl Child {
 
     /// Returns true if a process is this one, or descends from it.
     pub(super) fn includes(&self, pid: Pid) -> bool {
-        let is_own = |group| group == self.group() || process_tree::descendant_groups(self.group()).contains(&group);
+        let is_own = |group| group == self.group() || descendant_groups(self.group()).contains(&group);
         getpgid(Some(pid)).is_ok_and(is_own)
     }
 
@@ -176,4 +176,19 @@ impl Drop for Child {
 
 /// The number of lines of a log that an error shows, and the number of bytes at its end that are searched for them.
 pub(super) const LINES_SHOWN: usize = 8;
+/// Returns the other process groups that were founded by descendants of this group's members. A worker runs its tasks
+/// in process groups of their own, which a pause must reach, too. Only Linux can list processes.
+fn descendant_groups(group: Pid) -> BTreeSet<Pid> {
+    let (processes, mut groups, mut members) =
+        (platform::system().processes(), BTreeSet::from([group]), BTreeSet::new());
+    while let Some(found) = processes.iter().find(|process| {
+        !members.contains(&process.id) && (groups.contains(&process.group) || members.contains(&process.parent))
+    }) {
+        members.insert(found.id);
+        groups.extend((found.group == found.id).then_some(found.group));
+    }
+    groups.remove(&group);
+    groups
+}
+
 const LOG_TAIL: usize = 64 * 1024;

@@ -10,7 +10,6 @@ mod faults;
 mod launcher;
 mod netns;
 mod probe;
-mod process_tree;
 mod processes;
 mod proxy;
 mod runtime;
