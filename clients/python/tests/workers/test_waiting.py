@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import re
 import unittest
 from unittest import mock
@@ -20,7 +21,7 @@ import runpy
 from tenure._worker import parents
 from tenure._worker.pool import processes
 processes.HELD_MAX = processes.HELD_PER_CHILD = 0
-processes.GROWTH_MAX = %d
+processes.GROWTH_MAX, processes.RESERVE_PER_CHILD = 0, %d
 parents.STALL_TIMEOUT, parents.GROWTH_PAUSE = 0.5, 0.1
 runpy.run_module("tenure", run_name="__main__")
 """
@@ -120,10 +121,11 @@ class Lending(unittest.TestCase):
         for fence in range(bound):
             self.begin_parent(fence)
         with mock.patch.object(processes, "GROWTH_MAX", 1):
-            assert self.pool.grow() and not self.pool.blocking_parents()
+            assert self.pool.grow(False) and not self.pool.blocking_parents()
             self.make_ready()
             self.begin_parent(bound)
-            assert len(self.pool.blocking_parents()) == len(self.states) == bound + 1 and not self.pool.grow()
+            assert len(self.pool.blocking_parents()) == len(self.states) == bound + 1
+            assert not self.pool.grow(False) and self.pool.grow(True)
         for fence in range(2):
             self.tell(Done(fence, b"", [], False, False))
         self.pool._processes.tick()
@@ -134,17 +136,39 @@ class Lending(unittest.TestCase):
         for workers, is_waiting in ((["other", "own"], True), (["own", "other"], False)):
             history = [{"event": "assigned", "worker": worker} for worker in workers]
             link.read_task.return_value = {"state": "assigned", "history": history}
-            assert Link.is_pending_or_assigned(link, "t1") is is_waiting
+            assert Link.waits_for_slot(link, "t1") is is_waiting
+
+    def test_a_task_for_other_workers_or_behind_a_limit_waits_for_no_slot(self) -> None:
+        link = mock.Mock(_description={"kinds": ["own"]})
+        for kind, code in itertools.product(("own", "other"), ("no-slot", "limit")):
+            link.read_task.return_value = {"state": "pending", "kind": kind, "reasons": [{"code": code}]}
+            assert Link.waits_for_slot(link, "t1") is ((kind, code) == ("own", "no-slot"))
+
+
+class Blockade(unittest.TestCase):
+    def open(self, *awaited: str, may_grow: bool) -> None:
+        self.runs, self.grow = [*map(run_of, range(len(awaited)))], mock.Mock(return_value=may_grow)
+        for run, task in zip(self.runs, awaited):
+            run.awaited, run.start = (task,), run.start._replace(may_repeat=True)
+        self.blockade = parents.Blockade(mock.Mock(), lambda task: task == "here", self.grow)
+
+    def look(self, time: float) -> list[Run]:
+        with mock.patch.object(parents, "now", return_value=time):
+            return self.blockade.look(self.runs)
 
     def test_the_newest_stalled_parent_gives_up_its_process_unless_it_runs_at_most_once(self) -> None:
-        runs = [*map(run_of, range(4))]
-        for run, awaited in zip(runs, ("pending", "pending", "running", "pending")):
-            run.awaited, run.start = (awaited,), run.start._replace(may_repeat=run is not runs[3])
-        blockade = parents.Blockade(note := mock.Mock(), lambda task: task == "pending", lambda: False)
+        self.open("here", "here", "elsewhere", "here", may_grow=False)
+        self.runs[3].start = self.runs[3].start._replace(may_repeat=False)
+        assert self.look(0) == self.look(parents.STALL_TIMEOUT - 1) == []
+        assert self.look(parents.STALL_TIMEOUT) == [self.runs[1]]
 
-        def look(time: float) -> list[Run]:
-            with mock.patch.object(parents, "now", return_value=time):
-                return blockade.look(runs)
+    def test_an_awaited_task_gets_a_process_soon(self) -> None:
+        self.open("here", "elsewhere", may_grow=True)
+        assert self.look(0) == self.look(parents.GROWTH_PAUSE) == []
+        self.grow.assert_called_once_with(True)
 
-        assert look(0) == look(parents.STALL_TIMEOUT - 1) == [] and look(parents.STALL_TIMEOUT) == [runs[1]]
-        note.assert_called_once()
+    def test_parents_that_wait_for_other_workers_neither_fail_nor_use_the_reserve(self) -> None:
+        self.open("elsewhere", "elsewhere", may_grow=False)
+        assert self.look(0) == self.look(parents.GROWTH_PAUSE) == [] and not self.grow.called
+        assert self.look(parents.STALL_TIMEOUT) == []
+        self.grow.assert_called_once_with(False)

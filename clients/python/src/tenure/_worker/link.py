@@ -79,17 +79,21 @@ class Link:
         """Return true if the present node says that a task waits for an attempt."""
         return self.read_task(task).get("state") == "pending"
 
-    def is_pending_or_assigned(self, task: str) -> bool:
-        """Return true if the present node says that a task waits for an attempt, or is assigned to this worker."""
+    def waits_for_slot(self, task: str) -> bool:
+        """Return true if the present node says that a task is assigned to this worker, or lacks only one of its slots."""
         view = self.read_task(task)
-        workers = [event.get("worker") for event in view.get("history") or () if event.get("event") == "assigned"]
-        is_own = view.get("state") == "assigned" and workers[-1:] == [self.registered.get("id", "")]
-        return is_own or view.get("state") == "pending"
+        if view.get("state") == "assigned":
+            workers = [event.get("worker") for event in view.get("history") or () if event.get("event") == "assigned"]
+            return workers[-1:] == [self.registered.get("id", "")]
+        if view.get("state") != "pending" or view["kind"] not in self._description["kinds"]:
+            return False
+        reasons = self.read_task(task, "/explain").get("reasons", ())
+        return all(reason["code"] in ("no-slot", "soon") for reason in reasons)
 
-    def read_task(self, task: str) -> dict[str, Any]:
+    def read_task(self, task: str, part: str = "") -> dict[str, Any]:
         """Return the fields of a task, or none if the present node does not tell them."""
         try:
-            answer = self.http.send("GET", f"/v1/tasks/{task}", node=self.node, timeout=self.ttl / 4, once=True)
+            answer = self.http.send("GET", f"/v1/tasks/{task}{part}", node=self.node, timeout=self.ttl / 4, once=True)
             return dict(answer.json())
         except TenureError:
             return {}

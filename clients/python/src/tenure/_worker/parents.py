@@ -7,7 +7,6 @@ anywhere, its parent is handed back, unless that may be an at-most-once task.
 from __future__ import annotations
 
 from collections.abc import Callable
-from itertools import islice
 
 from .._base.clock import now
 from .pool import Run
@@ -53,37 +52,46 @@ class Parents:
 class Blockade:
     """The parents that hold all processes of a worker, so that their children cannot start there.
 
-    The worker starts one more process at a time. If it may start no more, the attempt of one parent fails, and children
-    use its process during its backoff. If it were handed back, it would come before them, because it is older.
+    The worker starts one more process at a time. It does so soon if an awaited task lacks only a process. Otherwise it
+    does so slowly, because a task on another worker may in turn wait for one of this worker.
+
+    If an awaited task lacks only a process, and the worker may start no more, the attempt of its parent fails. Children
+    use that process during the backoff. If the parent were handed back, it would come before them, because it is older.
     """
 
     def __init__(
-        self, note: Callable[[str], None], is_unstarted: Callable[[str], bool], grow: Callable[[], bool]
+        self, note: Callable[[str], None], lacks_process: Callable[[str], bool], grow: Callable[[bool], bool]
     ) -> None:
         self._note = note
-        self._is_unstarted = is_unstarted
+        self._lacks_process = lacks_process
         self._grow = grow
-        #: The parents at the last look, and the time at which they last changed or were checked.
+        #: The parents at the last look, and the time at which they last changed or the worker acted.
         self._parents: set[Run] = set()
         self._since = 0.0
+        #: True if the worker has checked them for an awaited task that lacks a process since that time.
+        self._is_checked = False
 
     def look(self, parents: list[Run]) -> list[Run]:
         """Return the parent whose attempt should fail, if any. ``parents`` is empty unless they hold all processes."""
         if self._parents != {*parents}:
-            self._parents, self._since = {*parents}, now()
-        if not parents or now() - self._since < GROWTH_PAUSE or any(run.is_stopped for run in parents):
+            self._parents, self._since, self._is_checked = {*parents}, now(), False
+        is_stalled = now() - self._since >= STALL_TIMEOUT
+        is_due = is_stalled or (not self._is_checked and now() - self._since >= GROWTH_PAUSE)
+        if not parents or not is_due or any(run.is_stopped for run in parents):
             return []
-        if self._grow():
-            self._since = now()
-            self._note(f"{len(parents)} tasks wait for other tasks, so one more process starts; {_REMEDY}")
-        if now() - self._since < STALL_TIMEOUT:
+        blocked, self._is_checked = self._blocked(parents), True
+        has_grown = (blocked is not None or is_stalled) and self._grow(blocked is not None)
+        if not (has_grown or is_stalled):
             return []
-        self._since = now()
-        self._note(f"{len(parents)} tasks wait for other tasks, and hold all processes; {_REMEDY}")
-        # The newest one has done the least work.
-        newest = sorted((run for run in parents if run.start.may_repeat), key=lambda run: -run.start.fence)
-        stalled = (run for run in newest if (task := run.oldest_awaited) and self._is_unstarted(task))
-        return [*islice(stalled, 1)]
+        self._since, self._is_checked = now(), not has_grown
+        effect = "so one more process starts" if has_grown else "and hold all processes"
+        self._note(f"{len(parents)} tasks wait for other tasks, {effect}; {_REMEDY}")
+        return [blocked] if blocked and blocked.start.may_repeat and not has_grown else []
+
+    def _blocked(self, parents: list[Run]) -> Run | None:
+        """Return a parent whose awaited task lacks only a process: if possible, the newest one that may run again."""
+        newest = sorted(parents, key=lambda run: (not run.start.may_repeat, -run.start.fence))
+        return next((run for run in newest if (task := run.oldest_awaited) and self._lacks_process(task)), None)
 
 
 def _plan(run: Run) -> str:
@@ -92,13 +100,13 @@ def _plan(run: Run) -> str:
     return "it may be an at-most-once task, so the worker ends only after them"
 
 
-_REMEDY = "start the children as steps, which wait without a process, or use --slots"
+_REMEDY = "start the children as steps, which wait without a process, or use --slots 2"
 
 #: The reason for the failure of a parent in a blockade.
-BLOCKADE = f"waiting tasks hold all processes of the worker, and the awaited task does not start; {_REMEDY}"
+BLOCKADE = f"nested waits hold all processes of the worker, and the awaited task does not start; {_REMEDY}"
 
-#: Time in seconds for which the same parents hold all processes before one more starts.
-GROWTH_PAUSE = 2.0
+#: Time in seconds for which the same parents hold all processes before one more starts for an awaited task.
+GROWTH_PAUSE = 0.5
 
 #: Time in seconds for which a parent waits for one pending task before it is handed back.
 STALL_TIMEOUT = 10.0

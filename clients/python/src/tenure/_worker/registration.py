@@ -61,7 +61,7 @@ class Registration:
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
         pool.has_prefetched = False
-        self._blockade = Blockade(notes.event, self._is_unstarted, pool.grow)
+        self._blockade = Blockade(notes.event, self._lacks_process, pool.grow)
         self._is_draining = False
         self._announcing = threading.Lock()
         #: The number of moves at the time when a node has last confirmed the drain.
@@ -121,11 +121,11 @@ class Registration:
                 self._pool.fail(stalled, BLOCKADE, min(GRACE, self._ttl / 2))
         return body is None or self._fetch(body, moves)
 
-    def _is_unstarted(self, task: str) -> bool:
-        """Return true if a task is pending, or has an attempt for this worker that no poll has fetched yet."""
+    def _lacks_process(self, task: str) -> bool:
+        """Return true if a task would start if this worker had another process."""
         with self._changed:
             is_here = any(run.start.task == task for run in self._pool.runs())
-        return not is_here and self.link.is_pending_or_assigned(task)
+        return not is_here and self.link.waits_for_slot(task)
 
     def _is_poll_due(self) -> bool:
         """Return true if a slot is free, and the node can fill it.

@@ -140,10 +140,10 @@ class Pool:
             return []
         return [state.runs[fence] for state in self._children.values() for fence in state.holders]
 
-    def grow(self) -> bool:
+    def grow(self, is_needed: bool) -> bool:
         """Start one more process for the children of blocking parents. Returns false if there are too many already."""
         with self.changed:
-            return self._processes.grow()
+            return self._processes.grow(is_needed=is_needed)
 
     def waiting(self) -> int:
         """Return the number of attempts whose slots are lent."""

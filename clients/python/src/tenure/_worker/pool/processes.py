@@ -136,9 +136,14 @@ class Processes:
         """Return the number of children that waiting functions hold."""
         return sum([bool(state.holders) for state in self.states.values()])
 
-    def grow(self) -> bool:
-        """Allow one more process, and start it. Returns false if there are too many already."""
-        if self.limit >= self._plan.processes_max + GROWTH_MAX:
+    def grow(self, *, is_needed: bool) -> bool:
+        """Allow one more process, and start it. Returns false if there are too many already.
+
+        ``is_needed`` says that an awaited task lacks only this process. Some growth is reserved for that case, so
+        parents that wait for other workers cannot use it up.
+        """
+        reserve = RESERVE_PER_CHILD * self._plan.children if is_needed else 0
+        if self.limit >= self._plan.processes_max + GROWTH_MAX + reserve:
             return False
         self.limit += 1
         self.replenish()
@@ -283,6 +288,10 @@ HELD_PER_CHILD = 4
 
 #: Number of processes beyond those, which start one by one while waiting functions hold all others.
 GROWTH_MAX = 224
+
+#: Number of processes for each child beyond all those. The cluster tells 32 depths of tasks apart, and gives a worker
+#: one task of each depth for each slot. So a tree of that depth has room, however wide it is.
+RESERVE_PER_CHILD = 32
 
 #: Time in seconds for which an idle extra process waits for an attempt. Another worker may have got it.
 SPARE_TIME = 60.0
