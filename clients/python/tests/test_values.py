@@ -25,7 +25,7 @@ from mock_cluster import MockCluster
 import tenure.testing
 from tenure._forms.arguments import Parameters
 from tenure._forms.decoding import from_json
-from tenure._forms.names import headers_for, names_in
+from tenure._forms.header import header_in, headers_for
 from tenure._forms.values import dumps
 
 
@@ -129,7 +129,7 @@ class Values(unittest.TestCase):
     def test_a_text_takes_its_bytes_in_utf_8(self) -> None:
         assert dumps("я😀\ud800") == '"я😀\\ud800"'
         for args, kwargs in ((["я"], {}), (["я", 1], {}), ([], {"text": "я"})):
-            assert "я" in Parameters(lambda *args, **kwargs: 0).encode(args, kwargs)
+            assert "я" in Parameters(lambda *args, **kwargs: 0).write(args, kwargs).text
 
     def test_a_dictionary_with_our_key_is_only_a_dictionary(self) -> None:
         value = {"$tenure": "uuid", "value": "x"}
@@ -186,9 +186,8 @@ class Values(unittest.TestCase):
 
 class Arguments(unittest.TestCase):
     def arrives(self, at_caller: Any, at_worker: Any, *args: Any, **kwargs: Any) -> Any:
-        caller = Parameters(at_caller)
-        names = names_in(headers_for("a(b)", caller.names(kwargs)), "a(b)")
-        args, kwargs = Parameters(at_worker).decode(caller.encode(args, kwargs).encode(), names)
+        text, headers = Parameters(at_caller).write(args, kwargs).sent("a(b)")
+        args, kwargs = Parameters(at_worker).decode(text.encode(), header_in(headers, "a(b)"))
         return at_worker(*args, **kwargs)
 
     def test_after_any_change_of_the_signature_a_named_call_acts_as_in_python(self) -> None:
@@ -218,7 +217,7 @@ class Arguments(unittest.TestCase):
             client.job("old").add([old.with_args(7, dry_run=1)])
             with tenure.testing._running(tenure.Worker([new])):
                 assert task.result(60) == [0, 1, {"a": "b"}]
-        assert not names_in(headers_for("parent", {0: "a"}), "child")
+        assert not header_in(headers_for("parent", {0: "a"}), "child")
 
     def test_every_call_that_fits_arrives_as_it_was_made(self) -> None:
         nothing = object()

@@ -23,7 +23,7 @@ from ._fork import PerProcess
 from ._forms.decoding import from_json
 from ._forms.expected import check_checkpoint
 from ._forms.fields import check_options
-from ._forms.names import own_headers
+from ._forms.header import own_headers
 from .errors import Fatal as Fatal
 from .errors import Mistake as Mistake
 from .errors import Stopped as Stopped

@@ -21,7 +21,7 @@ from ._calls.retries import Errors, classes_of
 from ._calls.signatures import takes
 from ._forms.arguments import Parameters
 from ._forms.fields import check_options
-from ._forms.names import Names
+from ._forms.header import Header
 from ._forms.values import module_name
 from .attempts import Attempt, current
 from .errors import Fatal, NotJson, Stopped
@@ -152,7 +152,7 @@ class TaskFunction(Generic[P, R_co]):
 
     def encode(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """Return the input of a task for these arguments, as JSON data."""
-        return json.loads(self._parameters.encode(args, kwargs))
+        return json.loads(self._parameters.write(args, kwargs).text)
 
     def decode(self, payload: bytes) -> list[Any]:
         """Return the positional arguments for the input of a task."""
@@ -212,9 +212,9 @@ class TaskFunction(Generic[P, R_co]):
     def _differs_from(self, other: TaskFunction[Any, Any]) -> bool:
         return not is_same_code(self._marked, other._marked) and not self._origin.is_same(other._origin)
 
-    def _arguments(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
+    def _arguments(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         try:
-            return self._parameters.decode(payload, names)
+            return self._parameters.decode(payload, header)
         except (ValueError, RecursionError) as error:
             if not _is_json(payload):
                 # The message does not quote the input, because some clients may read failures but not inputs.

@@ -24,9 +24,9 @@ from pydantic import BaseModel
 
 import tenure.testing
 from tenure._calls.results import dump_result, read_result
-from tenure._forms import expected
+from tenure._forms import remarks
 from tenure._forms.arguments import Parameters
-from tenure._forms.names import headers_for, names_in
+from tenure._forms.header import header_in
 from tenure._submission.describe import describe_hook
 
 
@@ -80,8 +80,8 @@ def taking(annotation):
 def called(function, *args, **kwargs):
     """Return the result of a function for the arguments as they arrive from Python."""
     parameters = Parameters(function)
-    names = names_in(headers_for("f", parameters.names(kwargs)), "f")
-    args, kwargs = parameters.decode(parameters.encode(args, kwargs).encode(), names)
+    text, headers = parameters.write(args, kwargs).sent("f")
+    args, kwargs = parameters.decode(text.encode(), header_in(headers, "f"))
     return function(*args, **kwargs)
 
 
@@ -107,14 +107,14 @@ class Case(unittest.TestCase):
         caught.__enter__()
         self.addCleanup(caught.__exit__, None, None, None)
         warnings.simplefilter("error", RuntimeWarning)
-        expected._LOGGED.clear()
+        remarks._LOGGED.clear()
 
 
 class FromPython(Case):
     def assert_arrives(self, annotation, value):
         function = taking(annotation)
         copies = called(function, value), called(function, value=value), returned(function, value)
-        assert [*map(repr, copies)] == [repr(value)] * 3 and not expected._LOGGED, annotation
+        assert [*map(repr, copies)] == [repr(value)] * 3 and not remarks._LOGGED, annotation
 
     def test_the_json_stays_plain_if_the_annotation_restores_it(self):
         pairs = [
@@ -128,14 +128,14 @@ class FromPython(Case):
         ]
         for annotation, value in pairs:
             self.assert_arrives(annotation, value)
-            assert "$tenure" not in Parameters(taking(annotation)).encode([value], {})
+            assert "$tenure" not in Parameters(taking(annotation)).write([value], {}).text
 
     def test_a_value_names_its_types_if_a_union_would_misread_its_json(self):
         self.assert_arrives("dict[int | str, int]", {1: 1, "2": 2})
         self.assert_arrives("list[int | Size]", [1, Size.SMALL])
         self.assert_arrives("Sequence[int] | tuple[int, int] | Point", Point(1))
         self.assert_arrives("list[int] | tuple[int, ...]", (1, 2))
-        assert Parameters(taking("int | Size")).encode([1], {}).strip() == "1"
+        assert Parameters(taking("int | Size")).write([1], {}).text == "1"
 
     def test_a_subclass_comes_back_in_a_field_and_from_pandas(self):
         self.assert_arrives(Folder, Folder(date.min, words=Counter("ab")))
@@ -185,7 +185,7 @@ class FromPython(Case):
     def test_an_imprecise_annotation_gets_a_warning_and_the_value_arrives(self):
         for annotation, value in ((int, "5"), (Optional[str], {"value": 1}), (list[int], [None]), (User, 5)):
             with self.assertWarnsRegex(RuntimeWarning, "does not fit its annotation: found"), self.assertLogs("tenure"):
-                expected._LOGGED.clear()
+                remarks._LOGGED.clear()
                 assert called(taking(annotation), value) == called(taking(annotation), value=value) == value
 
     def test_invalid_json_for_a_class_is_refused_without_quoting_it(self):

@@ -10,7 +10,7 @@ import sys
 import tempfile
 import unittest
 import warnings
-from collections import Counter
+from collections import Counter, namedtuple
 from dataclasses import dataclass, make_dataclass
 from datetime import date
 from decimal import Decimal
@@ -23,12 +23,12 @@ from pydantic import AfterValidator, AliasChoices, AwareDatetime, BaseModel, Fie
 
 import tenure
 from tenure._calls.results import read_result
-from tenure._forms import expected
+from tenure._forms import remarks
 from tenure._forms.arguments import Parameters, is_from_code
 from tenure._forms.decoding import from_json
-from tenure._forms.names import names_in
+from tenure._forms.header import HEADER, header_in
 from tenure._forms.values import dumps
-from tenure._submission.describe import resolve
+from tenure._submission.describe import describe, resolve
 from values.test_annotations import Case, called, taking
 from values.versions import Version, draw, has_type, meaning, must_arrive
 
@@ -36,10 +36,10 @@ NUMBERS = itertools.count()
 
 
 def sent(function: Any, way: Any, /, *args: Any, **kwargs: Any) -> tuple[bytes, Any]:
-    """Return the input and the names that a worker gets for a call."""
+    """Return the input and the header that a worker gets for a call."""
     kind = f"ship-{next(NUMBERS)}"
     new, _ = resolve(tenure.Call(tenure.task(name=kind)(function), args, kwargs), (), way)
-    return new["payload_text"].encode(), names_in(new.get("headers", {}), kind)
+    return new["payload_text"].encode(), header_in(new.get("headers", {}), kind)
 
 
 class Drawn(Case):
@@ -62,7 +62,7 @@ class Drawn(Case):
             args, kwargs = [values[name] for name in given[:count]], {name: values[name] for name in given[count:]}
             input = sent(names["ship"], dice.choice(["task", "job"]), *args, **kwargs)
         with receiver.imported() as names, mock.patch("logging.Logger.warning") as warning:
-            expected._LOGGED.clear()
+            remarks._LOGGED.clear()
             try:
                 args, kwargs = Parameters(names["ship"]).decode(*input)
             except ValueError:
@@ -73,8 +73,8 @@ class Drawn(Case):
             assert all(has_type(value, receiver.parameters[name], receiver, names) for name, value in got.items())
         dropped = frozenset(sender.fields.keys() - receiver.fields.keys() if "order" in values else ())
         assert meaning(got) == meaning(values, dropped)
-        remarks = [call.args[1] for call in warning.call_args_list if "takes its place" not in call.args[1]]
-        assert len(remarks) == len(dropped) and (not dropped or receiver.extra == "ignore")
+        texts = [call.args[1] for call in warning.call_args_list if "is not in `" not in call.args[1]]
+        assert len(texts) == len(dropped) and (not dropped or receiver.extra == "ignore")
         return "dropped" if dropped else "arrived"
 
 
@@ -193,13 +193,109 @@ class Examples(Case):
         new = make_dataclass("Bill", [("status", Status), ("due", date)])
         view = {"id": "t1", "state": "done", "output": dumps(old("paid", "soon", 1))}
         with mock.patch.dict("tenure._forms.values._SENT", clear=True), self.assertLogs("tenure") as logs:
-            assert read_result(tenure.task(name="bill")(taking(new)), view) == new(Status.PAID, "soon")
-        assert len(logs.output) == 3
+            assert read_result(tenure.task(name="bill")(taking(new)), view) == new("paid", "soon")
+        assert len(logs.output) == 4
 
     def test_a_class_is_found_although_other_modules_have_the_last_name_of_its_own(self) -> None:
         output = dumps(Status.PAID).replace(__name__, "tasks")
         with mock.patch.dict(sys.modules, {"app.tasks": sys.modules[__name__], "other.tasks": json}):
             assert read_result(None, {"id": "t1", "state": "done", "output": output}) is Status.PAID
+
+
+class Positions(Case):
+    def check(self, old: Any, value: Any, new: Any) -> Any:
+        input = sent(taking(old), "task", value)
+        with mock.patch.dict("tenure._forms.values._SENT", clear=True):
+            return Parameters(taking(new)).decode(*input)[0][0]
+
+    def test_a_renamed_member_or_field_arrives_with_a_warning(self) -> None:
+        old, new = enum.IntEnum("Level", "LOW HIGH"), enum.IntEnum("Level", "LOW URGENT")
+        before, after = namedtuple("before", "x y"), namedtuple("after", "x z")
+        with self.assertLogs("tenure") as logs:
+            assert self.check(old, old.HIGH, new) is new.URGENT and self.check(before, before(1, 2), after).z == 2
+        assert len(logs.output) == 2
+
+    def test_a_flag_pauses_only_if_one_of_its_bits_has_moved(self) -> None:
+        old, new = enum.IntFlag("Mode", "READ WRITE"), enum.IntFlag("Mode", "READ DELETE WRITE")
+        assert self.check(old, old.READ, new) is new.READ
+        self.assertRaisesRegex(ValueError, "another number", self.check, old, old.READ | old.WRITE, new)
+
+    def test_a_class_that_was_also_renamed_is_found_by_its_fields(self) -> None:
+        old, new = namedtuple("old", "x y"), namedtuple("new", "x z y", defaults=[0])
+        self.assertRaisesRegex(ValueError, "has the fields", self.check, old, old(1, 2), new)
+
+    def test_a_tuple_that_only_the_caller_knows_goes_by_position(self) -> None:
+        row, point = namedtuple("row", "y x"), namedtuple("point", "x y")
+        assert self.check(point, row(1, 2), point) == point(1, 2)
+
+    def test_a_member_counts_as_a_key_and_in_every_form_of_a_model(self) -> None:
+        old, new = enum.IntEnum("Level", "LOW HIGH"), enum.IntEnum("Level", "LOW MIDDLE HIGH")
+        self.assertRaisesRegex(ValueError, "another number", self.check, dict[old, int], {old.HIGH: 1}, dict[new, int])
+        for more in ({"url": (HttpUrl, HttpUrl("https://a.example"))}, {"__config__": {"use_enum_values": True}}):
+            before, after = (moved(create_model("Alarm", level=(cls, ...), **more)) for cls in (old, new))
+            self.assertRaisesRegex(ValueError, "another number", self.check, before, before(level=old.HIGH), after)
+
+    def test_a_default_that_has_moved_pauses_nothing(self) -> None:
+        def version(cls: Any) -> Any:
+            function = lambda first, level=cls.HIGH: level  # noqa: E731
+            function.__annotations__ = {"level": cls}
+            return function
+
+        input = sent(version(enum.IntEnum("Level", "HIGH")), "task", 1)
+        assert Parameters(version(enum.IntEnum("Level", "LOW HIGH"))).decode(*input) == ([1], {})
+
+
+class Exceptions(Case):
+    def test_one_unchecked_argument_leaves_the_others_checked(self) -> None:
+        def version(first: Any, second: Any) -> Any:
+            function = lambda a, b: 0  # noqa: E731
+            function.__annotations__ = {"a": first, "b": second}
+            return function
+
+        with warnings.catch_warnings(), mock.patch("logging.Logger.warning"):
+            warnings.simplefilter("ignore")
+            for first, way in itertools.product(("Missing", int), ("task", "job")):
+                input = sent(version(first, str), way, "a", b="b")
+                assert Parameters(version(first, str)).decode(*input) == (["a"], {"b": "b"})
+                self.assertRaisesRegex(ValueError, "`b`", Parameters(version(first, int)).decode, *input)
+
+    def test_one_unchecked_field_leaves_the_others_checked(self) -> None:
+        for annotation in ("Missing", int):
+            old = moved(make_dataclass("Order", [("user", annotation), ("status", str)]))
+            new = make_dataclass("Order", [("user", annotation), ("status", Status)])
+            input = sent(taking(old), "task", old("ann", "paid"))
+            with mock.patch.dict("tenure._forms.values._SENT", clear=True), mock.patch("logging.Logger.warning"):
+                assert Parameters(taking(new)).decode(*input)[0] == [new("ann", Status.PAID)]
+
+    def test_an_annotation_that_the_caller_could_not_resolve_counts_once_it_has_changed(self) -> None:
+        input = sent(taking("Missing"), "task", "a")
+        self.assertRaisesRegex(ValueError, "does not fit", Parameters(taking("int")).decode, *input)
+
+    def test_a_released_caller_cannot_have_added_a_field_to_a_closed_class(self) -> None:
+        model = create_model("Purge", __config__={"extra": "forbid"})
+        slotted = dataclass(type("Purge", (), {"__slots__": ()}))
+        olds = create_model("Purge", dry_run=(bool, False)), make_dataclass("Purge", ["dry_run"])
+        for old, new in zip(olds, (model, slotted)):
+            text = dumps(moved(old)(dry_run=True)).encode()
+            with mock.patch.dict("tenure._forms.values._SENT", {"elsewhere:Purge": new}):
+                self.assertRaisesRegex(ValueError, "no field `dry_run`", Parameters(taking(new)).decode, text)
+
+
+class Limits(Case):
+    function = tenure.task(name="at-the-limit")(lambda value: value)
+
+    def test_an_input_of_the_largest_size_keeps_it(self) -> None:
+        text = "ä" * (2**19 - 1)
+        new = describe(self.function.with_args(text))
+        input = new["payload_text"].encode(), header_in(new["headers"], new["kind"])
+        assert len(input[0]) == 2**20 and self.function._arguments(*input) == ([text], {})
+        self.assertRaises(ValueError, Parameters(lambda: 0).decode, *input)
+
+    def test_the_seal_gives_way_to_the_headers_of_the_application(self) -> None:
+        for headers in ({str(n): "" for n in range(32)}, {"a": "b" * (2**14 - 1)}):
+            with mock.patch.object(remarks, "_LOGGED", set()), self.assertLogs("tenure"):
+                assert describe(self.function.with_args(1), (), {"headers": headers}, "job")["headers"] == headers
+        assert HEADER in describe(self.function.with_args(1), (), {"headers": {"a": "b"}}, "job")["headers"]
 
 
 class Sale(NamedTuple):

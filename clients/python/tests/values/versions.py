@@ -27,6 +27,8 @@ LEAVES = {
     "Text": "'2026-01-02'",
     "Line": "Line(count=1)",
     "Entries": "dict(count=1)",
+    "Level": "Level['{}']",
+    "Span": "Span(*Span._fields)",
 }
 CONTAINERS = {"%s": "%s", "list[%s]": "[%s]", "tuple[%s, ...]": "(%s,)", "dict[str, %s]": "dict(key=%s)"}
 
@@ -50,14 +52,21 @@ class Version:
     parameters: dict[str, Type]
     #: True if a dataclass adds an attribute to its instances, and assigns the names of fields on other objects.
     has_methods: bool = False
+    #: The base of ``Level``, whose members are ``members`` with the values of ``auto()``.
+    level_base: str = "Enum"
+    #: The fields of the named tuple ``Span``. In a sample, each has its name as its value.
+    span: tuple[str, ...] = ("start", "end")
 
     def source(self) -> str:
         def declared(types: dict[str, Type]) -> list[str]:
             return [f"{name}: {container % leaf} = None" for name, (container, leaf) in types.items()]
 
         head = f"class Order(BaseModel, extra={self.extra!r}):" if self.extra else "@dataclass\nclass Order:"
-        lines = ["from dataclasses import dataclass", "Text, Entries = str, dict[str, int]"]
+        lines = ["from dataclasses import dataclass", "from enum import IntEnum, auto"]
+        lines += ["from typing import NamedTuple, Optional", "Text, Entries = str, dict[str, int]"]
         lines += [f"class Status({self.enum_base}):", *(f" {name.upper()} = {name!r}" for name in self.members)]
+        lines += [f"class Level({self.level_base}):", *(f" {name} = auto()" for name in self.members)]
+        lines += ["class Span(NamedTuple):", *(f" {name}: Optional[str] = None" for name in self.span)]
         lines += [
             "@dataclass",
             "class Line:",
@@ -102,17 +111,19 @@ def draw(dice: random.Random) -> tuple[Version, Version]:
         fields={"x": _type(dice), "y": _type(dice)},
         parameters=dict(dice.sample(parameters, dice.randrange(4))),
         has_methods=dice.random() < 0.5,
+        level_base=dice.choice(["Enum", "IntEnum"]),
     )
     for _ in range(dice.randrange(4)):
         changes = [{"module": "drawn_models"}, {"members": ("paid",)}, {"members": ("paid", "sent", "lost")}]
-        changes += [{"has_methods": not new.has_methods}]
+        changes += [{"has_methods": not new.has_methods}, {"members": ("paid", "lost", "sent")}]
+        changes += [{"span": dice.choice([("start", "step", "end"), ("start", "end", "step"), ("end", "start")])}]
         changes += [{part: _changed(dice, getattr(new, part))} for part in ("fields", "parameters") * 3]
         new = dataclasses.replace(new, **dice.choice(changes))
     return old, new
 
 
 def _type(dice: random.Random) -> Type:
-    return dice.choice(["%s", *CONTAINERS]), dice.choice([*LEAVES])
+    return dice.choice(["%s", *CONTAINERS]), dice.choice([*LEAVES, "Level", "Span"])
 
 
 def _changed(dice: random.Random, types: dict[str, Type]) -> dict[str, Type]:
@@ -133,9 +144,22 @@ def must_arrive(sender: Version, receiver: Version, sent: Type, wanted: Type | N
     if wanted is None or sent[0] != wanted[0] or (sent[1] != wanted[1] and (sent[1], wanted[1]) not in CONVERSIONS):
         return False
     if sent[1] != "Order":
-        return wanted[1] != "Status" or member in receiver.members
+        return keeps_place(sender, receiver, sent[1], member) and (wanted[1] != "Status" or member in receiver.members)
+    if not all(keeps_place(sender, receiver, leaf, member) for _, leaf in sender.fields.values()):
+        return False  # This also holds for a field that the receiver would drop.
     fields = [name for name in sender.fields if name in receiver.fields or receiver.extra != "ignore"]
     return all(must_arrive(sender, receiver, sender.fields[it], receiver.fields.get(it), member) for it in fields)
+
+
+def keeps_place(sender: Version, receiver: Version, leaf: str, member: str) -> bool:
+    """Return false for a member or a named tuple whose positions differ at the receiver."""
+    if leaf == "Span":
+        return sender.span == receiver.span[: len(sender.span)]
+    return leaf != "Level" or (member in receiver.members and _same_place(member, sender.members, receiver.members))
+
+
+def _same_place(name: str, first: tuple[str, ...], second: tuple[str, ...]) -> bool:
+    return first.index(name) == second.index(name)
 
 
 def has_type(value: Any, type: Type, version: Version, names: dict[str, Any]) -> bool:
@@ -157,8 +181,10 @@ def meaning(value: Any, without: frozenset[str] = frozenset()) -> Any:
     """Return the content of a value without its types, and without the given fields."""
     if isinstance(value, BaseModel) or dataclasses.is_dataclass(value):
         value = {name: item for name, item in vars(value).items() if name not in without}
+    if hasattr(value, "_asdict"):
+        value = value._asdict()
     if isinstance(value, dict):
         return {key: meaning(item, without) for key, item in value.items() if item is not None}
     if isinstance(value, (list, tuple)):
         return [meaning(item, without) for item in value]
-    return str(value.value if isinstance(value, Enum) else value)
+    return str(value.name.lower() if isinstance(value, Enum) else value)

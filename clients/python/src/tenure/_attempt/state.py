@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from .._fork import PerProcess
-from .._forms.names import Names
+from .._forms.header import Header
 from ..errors import Fatal
 from .effects import Effects
 from .ending import Ending
@@ -26,7 +26,7 @@ class Assignment(NamedTuple):
 
     function: TaskFunction[Any, Any] | None = None
     #: The input, with the names of its arguments.
-    input: tuple[bytes, Names] = (b"", {})
+    input: tuple[bytes, Header | None] = (b"", None)
     #: True if the task has steps already, or is the child or the undo task of a step.
     is_in_workflow: bool = False
     #: The beginning of the keys of its steps, unless that is the once key.

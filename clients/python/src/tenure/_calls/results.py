@@ -7,8 +7,8 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._attempt.state import state_of
-from .._forms.expected import Remarks, log
 from .._forms.fields import result_of
+from .._forms.remarks import Remarks, log
 from .._forms.values import dumps
 from ..errors import Fatal, Invalid, Mistake
 
@@ -38,7 +38,7 @@ def dump_result(function: TaskFunction[Any, Any] | None, result: Any) -> str:
         return dumps(result)
     remarks: Remarks = []
     try:
-        result = function._parameters.result.sent(result, remarks)
+        result = function._parameters.result.sent(result, remarks)[0]
     except ValueError as error:
         remarks.append(str(error))
     text = dumps(result)

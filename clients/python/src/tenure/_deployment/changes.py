@@ -12,7 +12,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
-from .._forms.names import DEFINITION_PREFIX
+from .._forms.header import DEFINITION_PREFIX
 from .._forms.values import with_sorted_sets
 
 

@@ -19,7 +19,7 @@ from urllib.parse import quote, urlencode
 
 from .._base.text import printable
 from .._forms.fields import decoded
-from .._forms.names import names_in
+from .._forms.header import header_in
 from .._http import Transport
 from ..errors import Fatal, TenureError
 from ..tasks import MARKED
@@ -66,11 +66,11 @@ class ObsoleteRuns:
     def _is_accepted(self, run: View) -> bool:
         """Return true if the new code can take the input of a run."""
         stored = self._read(run["id"], "/input")
-        payload, names = decoded(stored, "input"), names_in(stored.get("headers", {}), run["kind"])
+        payload, header = decoded(stored, "input"), header_in(stored.get("headers", {}), run["kind"])
         functions = [one._as_defined() for one in list(MARKED.values()) if one.kind == run["kind"]]
         for function in functions:
             try:
-                function._arguments(payload, names)
+                function._arguments(payload, header)
             except Fatal:
                 continue
             return True

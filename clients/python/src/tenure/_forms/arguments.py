@@ -6,7 +6,7 @@ pass, and named ones of a decorated function, are ``{"$tenure": "call", "args": 
 So a list can be one argument or several, and ``null`` one or none. The :mod:`.marks` tell the difference. A default is
 sent only because a worker of release 0.3.0 needs a value for each parameter.
 
-A named argument has the position of its parameter, and its name travels beside the input: see :mod:`.names`.
+A named argument has the position of its parameter, and its name travels beside the input: see :mod:`.header`.
 
 An input without marks is from another language, or for a task that was given by its name. Such an object has the
 arguments by name if it cannot be the first argument, for example because that is an ``int``.
@@ -23,13 +23,17 @@ from typing import Any
 
 from .._base.decorators import is_transparent, only_passes_on
 from .._base.text import json_text
+from .claims import Claims, Unchecked
 from .classes import with_namesakes
 from .decoding import entries_of, from_json, is_object
-from .expected import Expected, ExpectedArguments, Remarks, log, warn
+from .expected import Expected, ExpectedArguments
+from .header import Header, Names
 from .hints import scope_of
 from .instances import annotated_classes, layout_of
-from .marks import DEFAULT, GIVEN, MARK, Claims, Input, Match, claims_of, current_names, marks_of, without_marks
-from .names import Names
+from .losses import PLAIN
+from .marks import DEFAULT, GIVEN, MARK, Input, Origin, without_marks
+from .positions import check_positions, claim_positions
+from .remarks import Remarks, log, warn
 from .shapes import ANY, NONE, Reader
 from .values import TAG, Objects, name_of, to_json, with_objects
 
@@ -50,30 +54,40 @@ class Parameters:
         by_place = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
         self._positional = [one for one in self._signature.parameters.values() if one.kind in by_place]
 
-    def encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        """Return the input for these arguments, with all marks. Raises :class:`TypeError` if they do not fit."""
-        return self.write(args, kwargs).marked()
-
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Input:
-        """Return the parts of the input for these arguments. Raises :class:`TypeError` if they do not fit."""
-        remarks: Remarks = []
-        is_unchanged = self.expected.are_unchanged(args, kwargs)
-        sent = (args, kwargs) if is_unchanged else self.expected.sent(args, kwargs, remarks)
-        text, objects = with_objects(lambda: self._encode(*sent))
-        warn(remarks)
-        claims = self._claims(Match.TYPES if self.expected.is_resolved and not remarks else Match.FIELDS, objects)
-        ending = "" if text.endswith((GIVEN, DEFAULT)) else MARK if text.startswith(_CALL) else MARK + GIVEN
-        if not is_unchanged and text.endswith("}") and self._would_misread(args, kwargs):
+        """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
+        claims: Claims = {}
+        is_unchanged = self.expected.is_resolved and self.expected.are_unchanged(args, kwargs)
+        if is_unchanged and not kwargs and PLAIN.issuperset(map(type, args)):
+            text = self._encode(args, kwargs)
+        else:
+            remarks: Remarks = []
+            unchecked: Unchecked = {}
+            sent_args, sent_kwargs = args, kwargs
+            try:
+                if not is_unchanged:
+                    sent_args, sent_kwargs, unchecked = self.expected.sent(args, kwargs, remarks)
+            except ValueError as error:
+                raise TypeError(str(error)) from None
+            text, objects = with_objects(partial(self._encode, sent_args, sent_kwargs))
+            warn(remarks)
+            claims = self.claims(unchecked, objects)
+        ending = "" if text[-1] in (GIVEN, DEFAULT) else MARK if text.startswith(_CALL) else MARK + GIVEN
+        if not is_unchanged and text[-1] == "}" and self._would_misread(args, kwargs):
             text, ending = text + ending, ""
-        return Input(text, ending, claims, max(len(args), len(self._positional), 1))
+        names = self._names(kwargs) if kwargs else {}
+        return Input(text, ending, claims, names, max(len(args), len(self._positional), 1))
 
-    def _claims(self, match: Match, objects: Objects) -> Claims:
-        """Return the claims for arguments that have this match, apart from the fields of their objects."""
-        if not objects.classes:
-            return Claims(match)
-        exceptions = set(_irreplaceable(self.expected, frozenset(objects.classes)))
-        matches = [layout_of(it.__class__).check(it, exceptions) for it in objects.instances]
-        return Claims.of(min([match, *matches]), exceptions)
+    def claims(self, unchecked: Unchecked, objects: Objects) -> Claims:
+        """Return the claims for a call with these objects."""
+        claims: Claims = {"unchecked": unchecked} if unchecked else {}
+        for cls, attributes in objects.instances:
+            layout_of(cls).claim(attributes, claims, objects)
+        if objects.classes and (namesakes := _irreplaceable(self._annotated, frozenset(objects.classes))):
+            claims["namesakes"] = namesakes
+        if objects.members or objects.tuples:
+            claim_positions(objects, self._annotated, claims)
+        return claims
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         bound = self._bind(args, kwargs, self._outer)
@@ -87,52 +101,51 @@ class Parameters:
         bound.arguments.update(defaults)
         if bound.kwargs:
             return encode(args, kwargs)
-        return _marked(
-            to_json(bound.args), "".join(GIVEN if one.name in given else DEFAULT for one in self._positional)
-        )
+        # The receiver has its own defaults, so the objects in these are kept out of the claims.
+        values = with_objects(partial(to_json, defaults))[0]
+        values.update(to_json({name: it for name, it in bound.arguments.items() if name in given}))
+        marks = "".join([GIVEN if one.name in given else DEFAULT for one in self._positional])
+        return _marked([values[one.name] for one in self._positional], marks)
 
-    def names(self, kwargs: Mapping[str, Any]) -> Names:
-        """Return the names of the arguments that :meth:`encode` may turn into positional ones."""
-        if not kwargs or self._outer is not None:
+    def _names(self, kwargs: Mapping[str, Any]) -> Names:
+        """Return the names of the arguments that :meth:`write` may turn into positional ones."""
+        if self._outer is not None:
             return {}
         places = enumerate(self._positional)
         return {place: one.name for place, one in places if one.name in kwargs and one.kind is not one.POSITIONAL_ONLY}
 
-    def decode(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
+    def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
-        data, names = json.loads(payload or b"null"), current_names(payload, names) if names else {}
-        if _is_failure(data) and isinstance(data.get("input"), str) and is_foreign(payload, names):
-            data["input"] = without_marks(data["input"])
-        if isinstance(data, dict) and data.get(TAG) == "call":
-            values, kwargs = data.get("args", []), data.get("kwargs", {})
-            if not isinstance(values, list) or not isinstance(kwargs, dict):
-                raise ValueError("`args` must be a list, and `kwargs` an object")
-            given, kwargs = dict(enumerate(values)), entries_of(kwargs)
-        elif is_object(data) and is_foreign(payload, names) and self._is_named(data):
-            given, kwargs = {}, data
-        else:
-            given, kwargs = self._given(data, payload, names), {}
-        args, named = self._split(given, names)
-        kwargs = {**named, **kwargs}
+        data, origin = json.loads(payload or b"null"), Origin.of(payload, header)
+        args, kwargs = self._arguments(data, payload, origin)
         try:
             self.check(args, kwargs)
         except TypeError as error:
             raise ValueError(error) from None
+        if claims := origin.claims:
+            self.check_positions(claims)
         if _TAG in payload:
-            claims = claims_of(payload, names)
-            args, kwargs = self.expected.each(lambda it, data: from_json(data, _TAG, it.shape, claims), args, kwargs)
+            args, kwargs = self.expected.each(
+                lambda _, expected, it: from_json(it, _TAG, expected.shape, is_input=True, claims=claims), args, kwargs
+            )
         if not self.expected.is_annotated or self.expected.are_unchanged(args, kwargs):
             return args, kwargs
-        if is_foreign(payload, names):
+        if origin.is_foreign:
             self.refuse_objects(args, kwargs)
-        return self.received(args, kwargs, is_strict=claims_of(payload, names).match is Match.TYPES)
+        return self.received(args, kwargs, claims)
+
+    def check_positions(self, claims: Claims) -> None:
+        """Raise :class:`ValueError` if an enum or a named tuple of the caller would change its meaning here."""
+        remarks: Remarks = []
+        check_positions(claims, self._annotated, remarks)
+        log(remarks)
 
     def received(
-        self, args: Sequence[Any], kwargs: Mapping[str, Any], *, is_strict: bool = False
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None
     ) -> tuple[list[Any], dict[str, Any]]:
         """Return decoded arguments as annotated. Raises :class:`ValueError` if one is invalid."""
         remarks: Remarks = []
-        arguments = self.expected.received(args, kwargs, remarks, is_strict=is_strict)
+        arguments = self.expected.received(args, kwargs, remarks, claims)
         log(remarks)
         return arguments
 
@@ -175,6 +188,14 @@ class Parameters:
         """Return true if the function or a decorator may take this named argument after ``count`` positional ones."""
         reader = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
         return self.has_name(name, count) or (hasattr(reader, "__wrapped__") and _accepts(_own_signature(reader), name))
+
+    @cached_property
+    def _annotated(self) -> frozenset[type]:
+        """The classes that the annotations of the parameters name, also through the fields of other classes."""
+        classes = [cls for shape in self.expected.shapes for cls in shape.classes]
+        for cls in classes:
+            classes += [it for it in annotated_classes(cls) if it not in classes]
+        return frozenset(classes)
 
     @property
     def _name(self) -> str:
@@ -229,13 +250,34 @@ class Parameters:
         decorator.bind(*args, **kwargs)
         return None
 
-    def _given(self, value: Any, payload: bytes, names: Names | None) -> dict[int, Any]:
+    def _arguments(self, data: Any, payload: bytes, origin: Origin) -> tuple[list[Any], dict[str, Any]]:
+        """Return the JSON of the positional and the named arguments."""
+        kwargs = {}
+        if not isinstance(data, dict):
+            given = self._given(data, payload, origin)
+        elif data.get(TAG) == "call":
+            values, kwargs = data.get("args", []), data.get("kwargs", {})
+            if not isinstance(values, list) or not isinstance(kwargs, dict):
+                raise ValueError("`args` must be a list, and `kwargs` an object")
+            given, kwargs = dict(enumerate(values)), entries_of(kwargs)
+        elif origin.is_foreign and is_object(data) and self._is_named(data):
+            given, kwargs = {}, data
+        else:
+            if origin.is_foreign and _is_failure(data) and isinstance(data.get("input"), str):
+                data["input"] = without_marks(data["input"])
+            given = self._given(data, payload, origin)
+        args, named = self._split(given, origin.names or {})
+        return args, {**named, **kwargs}
+
+    def _given(self, value: Any, payload: bytes, origin: Origin) -> dict[int, Any]:
         """Return the values that the caller has given, by their positions."""
-        is_marked, marks = marks_of(payload)
-        values = [value] if len(marks) == 1 else [] if value is None else value
-        if is_marked and isinstance(values, list) and len(values) == len(marks):
-            return {place: values[place] for place, mark in enumerate(marks) if mark == GIVEN}
-        if names:  # The caller is this package, which leaves only a single value unmarked.
+        if (marks := origin.marks) == GIVEN:
+            return {0: value}
+        if marks is not None:
+            values = [value] if len(marks) == 1 else [] if value is None else value
+            if isinstance(values, list) and len(values) == len(marks):
+                return {place: values[place] for place, mark in enumerate(marks) if mark == GIVEN}
+        if origin.names is not None:  # The caller is this package, which leaves only a single value unmarked.
             return {0: value}
         return dict(enumerate(self._unmarked(value))) if payload else {}
 
@@ -288,23 +330,17 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     return json_text(values[0]) if is_clear else _marked(values, GIVEN * len(values))
 
 
-def is_from_code(payload: bytes, names: Names) -> bool:
+def is_from_code(payload: bytes, header: Header | None) -> bool:
     """Return true if an input shows that this package has written it for a function."""
-    is_marked, marks = marks_of(payload)
-    return bool(names) or (is_marked and bool(marks or claims_of(payload, {}).match)) or b'"%s"' % _TAG in payload
-
-
-def is_foreign(payload: bytes, names: Names | None) -> bool:
-    """Return true if an input may be from another language, because it has neither marks nor names."""
-    return not names and not marks_of(payload)[0]
+    origin = Origin.of(payload, None)
+    return header is not None or bool(origin.marks) or origin.claims is not None or b'"%s"' % _TAG in payload
 
 
 @lru_cache(maxsize=1024)
-def _irreplaceable(expected: ExpectedArguments, sent: frozenset[type]) -> list[str]:
+def _irreplaceable(annotated: frozenset[type], sent: frozenset[type]) -> list[str]:
     """Return the names of the sent classes that a receiver could confuse with another class of the sender."""
-    annotated = [cls for shape in expected.shapes for cls in shape.classes]
-    annotated += [it for cls in sent for it in annotated_classes(cls)]
-    return [*map(name_of, with_namesakes(sent, annotated))]
+    in_fields = [it for cls in sent for it in annotated_classes(cls)]
+    return sorted(map(name_of, with_namesakes(sent, [*annotated, *in_fields])))
 
 
 def _is_failure(value: Any) -> bool:

@@ -16,23 +16,25 @@ from enum import Enum
 from typing import Any
 
 from . import arrays, frames, models
+from .claims import Claims
 from .classes import successor
-from .expected import Remarks, log
 from .hints import with_mapping_classes
 from .instances import layout_of
-from .marks import Claims, Match
+from .remarks import Remarks, log
 from .shapes import ANY, Shape
-from .values import TAG, decoder_named, exact_class, find_class, model_parts
+from .values import TAG, decoder_named, exact_class, find_class, is_named_tuple, model_parts
 
 
-def from_json(data: Any, text: bytes, shape: Shape = ANY, claims: Claims | None = None) -> Any:
+def from_json(
+    data: Any, text: bytes, shape: Shape = ANY, *, is_input: bool = False, claims: Claims | None = None
+) -> Any:
     """Return the value of JSON data that was parsed from this text. Raises :class:`ValueError` if it is invalid.
 
-    ``shape`` only supplies the classes that have moved. Only the arguments of a task have ``claims``.
+    ``shape`` only supplies the classes that have moved. Only an input has ``claims``, and is refused for a field.
     """
     if _TAG not in text:
         return data
-    decoder = _Decoder(claims)
+    decoder = _Decoder(is_input, claims)
     try:
         value = decoder.value(data, shape)
     except ValueError:
@@ -63,17 +65,13 @@ def entries_of(data: Any) -> Any:
 class _Decoder:
     """Decodes one value."""
 
-    def __init__(self, claims: Claims | None) -> None:
+    def __init__(self, is_input: bool, claims: Claims | None) -> None:
         self.remarks: Remarks = []
-        self._is_input, self._claims = claims is not None, claims or Claims()
-        #: The classes that have replaced those of the sender.
-        self._moved: set[type] = set()
+        self._is_input, self._claims = is_input, claims
 
     def value(self, data: Any, shape: Shape) -> Any:
-        if isinstance(data, list):
-            return [self.value(item, shape) for item in data]
-        if not isinstance(data, dict):
-            return data
+        if type(data) is not dict:
+            return [self.value(item, shape) for item in data] if type(data) is list else data
         if data.keys() != {TAG, "value"}:
             return {key: self.value(item, shape) for key, item in data.items()}
         name = data[TAG]
@@ -111,7 +109,7 @@ class _Decoder:
 
     def named_tuple(self, parts: Any, shape: Shape) -> Any:
         name, items = parts
-        cls = self._class(name, shape, lambda cls: issubclass(cls, tuple) and hasattr(cls, "_fields"))
+        cls = self._class(name, shape, is_named_tuple)
         return cls(*self.value(items, shape))
 
     def model(self, parts: Any, shape: Shape) -> Any:
@@ -143,13 +141,15 @@ class _Decoder:
 
     def _fields(self, cls: type, sent: dict[str, Any], given: Container[str], parsed: dict[str, Any]) -> dict[str, Any]:
         """Return the attributes of an instance. One that is dropped is not decoded, since its class may be gone."""
-        layout, fields = layout_of(cls), {}
+        layout, fields, claims = layout_of(cls), {}, self._claims
+        shapes = layout.shapes
         for name, data in sent.items():
-            if layout.keeps(name, name in given, self._claims, self.remarks):
-                fields[name] = parsed[name] if name in parsed else self.value(data, layout.shapes.get(name, ANY))
-        with_mapping_classes(cls, fields)
-        match, has_moved = self._claims.match, cls in self._moved
-        return {name: layout.revised(name, it, match, self.remarks, has_moved=has_moved) for name, it in fields.items()}
+            if name in shapes or layout.keeps(name, claims, self.remarks, may_refuse=self._is_input and name in given):
+                fields[name] = parsed[name] if name in parsed else self.value(data, shapes.get(name, ANY))
+        for name, value in with_mapping_classes(cls, fields).items():
+            if name in shapes and type(value) not in shapes[name].unchanged:
+                fields[name] = layout.revised(name, value, claims, self.remarks)
+        return fields
 
     def _class(self, name: str, shape: Shape, is_wanted: Callable[[type], bool]) -> Any:
         """Return the class with this name."""
@@ -157,7 +157,6 @@ class _Decoder:
         found = exact_class(name) or find_class(name)
         if found is None and self._may_replace(name) and (found := successor(name, shape.classes)):
             self.remarks.append(f"`{path}` is not in `{module}`, so the class in `{found.__module__}` takes its place")
-            self._moved.add(found)
         if found is None:
             raise ValueError(f"this process has not imported the class `{path}` from the module `{module}`")
         if not is_wanted(found):
@@ -166,7 +165,7 @@ class _Decoder:
 
     def _may_replace(self, name: str) -> bool:
         """Return false for an argument whose sender has not ruled out that it has two classes with this name."""
-        return not self._is_input or (self._claims.match is not Match.UNKNOWN and not self._claims.excepts(name))
+        return not self._is_input or (self._claims is not None and name not in self._claims.get("namesakes", ()))
 
 
 def _tuple(items: list[Any]) -> tuple[Any, ...]:

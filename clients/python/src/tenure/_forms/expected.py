@@ -8,21 +8,16 @@ must then be from another version of the code. Invalid JSON for a class is alway
 from __future__ import annotations
 
 import inspect
-import logging
-import os
-import sys
-import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from typing import Any
 
+from .claims import Claims, Unchecked, has_matched, text_of
 from .hints import Scope
 from .losses import loss_in
+from .remarks import Remarks, log
 from .shapes import ANY, Notes, Reader, Shape
 from .values import Exact
-
-#: The texts of the warnings about one call or result.
-Remarks = list[str]
 
 
 class Placeholder(dict[str, Any]):
@@ -35,25 +30,27 @@ class Expected:
     ``is_certain`` is false if a decorator may convert the value. Then only the types that JSON loses are restored.
     """
 
+    #: The text of the annotation of a parameter, if it is one.
+    text = ""
+    #: False if the annotation has a name that this process lacks, so that it cannot check a value.
+    is_resolved = True
+
     def __init__(self, subject: str, shape: Shape = ANY, *, is_certain: bool = True) -> None:
         self.subject, self.shape, self._is_certain = subject, shape, is_certain
 
-    def sent(self, value: Any, remarks: Remarks) -> Any:
-        """Return the value to encode. Raises :class:`ValueError` if the receiver would refuse it."""
+    def sent(self, value: Any, remarks: Remarks) -> tuple[Any, bool]:
+        """Return the value to encode, and true if it matches. Raises :class:`ValueError` if the receiver refuses it."""
         if type(value) in self.shape.unchanged or type(value) is Placeholder:
-            return value
+            return value, True
         try:
             notes = self._restore(value, is_sending=True)[1]
         except RecursionError:
-            return value  # The encoder names the cause.
+            return value, False  # The encoder names the cause.
         self._remark_misfit(notes, remarks)
-        if notes.has_inexact_members:
-            remarks.append(_SILENT)
-        if notes.is_ambiguous:
-            return Exact(value)
-        if loss := notes.loss or (notes.misfit and not self._is_certain and loss_in(value)):
+        loss = notes.loss or (notes.misfit and not self._is_certain and loss_in(value))
+        if loss and not notes.is_ambiguous:
             remarks.append(f"{self.subject} changes on its way: {loss}; {KEEP_TYPES}")
-        return value
+        return Exact(value) if notes.is_ambiguous else value, not (notes.misfit or notes.has_inexact_members)
 
     def received(self, value: Any, remarks: Remarks, *, is_strict: bool = False) -> Any:
         """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid.
@@ -93,25 +90,25 @@ class Expected:
 class _Unplaced(Expected):
     """An argument whose parameter is unknown. The receiver cannot restore it, so it travels with all its types."""
 
-    def sent(self, value: Any, remarks: Remarks) -> Any:
+    def sent(self, value: Any, remarks: Remarks) -> tuple[Any, bool]:
         try:
-            return Exact(value) if loss_in(value) else value
+            return Exact(value) if loss_in(value) else value, True
         except RecursionError:
-            return value
+            return value, False
 
 
 class ExpectedArguments:
     """The annotations of all parameters of a function."""
 
     def __init__(self, owner: str, signature: inspect.Signature, scope: Scope, *, is_certain: bool) -> None:
-        reader = Reader()
         self._more_positional = self._more_named = Expected(f"an argument of `{owner}`")
         self._positional: dict[str, Expected] = {}
         self._named: dict[str, Expected] = {}
         for name, one in signature.parameters.items():
-            shape = reader.shape_of(one.annotation, scope)
+            shape = (reader := Reader()).shape_of(one.annotation, scope)
             shape = shape.or_none() if one.default is None else shape
             expected = Expected(f"the argument `{name}` of `{owner}`", shape, is_certain=is_certain)
+            expected.text, expected.is_resolved = text_of(one.annotation), not reader.unresolved
             if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD):
                 self._positional[name] = expected
             if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
@@ -122,10 +119,9 @@ class ExpectedArguments:
                 self._more_named = expected
         self._by_place = [*self._positional.values()]
         self._unchanged = [expected.shape.unchanged for expected in self._by_place]
-        shapes = [it.shape for it in (*self._by_place, *self._named.values(), self._more_positional, self._more_named)]
-        self.shapes = shapes
-        #: False if an annotation has a name that this process lacks, so that it cannot check the arguments.
-        self.is_resolved = not reader.unresolved
+        everything = (*self._by_place, *self._named.values(), self._more_positional, self._more_named)
+        self.shapes = shapes = [it.shape for it in everything]
+        self.is_resolved = all(it.is_resolved for it in everything)
         #: True if any parameter has an annotation, and if any has that of a scalar.
         self.is_annotated = any(shape is not ANY for shape in shapes)
         self._has_scalar = any(shape.is_scalar for shape in shapes)
@@ -144,56 +140,50 @@ class ExpectedArguments:
         return all(map(frozenset.__contains__, self._unchanged, map(type, args)))
 
     def sent(
-        self, args: Sequence[Any], kwargs: Mapping[str, Any], remarks: Remarks
-    ) -> tuple[list[Any], dict[str, Any]]:
-        """Return the arguments to encode. Raises :class:`TypeError` if the receiver would refuse one."""
-        if not self.is_resolved:
-            remarks.append(_SILENT)
-        try:
-            return self.each(lambda expected, value: expected.sent(value, remarks), args, kwargs)
-        except ValueError as error:
-            raise TypeError(str(error)) from None
+        self,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        remarks: Remarks,
+        prepare: Callable[[Expected, Any, Remarks], tuple[Any, bool]] | None = None,
+    ) -> tuple[list[Any], dict[str, Any], Unchecked]:
+        """Return the arguments to encode, and those that may not match. ``prepare`` replaces :meth:`Expected.sent`."""
+        unchecked: Unchecked = {}
+
+        def send(key: str, expected: Expected, value: Any) -> Any:
+            value, matches = prepare(expected, value, remarks) if prepare else expected.sent(value, remarks)
+            if not (matches and expected.is_resolved):
+                unchecked[key] = expected.text if matches else None
+            return value
+
+        return *self.each(send, args, kwargs), unchecked
 
     def received(
-        self, args: Sequence[Any], kwargs: Mapping[str, Any], remarks: Remarks, *, is_strict: bool = False
+        self, args: Sequence[Any], kwargs: Mapping[str, Any], remarks: Remarks, claims: Claims | None
     ) -> tuple[list[Any], dict[str, Any]]:
         """Return decoded arguments as annotated. Raises :class:`ValueError` if one is invalid."""
-        return self.each(lambda expected, value: expected.received(value, remarks, is_strict=is_strict), args, kwargs)
+
+        def receive(key: str, expected: Expected, value: Any) -> Any:
+            return expected.received(value, remarks, is_strict=has_matched(claims, key, expected.text))
+
+        return self.each(receive, args, kwargs)
 
     def object_for_scalar(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Expected | None:
         """Return the first scalar parameter that would get a dictionary."""
         if not self._has_scalar:
             return None
-        positional, named = self.each(lambda expected, value: expected.refuses_object(value) and expected, args, kwargs)
+        positional, named = self.each(lambda _, expected, it: expected.refuses_object(it) and expected, args, kwargs)
         return next(filter(None, [*positional, *named.values()]), None)
 
     def each(
-        self, apply: Callable[[Expected, Any], Any], args: Sequence[Any], kwargs: Mapping[str, Any]
+        self, apply: Callable[[str, Expected, Any], Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[list[Any], dict[str, Any]]:
-        """Return the arguments after ``apply``, which gets each with its annotation."""
+        """Return the arguments after ``apply``, which gets each with its position or name, and its annotation."""
         known, more = self._by_place, self._more_positional
         # The positions count only if no parameter is left for a decorator to supply.
         if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(known):
             known, more = [], _Unplaced(more.subject)
-        positional = [apply(known[place] if place < len(known) else more, it) for place, it in enumerate(args)]
-        return positional, {name: apply(self._named.get(name, self._more_named), it) for name, it in kwargs.items()}
-
-
-def warn(remarks: Iterable[str]) -> None:
-    """Issue remarks as warnings at the line of the application that has called this package."""
-    for remark in filter(None, remarks):
-        frame, level = sys._getframe(), 1
-        while frame.f_back and frame.f_code.co_filename.startswith(_PACKAGE):
-            frame, level = frame.f_back, level + 1
-        warnings.warn(remark, RuntimeWarning, stacklevel=level)
-
-
-def log(remarks: Iterable[str]) -> None:
-    """Log each remark once in this process. Unlike a warning, that cannot raise an error in a worker."""
-    for remark in filter(None, remarks):
-        if remark not in _LOGGED and len(_LOGGED) < LOGGED_MAX:
-            _LOGGED.add(remark)
-            logging.getLogger("tenure").warning("%s", remark)
+        positional = [apply(str(n), known[n] if n < len(known) else more, it) for n, it in enumerate(args)]
+        return positional, {key: apply(key, self._named.get(key, self._more_named), it) for key, it in kwargs.items()}
 
 
 def check_checkpoint(kind: str, state: Any) -> None:
@@ -204,12 +194,3 @@ def check_checkpoint(kind: str, state: Any) -> None:
 
 
 KEEP_TYPES = "to keep its types, annotate it fully, as in `dict[int, tuple[str, int]]`, or see tenure.register_type"
-
-#: The number of different remarks that a process logs.
-LOGGED_MAX = 1000
-
-#: The remark that keeps a sender from claiming that the types match, but deserves no warning.
-_SILENT = ""
-
-_LOGGED: set[str] = set()
-_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep

@@ -1,7 +1,7 @@
 """The fields of dataclasses and models, compared with the annotations of their classes in this process.
 
 An object travels as its attributes, and no constructor or validator runs again. After a deployment, the receiver's
-class may lack one of them or give it another type. The sender makes the same comparison, which yields its ``Claims``.
+class may lack one of them or give it another type. The sender makes the same comparison for its :mod:`.claims`.
 
 A field is converted only if something proves that the code has changed. Otherwise its value is the one that the
 application has put there, whatever the annotation says.
@@ -10,85 +10,99 @@ application has put there, whatever the annotation says.
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
-from functools import cached_property, lru_cache
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from enum import Enum
+from functools import lru_cache
 from typing import Any
 
 from . import models
+from .claims import Claims, has_matched, text_of
 from .hints import fields_of
 from .losses import PLAIN
-from .marks import Claims, Match
+from .remarks import Remarks
 from .sets import plain_type
-from .shapes import ANY, Notes, Reader
-from .values import attributes_of
+from .shapes import Notes, Reader, Shape
+from .values import Objects, parts_of
 
 
 class Layout:
     """The fields of a dataclass or a model."""
 
     def __init__(self, cls: Any) -> None:
-        self._cls, self._is_model, reader = cls, models.is_model(cls), Reader()
+        self._cls, self._is_model = cls, models.is_model(cls)
         if self._is_model:
             fields, config = cls.model_fields, cls.model_config
-            self.shapes = {name: reader.shape_of(field.annotation, {}) for name, field in fields.items()}
+            hints: dict[str, tuple[Any, Any]] = {name: (field.annotation, {}) for name, field in fields.items()}
         else:
             fields, hints = {field.name: field for field in dataclasses.fields(cls)}, fields_of(cls)
             config = getattr(cls, "__pydantic_config__", {} if hasattr(cls, "__pydantic_validator__") else _STRICT)
-            self.shapes = {name: reader.shape_of(*hints[name]) if name in hints else ANY for name in fields}
-        self._is_resolved = not reader.unresolved
+        self.shapes: dict[str, Shape] = {}
+        #: The texts of the annotations, and the fields for which this process cannot resolve them.
+        self._texts: dict[str, str] = {}
+        self._unresolved: set[str] = set()
+        for name in fields:
+            (annotation, scope), reader = hints.get(name, (Any, {})), Reader()
+            self.shapes[name], self._texts[name] = reader.shape_of(annotation, scope), text_of(annotation)
+            if reader.unresolved:
+                self._unresolved.add(name)
         self._defaults = {name: field.default for name, field in fields.items()}
         self._extra = config.get("extra") or "ignore"
         self._has_enum_values = bool(config.get("use_enum_values"))
 
-    def keeps(self, name: str, is_given: bool, claims: Claims, remarks: list[str]) -> bool:
-        """Return true if a received object keeps this attribute. ``is_given`` is false for a default of the sender.
+    def keeps(self, name: str, claims: Claims | None, remarks: Remarks, *, may_refuse: bool) -> bool:
+        """Return true if a received object keeps an attribute that is no field of this class.
 
-        This method and :meth:`revised` raise :class:`ValueError` for a difference that the sender's match rules out,
-        and remark on any other one.
+        With ``may_refuse``, raises :class:`ValueError` if the sender's class has this field, and this one forbids it.
         """
-        if name in self.shapes or self._extra == "allow":
+        if self._extra == "allow":
             return True
-        text, is_added = f"`{self._cls.__name__}` has no field `{name}`", claims.excepts(self._exception(name))
-        if self._extra == "forbid" and is_given and claims.match >= Match.FIELDS and not is_added:
+        text, is_open = f"`{self._cls.__name__}` has no field `{name}`", not self._is_model and self._cls.__dictoffset__
+        # The application may add an attribute to an instance of a class that is the same on both sides.
+        is_added = bool(is_open) if claims is None else self._subject(name) in claims.get("attributes", ())
+        if may_refuse and self._extra == "forbid" and not is_added:
             raise ValueError(text)
-        # Without claims, it may also have been added to an instance of a class that is the same here.
-        may_be_added = is_added or claims.match is Match.UNKNOWN
-        is_kept = may_be_added and not self._is_model and self._cls.__dictoffset__ != 0
-        if is_kept and (is_added or name.startswith("_")):
-            return True
-        remarks.append(f"{text}, so its value {'becomes a plain attribute' if is_kept else 'is dropped'}")
+        is_kept = is_added and bool(is_open)
+        if not is_kept or (claims is None and not name.startswith("_")):
+            remarks.append(f"{text}, so its value {'becomes a plain attribute' if is_kept else 'is dropped'}")
         return is_kept
 
-    def revised(self, name: str, value: Any, match: Match, remarks: list[str], *, has_moved: bool) -> Any:
-        """Return an attribute of a received object. ``has_moved`` says that this class replaces that of the sender."""
-        if name not in self.shapes or type(value) in self.shapes[name].unchanged:
-            return value
+    def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
+        """Return a field of a received object. Raises :class:`ValueError` for a misfit that the claims rule out."""
+        is_strict = has_matched(claims, self._subject(name), self._texts[name])
         try:
             annotated = self._annotated(name, value)
         except ValueError as error:
-            if match is Match.TYPES and not isinstance(error, _Doubt):
+            if is_strict and not isinstance(error, _Doubt):
                 raise ValueError(f"{self._misfit(name)}: {error}") from None
             remarks.append(f"{self._misfit(name)}: {error}; correct one of them")
             return value
-        if annotated is value or match is Match.TYPES:
-            return annotated
-        if has_moved and match is Match.UNKNOWN and type(value) in PLAIN and not self._may_change_types:
+        if annotated is value or is_strict:
             return annotated
         remarks.append(f"{self._misfit(name)}, and keeps the type that was sent")
         return value
 
-    def check(self, value: Any, exceptions: set[str]) -> Match:
-        """Return the extent to which this class describes an instance, and note its attributes that are no fields."""
-        match = Match.TYPES if self._is_resolved else Match.FIELDS
-        for name, item in (models.fields_of(value) if self._is_model else attributes_of(value)).items():
+    def claim(self, attributes: Mapping[str, Any], claims: Claims, objects: Objects) -> None:
+        """Add to the claims of a call what this class does not describe about the attributes of an instance."""
+        for name, value in attributes.items():
             if name not in self.shapes:
                 if self._extra != "allow":
-                    exceptions.add(self._exception(name))
-            elif type(item) not in self.shapes[name].unchanged and not self._is_as_annotated(name, item):
-                match = Match.FIELDS
-        return match
+                    claims["attributes"] = sorted({*claims.get("attributes", ()), self._subject(name)})
+            elif type(value) not in self.shapes[name].unchanged and not self._is_as_annotated(name, value):
+                claims.setdefault("unchecked", {})[self._subject(name)] = None
+            elif name in self._unresolved:
+                claims.setdefault("unchecked", {}).setdefault(self._subject(name), self._texts[name])
+            if self._has_enum_values and name in self.shapes:
+                objects.add([*self._members_in(name, value)])
 
-    def _exception(self, name: str) -> str:
+    def _members_in(self, name: str, value: Any) -> Iterator[Enum]:
+        """Yield the members for which the numbers in a field of a model with ``use_enum_values`` may stand."""
+        for cls in self.shapes[name].classes:
+            for part in parts_of(value) if issubclass(cls, Enum) else ():
+                with suppress(ValueError):
+                    yield from [cls(part)] if type(part) is int else ()
+
+    def _subject(self, name: str) -> str:
         return f"{self._cls.__qualname__}.{name}"
 
     def _is_as_annotated(self, name: str, value: Any) -> bool:
@@ -120,11 +134,6 @@ class Layout:
         except ValueError as error:
             # An object may have travelled as the registered base of the annotated class.
             raise (ValueError if type(stray) in PLAIN else _Doubt)(str(error)) from None
-
-    @cached_property
-    def _may_change_types(self) -> bool:
-        """True if code of the class may store a value of another type than that of its field."""
-        return hasattr(self._cls, "__post_init__") or self._has_enum_values or models.has_validators(self._cls)
 
 
 class _Doubt(ValueError):

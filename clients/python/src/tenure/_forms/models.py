@@ -106,12 +106,6 @@ def validated_field(cls: Any, name: str, value: Any) -> Any:
         raise ValueError(f"pydantic does not accept the `{type(value).__name__}` for it") from None
 
 
-def has_validators(cls: type) -> bool:
-    """Return true if pydantic calls Python functions when it builds an instance of this class."""
-    schema = getattr(cls, "__pydantic_core_schema__", None)
-    return bool(getattr(cls, "__pydantic_post_init__", None)) or "'function-" in repr(schema)
-
-
 def set_fields_of(model: Any) -> list[Any]:
     """Return the path and the set fields of a model and of each model inside it, unless all of its fields are set."""
     partial = ((path, it) for path, it in _models_in(model, ()) if not it.model_fields_set >= fields_of(it).keys())

@@ -12,7 +12,8 @@ import base64
 import dataclasses
 import json
 import sys
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
@@ -41,13 +42,28 @@ class _Type(NamedTuple):
     decode: Callable[[Any], Any]
 
 
-class Objects(NamedTuple):
+class Objects:
     """The application's objects in an encoded value."""
 
-    #: The dataclasses and models that travel as their attributes.
-    instances: list[Any]
-    #: The classes that the value names.
-    classes: set[type]
+    def __init__(self) -> None:
+        #: The dataclasses and models that travel as their attributes, each as its class and these attributes.
+        self.instances: list[tuple[type, dict[str, Any]]] = []
+        #: The classes that the value names.
+        self.classes: set[type] = set()
+        #: The members of enums, by their ids. Those of different classes may be equal.
+        self.members: dict[int, Enum] = {}
+        #: The classes of named tuples.
+        self.tuples: set[type] = set()
+
+    def add(self, value: Any) -> None:
+        """Add the members, named tuples and models of a value that another library encodes."""
+        for part in parts_of(value):
+            if isinstance(part, Enum):
+                self.members[id(part)] = part
+            elif is_named_tuple(type(part)):
+                self.tuples.add(type(part))
+            elif models.is_model(type(part)):
+                self.instances.append((type(part), models.fields_of(part)))
 
 
 @dataclasses.dataclass(frozen=True)
@@ -91,7 +107,7 @@ def to_json(value: Any, *, is_exact: bool = False) -> Any:
 
 def with_objects(encode: Callable[[], T]) -> tuple[T, Objects]:
     """Return the result of a function, and the application's objects that it has encoded."""
-    objects = Objects([], set())
+    objects = Objects()
     token = _OBJECTS.set(objects)
     try:
         return encode(), objects
@@ -143,8 +159,13 @@ def name_of(cls: type) -> str:
 
 def exact_class(name: str) -> type | None:
     """Return the class with this name, if its module is imported or this process has sent it."""
+    return imported_class(name) or _SENT.get(name)
+
+
+def imported_class(name: str) -> type | None:
+    """Return the class with this name, if its module is imported."""
     module, _, path = name.partition(":")
-    return _class_in(_module(module), path) or _SENT.get(name)
+    return _class_in(_module(module), path)
 
 
 def find_class(name: str) -> type | None:
@@ -152,9 +173,9 @@ def find_class(name: str) -> type | None:
 
     A script knows its own name without the package, so either side may lack that.
     """
-    module, _, path = name.partition(":")
-    if found := _class_in(_module(module), path):
+    if found := imported_class(name):
         return found
+    module, _, path = name.partition(":")
     imported, last = {*sys.modules, module_name("__main__")}, module.rpartition(".")[2]
     alike = (other for other in imported if other.rpartition(".")[2] == module or other == last)
     classes = {_class_in(_module(other), path) for other in alike} - {None}
@@ -181,24 +202,52 @@ def is_plain_object(value: dict[Any, Any]) -> bool:
     return all(type(key) is str for key in value) or _has_json_keys({as_builtin(key): None for key in value})
 
 
+def is_named_tuple(cls: type) -> bool:
+    """Return true for the class of a named tuple."""
+    return issubclass(cls, tuple) and hasattr(cls, "_fields")
+
+
+def parts_of(value: Any) -> Iterator[Any]:
+    """Yield a value and everything in it."""
+    yield value
+    parts: Iterable[Any] = ()
+    if type(value) in SCALARS:
+        return
+    if isinstance(value, (list, tuple, set, frozenset, deque)):
+        parts = value
+    elif isinstance(value, Mapping):
+        parts = (*value, *value.values())
+    elif models.is_model(type(value)):
+        parts = models.fields_of(value).values()
+    elif dataclasses.is_dataclass(type(value)):
+        parts = (getattr(value, field.name, None) for field in dataclasses.fields(value))
+    for part in parts:
+        yield from parts_of(part)
+
+
 def _to_json(value: Any, is_exact: bool) -> Any:
     cls = type(value)
     if cls in SCALARS:
         return value
     if cls in _BY_CLASS:
         return _tagged(_BY_CLASS[cls].name, _BY_CLASS[cls].encode(value))
-    if isinstance(value, Enum) and (is_exact or not isinstance(value, SCALARS)):
-        return _tagged("enum", [_sent_name(cls), value.value])
+    if isinstance(value, Enum):
+        _note_members([value])
+        is_plain = isinstance(value, SCALARS) and not is_exact
+        return value if is_plain else _tagged("enum", [_sent_name(cls), value.value])
     if isinstance(value, SCALARS):
         return value
-    if isinstance(value, tuple) and is_exact:
-        is_named = hasattr(cls, "_fields")
-        return _tagged("namedtuple", [_sent_name(cls), list(value)]) if is_named else _tagged("tuple", list(value))
     if isinstance(value, (list, tuple)):
+        is_named = cls is not list and cls is not tuple and is_named_tuple(cls)
+        if is_named and (objects := _OBJECTS.get()) is not None:
+            objects.tuples.add(cls)
+        if is_exact and isinstance(value, tuple):
+            return _tagged("namedtuple", [_sent_name(cls), list(value)]) if is_named else _tagged("tuple", list(value))
         return [_to_json(item, is_exact) for item in value]
     if isinstance(value, dict):
         has_text_keys = all(type(key) is str for key in value)
         if not has_text_keys:
+            _note_members(value)
             value = {as_builtin(key): item for key, item in value.items()}
         if TAG in value or not (has_text_keys or (not is_exact and _has_json_keys(value))):
             return _tagged("dict", [list(item) for item in value.items()])
@@ -236,7 +285,8 @@ def _object_to_json(value: Any) -> dict[str, Any]:
     base = next((_BY_CLASS[base] for base in cls.__mro__ if base in _BY_CLASS), None)
     if dataclasses.is_dataclass(cls):
         try:
-            return _noted(value, _tagged("dataclass", [_sent_name(cls), attributes_of(value)]))
+            attributes = _attributes_of(value)
+            return _noted(cls, attributes, _tagged("dataclass", [_sent_name(cls), attributes]))
         except TypeError:
             if base is None:
                 raise
@@ -251,21 +301,28 @@ def _object_to_json(value: Any) -> dict[str, Any]:
 
 def _model_to_json(model: Any) -> dict[str, Any]:
     try:
-        return _noted(model, _tagged("tenure:model", [_sent_name(type(model)), models.state_of(model)]))
+        state = models.state_of(model)
+        return _noted(type(model), state["fields"], _tagged("tenure:model", [_sent_name(type(model)), state]))
     except TypeError:
         # A field has a type that only pydantic knows, such as a URL.
+        if (objects := _OBJECTS.get()) is not None:
+            objects.add(model)
         if (text := models.json_of(model)) is None:
-            parts = [_sent_name(type(model)), *models.split_state_of(model, to_json)]
-            return _noted(model, _tagged("tenure:model-fields", parts))
+            return _tagged("tenure:model-fields", [_sent_name(type(model)), *models.split_state_of(model, to_json)])
         name, set_fields = _sent_name(type(model)), models.set_fields_of(model)
         # Release 0.9.0 unpacks exactly two parts. Of a dictionary, it gets the keys, and so it can read both forms.
         return _tagged("tenure:model", {name: None, text: set_fields} if set_fields else [name, text])
 
 
-def _noted(instance: Any, form: dict[str, Any]) -> dict[str, Any]:
+def _noted(cls: type, attributes: dict[str, Any], form: dict[str, Any]) -> dict[str, Any]:
     if (objects := _OBJECTS.get()) is not None:
-        objects.instances.append(instance)
+        objects.instances.append((cls, attributes))
     return form
+
+
+def _note_members(values: Iterable[Any]) -> None:
+    if (objects := _OBJECTS.get()) is not None:
+        objects.members.update({id(it): it for it in values if isinstance(it, Enum)})
 
 
 def _tagged(name: str, value: Any) -> dict[str, Any]:
@@ -291,7 +348,7 @@ def _module(name: str) -> ModuleType | None:
     return sys.modules.get("__main__" if name == module_name("__main__") else name)
 
 
-def attributes_of(value: Any) -> dict[str, Any]:
+def _attributes_of(value: Any) -> dict[str, Any]:
     """Return the fields of a dataclass, and the attributes that its ``__post_init__`` has added."""
     own = getattr(value, "__dict__", {}).items()
     added = {name: item for name, item in own if not isinstance(getattr(type(value), name, None), cached_property)}

@@ -30,7 +30,7 @@ from .._base.text import json_text
 from .._base.tokens import Hidden
 from .._compat import is_unknown_field, needs_upgrade
 from .._fork import PerProcess, process
-from .._forms.names import without_names
+from .._forms.header import without_names
 from ..errors import NotFound, TenureError, Unavailable, of_problem
 from . import proxies
 from .dev import Follower, OtherCluster

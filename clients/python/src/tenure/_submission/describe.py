@@ -11,9 +11,9 @@ from typing import Any
 from .._calls.options import fields_of, given, merged
 from .._forms import arguments
 from .._forms.expected import Placeholder
+from .._forms.header import headers_for, with_header
 from .._forms.marks import Input
-from .._forms.names import Names, headers_for
-from .._forms.values import with_sorted_sets
+from .._forms.values import TAG, with_sorted_sets
 from ..tasks import Call, as_task, flattened, task_of
 from .foreign import adapt
 from .hooks import SUBMIT_HOOKS, SUBMITTED_HOOKS, Followed, Submission, Way
@@ -43,7 +43,7 @@ def describe(
         new["once_key"] = f"{new['kind'][:400]}#auto-{os.urandom(16).hex()}"
     if way == "on_failure":
         own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
-    fields = sent_fields({**merged(declared, own), "headers": {**headers, **new.get("headers", {})}})
+    fields = sent_fields({**merged(declared, own), "headers": with_header(headers, new)})
     new = {**new, "queue": True, **fields}
     if SUBMITTED_HOOKS and way == "task":
         new = Followed(new)
@@ -85,25 +85,25 @@ def resolve(
     if isinstance(call.kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.
         text = arguments.encode(call.args, call.kwargs)
+        text = with_sorted_sets(text) if way in _COMPARED else text
         return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
     if adapted := adapt(call.kind):
-        return _input_fields(adapted.function.kind, adapted.write(call), {}, way), adapted.options
+        return _input_fields(adapted.function.kind, adapted.write(call), way), adapted.options
     function = as_task(call.kind)
     function._claim_kind(nodes)
-    input, names = function._parameters.write(call.args, call.kwargs), function._parameters.names(call.kwargs)
-    return _input_fields(function.kind, input, names, way), function._options()
+    return _input_fields(function.kind, function._parameters.write(call.args, call.kwargs), way), function._options()
 
 
-def _input_fields(kind: str, input: Input, names: Names, way: Way | None) -> dict[str, Any]:
+def _input_fields(kind: str, input: Input, way: Way | None) -> dict[str, Any]:
     """Return the fields with the kind, the input and its header."""
-    is_sealed = way == "job" or (way is not None and bool(input.claims.exceptions))
-    if is_sealed:
+    if way in _COMPARED and TAG in input.text:
         input = input._replace(text=with_sorted_sets(input.text))
-    text = input.text if way in (None, "job") else input.marked()
-    if is_sealed:
-        names = {**names, **input.seal(text)}
+    if way is None:
+        text, headers = input.text, headers_for(kind, input.names)
+    else:
+        text, headers = input.sent(kind, keeps_bytes=way == "job")
     new = {"kind": kind, "payload_text": text}
-    return {**new, "headers": headers_for(kind, names)} if names else new
+    return {**new, "headers": headers} if headers else new
 
 
 def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[Any]:
@@ -150,3 +150,7 @@ def pop_options(
 
 def _warn(text: str) -> None:
     warnings.warn(f"{text}; separate them, as in submit(f.with_args(ARGUMENTS), OPTIONS)", RuntimeWarning, stacklevel=4)
+
+
+#: The ways whose inputs the cluster compares with stored ones, so that they must be the same in every process.
+_COMPARED = ("job", "schedule", "on_failure")

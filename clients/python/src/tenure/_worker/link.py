@@ -80,7 +80,7 @@ class Link:
         return self.read_task(task).get("state") == "pending"
 
     def waits_for_slot(self, task: str) -> bool:
-        """Return true if the present node says that a task is assigned to this worker, or lacks only one of its slots."""
+        """Return true if the present node says that a task is assigned to this worker, or lacks only a slot here."""
         view = self.read_task(task)
         if view.get("state") == "assigned":
             workers = [event.get("worker") for event in view.get("history") or () if event.get("event") == "assigned"]

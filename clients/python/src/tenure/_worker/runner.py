@@ -27,7 +27,7 @@ from .._attempt.state import Assignment, state_of
 from .._base.clock import now
 from .._fork import process
 from .._forms.fields import date_of, encoded
-from .._forms.names import names_in
+from .._forms.header import header_in
 from .._forms.values import dumps
 from .._http import Transport
 from .._http.find import Place
@@ -354,7 +354,7 @@ class Runner:
             gpu_ids=start.gpu_ids,
         )
         attempt.restarts = start.restarts
-        input = start.payload, names_in(start.headers or {}, start.kind)
+        input = start.payload, header_in(start.headers or {}, start.kind)
         function = self._functions.get(start.kind)
         is_in_workflow = start.has_steps or start.is_child or start.undoes_step
         assignment = Assignment(

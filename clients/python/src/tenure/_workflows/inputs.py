@@ -13,7 +13,7 @@ from typing import Any
 
 from .._base.text import json_text
 from .._forms.fields import decoded
-from .._forms.names import Names, names_in
+from .._forms.header import Header, header_in
 from .._forms.values import TAG, to_json, with_sorted_sets, without_set_fields
 from .._submission.describe import resolve
 from ..tasks import Call, TaskFunction, task_of
@@ -34,24 +34,26 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
     if (not named_kinds or stored == given[: len(stored)]) and None not in (places := _places(stored, given)):
         return places
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
-    stored_names = (_stored_names(it, has_named_calls=it["kind"] in named_kinds) for it in children)
+    stored_headers = (_stored_header(it, has_named_calls=it["kind"] in named_kinds) for it in children)
 
-    def meanings(inputs: Iterable[tuple[tuple[str, bytes], Names]]) -> list[Hashable]:
-        return [(kind, _meaning(payload, names, functions.get(kind))) for (kind, payload), names in inputs]
+    def meanings(inputs: Iterable[tuple[tuple[str, bytes], Header | None]]) -> list[Hashable]:
+        return [(kind, _meaning(payload, header, functions.get(kind))) for (kind, payload), header in inputs]
 
-    return _places(meanings(zip(stored, stored_names)), meanings(sent))
+    return _places(meanings(zip(stored, stored_headers)), meanings(sent))
 
 
-def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Names]:
+def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
     """Return the kind and the input of the child for a call, and the names of its arguments."""
     new, _ = resolve(call, ())
-    return (new["kind"], with_sorted_sets(new["payload_text"]).encode()), names_in(new.get("headers", {}), new["kind"])
+    return (new["kind"], with_sorted_sets(new["payload_text"]).encode()), header_in(new.get("headers", {}), new["kind"])
 
 
-def _stored_names(child: Mapping[str, Any], *, has_named_calls: bool) -> Names:
-    """Return the names of a child's arguments. The seal among them always counts: it lets a moved class be found."""
-    names = names_in(child.get("headers", {}), child["kind"])
-    return {place: name for place, name in names.items() if has_named_calls or not name.isidentifier()}
+def _stored_header(child: Mapping[str, Any], *, has_named_calls: bool) -> Header | None:
+    """Return the header of a child. Its seal always counts, because that lets a moved class be found."""
+    header = header_in(child.get("headers", {}), child["kind"])
+    if header is None or has_named_calls:
+        return header
+    return header._replace(names={}) if header.seal else None
 
 
 def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int | None]:
@@ -61,13 +63,13 @@ def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int |
     return [free[key].pop() if free.get(key) else None for key in stored]
 
 
-def _meaning(payload: bytes, names: Names, function: TaskFunction[Any, Any] | None) -> Hashable:
+def _meaning(payload: bytes, header: Header | None, function: TaskFunction[Any, Any] | None) -> Hashable:
     """Return a form of an input without the order of keys and sets, and without the way in which it gives arguments."""
     text: str | bytes = payload
     if function is not None:
         # A stored input may not fit the function any more, and a decorator may supply arguments.
         with suppress(Exception):
-            args, kwargs = function._arguments(payload, names)
+            args, kwargs = function._arguments(payload, header)
             text = json_text(to_json(function._parameters._signature.bind_partial(*args, **kwargs).arguments))
     try:
         return json.dumps(json.loads(text, object_hook=_sorted))

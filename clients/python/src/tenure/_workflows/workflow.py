@@ -18,6 +18,7 @@ from .._calls.options import TaskOptions
 from .._calls.retries import members_of, message_of, verdict
 from .._forms.annotations import returned_by
 from .._forms.fields import check_options, decoded, value_of
+from .._forms.header import with_header
 from .._forms.results import shape_of
 from .._forms.values import dumps
 from .._submission.describe import resolve
@@ -343,7 +344,7 @@ class Workflow:
                 self._abandoned.note_cancelled(loser.name)
             self._leave_round()
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
-            headers = {**self._attempt.headers, **new.get("headers", {})}
+            headers = with_header(self._attempt.headers, new)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
     def blame_for(self, error: BaseException) -> None:

@@ -9,10 +9,12 @@ from typing import Any
 
 from .._base.text import json_text
 from .._forms.arguments import Parameters, is_from_code
-from .._forms.expected import Expected, Remarks, log, warn
-from .._forms.marks import MARK, Claims, Input, Match, claims_of, current_names
-from .._forms.names import Names
-from .._forms.values import TAG, Exact, to_json
+from .._forms.claims import Claims
+from .._forms.expected import Expected
+from .._forms.header import Header
+from .._forms.marks import MARK, Input, Origin
+from .._forms.remarks import Remarks, log, warn
+from .._forms.values import TAG, Exact, Objects, to_json
 from ..batch.hooks import Failure
 from ..tasks import Call
 from ._interfaces import interface_of
@@ -32,23 +34,23 @@ class Inputs(Parameters):
 
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Input:
         # These parameters have no annotations, so they have checked nothing.
-        return super().write(args, kwargs)._replace(claims=Claims())
+        return super().write(args, kwargs)._replace(claims=None)
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         return super()._encode(args, kwargs) if envelope_in(args) else _as_call(args, kwargs)
 
-    def decode(self, payload: bytes, names: Names | None = None) -> tuple[list[Any], dict[str, Any]]:
-        args, kwargs = super().decode(payload, names)
+    def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
+        args, kwargs = super().decode(payload, header)
         if envelope_in(args):
             return args, kwargs
-        if len(args) == 1 and not is_from_code(payload, names or {}) and self._names_arguments(args[0]):
+        if len(args) == 1 and not is_from_code(payload, header) and self._names_arguments(args[0]):
             args, kwargs = [], args[0]
         if reason := misfit(self._task, args, kwargs):
             raise ValueError(reason)
-        if not is_from_code(payload, names or {}):
+        if not is_from_code(payload, header):
             parameters_of(self._task).refuse_objects(args, kwargs)
-        if claims_of(payload, current_names(payload, names or {})).match is Match.TYPES:
-            received_arguments(self._task, args, kwargs, is_strict=True)
+        if (claims := Origin.of(payload, header).claims) is not None:
+            received_arguments(self._task, args, kwargs, claims)
         return args, kwargs
 
     def _names_arguments(self, value: Any) -> bool:
@@ -67,32 +69,38 @@ class Inputs(Parameters):
         return [value] if envelope_in([value]) else parameters_of(self._task)._unmarked(value)
 
 
-def sent_arguments(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[list[Any], dict[str, Any], bool]:
-    """Return the arguments to encode, and true if all match their annotations.
+def sent_arguments(
+    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]
+) -> tuple[list[Any], dict[str, Any], Claims]:
+    """Return the arguments to encode, and their claims.
 
     Raises :class:`TypeError` if Django or an annotation does not allow one.
     """
     remarks: Remarks = []
+    parameters, objects = parameters_of(task), Objects()
     try:
-        arguments = parameters_of(task).expected.each(partial(_sent, task, remarks), args, kwargs)
+        sent_args, sent_kwargs, unchecked = parameters.expected.sent(args, kwargs, remarks, partial(_sent, task))
     except _Unfit as error:
         raise TypeError(str(error)) from None
     warn(remarks)
-    return *arguments, parameters_of(task).expected.is_resolved and not remarks
+    objects.add([args, kwargs])
+    return sent_args, sent_kwargs, parameters.claims(unchecked, objects)
 
 
 def received_arguments(
-    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], *, is_strict: bool
+    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None
 ) -> tuple[list[Any], dict[str, Any]]:
     """Return a copy of the arguments as annotated. Raises :class:`ValueError` if one is invalid."""
-    return parameters_of(task).received(deepcopy(args), deepcopy(kwargs), is_strict=is_strict)
+    if claims:
+        parameters_of(task).check_positions(claims)
+    return parameters_of(task).received(deepcopy(args), deepcopy(kwargs), claims)
 
 
 def sent_result(task: Any, value: Any) -> Any:
     """Return the value to encode for a result. Raises :class:`TypeError` if Django does not allow it."""
     remarks: Remarks = []
     try:
-        value = _sent(task, remarks, parameters_of(task).result, value)
+        value = _sent(task, parameters_of(task).result, value, remarks)[0]
     except _Unfit as error:
         remarks.append(str(error))
         value = interface_of(task).plain(value)
@@ -104,13 +112,15 @@ class _Unfit(Exception):
     """An annotation refuses a value. Django raises a :class:`ValueError` of its own for invalid bytes."""
 
 
-def _sent(task: Any, remarks: Remarks, expected: Expected, value: Any) -> Any:
-    """Return a value as Django's plain JSON, unless its annotation could not restore it from that."""
+def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[Any, bool]:
+    """Return a value as Django's plain JSON, unless its annotation could not restore it, and true if it matches."""
     plain, count = interface_of(task).plain(value), len(remarks)
     try:
-        if isinstance(sent := expected.sent(value, remarks), Exact):
-            return sent
-        return Exact(value) if not any(remarks[count:]) and expected.is_misfit(plain) else plain
+        sent, matches = expected.sent(value, remarks)
+        is_clean = len(remarks) == count
+        if not isinstance(sent, Exact):
+            sent = Exact(value) if is_clean and expected.is_misfit(plain) else plain
+        return sent, matches and is_clean
     except ValueError as error:
         raise _Unfit(error) from None
 
@@ -129,8 +139,8 @@ def bare_input(call: Call[Any]) -> Input:
     task: Any = call.kind
     if reason := misfit(task, call.args, call.kwargs):
         raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
-    args, kwargs, is_typed = sent_arguments(task, call.args, call.kwargs)
-    return Input(_as_call(args, kwargs), MARK, Claims(Match.TYPES if is_typed else Match.FIELDS), max(len(args), 1))
+    args, kwargs, claims = sent_arguments(task, call.args, call.kwargs)
+    return Input(_as_call(args, kwargs), MARK, claims, {}, max(len(args), 1))
 
 
 def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:

@@ -16,8 +16,9 @@ from django.conf import settings
 from django.utils import timezone
 
 from .._forms.arguments import Parameters
-from .._forms.expected import log
+from .._forms.claims import Claims
 from .._forms.fields import date_of, decoded, result_of
+from .._forms.remarks import log
 from .._forms.values import Exact
 from ._interfaces import Interface, interface_of
 
@@ -25,8 +26,8 @@ from ._interfaces import Interface, interface_of
 class _Remarks(TypedDict, total=False):
     #: True if the arguments do not fit even the code of the caller, so that no deployment will help.
     is_mistaken: bool
-    #: True if each argument has matched the caller's annotation, so that a misfit means another version.
-    is_typed: bool
+    #: The statements of the caller about the arguments.
+    claims: Claims
 
 
 class Envelope(_Remarks):

@@ -23,6 +23,7 @@ from django.utils.module_loading import autodiscover_modules, import_string
 from .._attempt.state import state_of
 from .._base.decorators import is_same_code
 from .._calls.results import output_of
+from .._forms.claims import Claims
 from .._forms.values import Exact, dumps
 from .._submission.foreign import Adapted
 from ..attempts import Attempt, Settling, current
@@ -176,21 +177,20 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
     attempt, envelope = current(), envelope_in(args)
     state_of(attempt).qualifies_errors = True
     if envelope is None:
-        return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, is_from_code=False)
+        return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, None, is_from_code=False)
     if reason := misfit(task, envelope["args"], envelope["kwargs"]):
         error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
         pause_for_input(attempt, error, is_from_code=not envelope.get("is_mistaken"))
     vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
-    is_strict = envelope.get("is_typed", False)
-    return envelope, _received(task, envelope["args"], envelope["kwargs"], is_from_code=True, is_strict=is_strict)
+    return envelope, _received(task, envelope["args"], envelope["kwargs"], envelope.get("claims"), is_from_code=True)
 
 
 def _received(
-    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], *, is_from_code: bool, is_strict: bool = False
+    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None, *, is_from_code: bool
 ) -> tuple[Any, Any]:
     """Return the arguments as annotated. If one is invalid, the task pauses or fails."""
     try:
-        return received_arguments(task, args, kwargs, is_strict=is_strict)
+        return received_arguments(task, args, kwargs, claims)
     except ValueError as cause:
         error = Fatal(f"the input does not fit `{task.module_path}`: {cause}")
         pause_for_input(current(), error, is_from_code=is_from_code)
@@ -213,8 +213,8 @@ def _call(result: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
 
 def _restart(attempt: Attempt, task: Any, envelope: Envelope, /, *args: Any, **kwargs: Any) -> NoReturn:
     """Begin anew with other arguments in the same envelope."""
-    sent_args, sent_kwargs, is_typed = _sendable(task, sent_arguments, args, kwargs)
-    Attempt.restart(attempt, {**envelope, "args": sent_args, "kwargs": sent_kwargs, "is_typed": is_typed})
+    sent_args, sent_kwargs, claims = _sendable(task, sent_arguments, args, kwargs)
+    Attempt.restart(attempt, {**envelope, "args": sent_args, "kwargs": sent_kwargs, "claims": claims})
 
 
 def _sendable(task: Any, prepare: Callable[..., Any], *values: Any) -> Any:

@@ -74,7 +74,7 @@ class TenureBackend(_Base):
             envelope["is_mistaken"] = True
         result = new_result(task, envelope)
         if not reason:
-            envelope["args"], envelope["kwargs"], envelope["is_typed"] = sent_arguments(task, args, kwargs)
+            envelope["args"], envelope["kwargs"], envelope["claims"] = sent_arguments(task, args, kwargs)
         call = function_of(task.module_path).with_args(envelope)
         options = {**options_of(task), "key": once_key_of(result.id)}
         new = describe(call, options=options, shown=Call(call.kind, tuple(args), kwargs))

@@ -16,6 +16,7 @@ from uuid import UUID
 
 from .. import models
 from ..hints import MAPPINGS, UNIONS, Scope, evaluated, fields_of, scope_of
+from ..values import is_named_tuple
 from .base import ANY, NONE, Deferred, OneOf, Shape
 from .classes import PARSERS, Constants, Dataclass, Derived, Instance, Member, Model, Parsed
 from .containers import Entries, Fields, Items, Row
@@ -87,7 +88,7 @@ class Reader:
             return Dataclass(cls, self._fields(cls))  # type: ignore[arg-type]
         if hasattr(cls, "__required_keys__"):
             return Fields(cls, self._fields(cls))
-        if issubclass(cls, tuple) and hasattr(cls, "_fields"):
+        if is_named_tuple(cls):
             fields = self._fields(cls)
             return Row(cls, [fields.get(name, ANY) for name in cls._fields])
         if cls in PARSERS:

@@ -18,7 +18,7 @@ from ..._attempt.host import NO_HOST
 from ..._attempt.state import Assignment, state_of
 from ..._calls.results import dump_result
 from ..._calls.retries import message_of
-from ..._forms.names import Names, names_in
+from ..._forms.header import Header, header_in
 from ..._forms.values import dumps
 from ...attempts import Attempt, Settling
 from ...batch.hooks import Failure
@@ -115,8 +115,8 @@ class LocalTask:
             **fields,
         )
 
-    def _input(self) -> tuple[bytes, Names]:
-        return self.new["payload_text"].encode(), names_in(self.new.get("headers", {}), self.new["kind"])
+    def _input(self) -> tuple[bytes, Header | None]:
+        return self.new["payload_text"].encode(), header_in(self.new.get("headers", {}), self.new["kind"])
 
     def _undoes(self) -> Mapping[str, str] | None:
         return {"task": "t0", "step": self.undone["name"]} if self.undone else None

@@ -1,0 +1,110 @@
+"""The header with the facts about a call that its input cannot have.
+
+Workers of other languages read the input as a list, and its bytes identify a task of a job and the once key of a child.
+So the names of the arguments that the input has by position travel in a header, such as ``purge(-, -, dry_run)``. The
+header has the kind, because a hook in a worker of release 0.8.0 may copy it to other tasks.
+
+A *seal* may follow the names. It is a JSON object with the :mod:`.claims` of the caller, and a checksum of the input,
+because an operator can replace the input but not the header. It has no header of its own, because released workers hide
+only this one from the application, and need it to recognise a call from Python. They take the seal for the name of an
+argument that the call lacks.
+"""
+
+from __future__ import annotations
+
+import json
+import zlib
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from .claims import Claims
+from .remarks import log
+
+HEADER, UNNAMED = "tenure-names", "-"
+
+#: The beginning of the name of a header that identifies the definition of a deployed schedule.
+DEFINITION_PREFIX = "tenure-definition-"
+
+#: The names of arguments by their positions, counted from 0.
+Names = Mapping[int, str]
+
+
+class Header(NamedTuple):
+    """The header of a task."""
+
+    names: Names
+    #: The text of the seal, or an empty one.
+    seal: str
+
+    def contents(self, payload: bytes) -> tuple[Names | None, Claims | None]:
+        """Return the names and the claims, or neither if the seal belongs to an input that has been replaced."""
+        if not self.seal:
+            return self.names, None
+        claims = json.loads(self.seal)
+        return (self.names, claims) if claims.pop("input", None) == checksum(payload) else (None, None)
+
+
+def seal_for(text: str, claims: Claims) -> str:
+    """Return the seal for an input."""
+    if not claims:
+        return f'{{"input":"{checksum(text.encode())}"}}'  # Encoding would take much of the time of a job's task.
+    seal = json.dumps({"input": checksum(text.encode()), **claims}, separators=(",", ":"), sort_keys=True)
+    return seal.replace("(", "\\u0028")
+
+
+def checksum(data: bytes) -> str:
+    """Return a short text that changes with the data."""
+    return f"{zlib.crc32(data):x}"
+
+
+def headers_for(kind: str, names: Names, seal: str = "", seal_place: int = 0) -> dict[str, str]:
+    """Return the header for these names and this seal, if there are any."""
+    entries = [UNNAMED] * (seal_place if seal else max(names, default=-1) + 1)
+    for place, name in names.items():
+        entries[place] = name
+    return {HEADER: f"{kind}({', '.join([*entries, seal] if seal else entries)})"} if entries or seal else {}
+
+
+def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
+    """Return the header among those of a task of this kind."""
+    if HEADER not in headers:
+        return None
+    owner, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
+    listed, brace, seal = listed.partition("{")
+    names = {place: name for place, name in enumerate(listed.split(", ")) if name not in (UNNAMED, "")}
+    return Header(names, brace + seal) if owner == kind and (names or brace) else None
+
+
+def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str]:
+    """Return the application's headers with that of a new task. The seal is left out if the limits leave no room."""
+    headers = {**own, **new.get("headers", {})}
+    if "headers" not in new or (not own and len(headers[HEADER]) < HEADER_BYTES_MAX // 4):
+        return headers
+    size = sum(len(f"{name}{value}".encode(errors="replace")) for name, value in headers.items())
+    header = header_in(headers, new["kind"])
+    if not header or not header.seal or (len(headers) <= HEADERS_MAX and size <= HEADER_BYTES_MAX):
+        return headers
+    log([f"a call of `{new['kind']}` has no room in its headers, so a worker with other code may misread it"])
+    return {**own, **headers_for(new["kind"], header.names)}
+
+
+def own_headers(headers: Mapping[str, str]) -> dict[str, str]:
+    """Return the headers that the application has set."""
+    return {name: value for name, value in headers.items() if name != HEADER and not name.startswith(DEFINITION_PREFIX)}
+
+
+def without_names(body: Any) -> Any:
+    """Return the body of a request without the header, for a cluster before version 8, which refuses all headers."""
+    if isinstance(body, list):
+        return [*map(without_names, body)]
+    if not isinstance(body, dict):
+        return body
+    return {field: without_names(value) for field, value in body.items() if not _has_only_names(field, value)}
+
+
+def _has_only_names(field: str, value: object) -> bool:
+    return field == "headers" and isinstance(value, dict) and value.keys() == {HEADER}
+
+
+#: The maximum number of headers of a task, and the maximum size of all their names and values in bytes.
+HEADERS_MAX, HEADER_BYTES_MAX = 32, 16 * 1024

@@ -1,0 +1,132 @@
+"""The names behind the values that travel by position: the fields of named tuples, and the members of numeric enums.
+
+An inserted field shifts the later ones, and so does an inserted member with ``auto()``. The input cannot show that, so
+the :mod:`.claims` have the names, and the receiver refuses a call whose positions mean something else in its code. A
+name that has only been replaced by a new one gets a remark.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Callable, Collection, Iterable, Mapping
+from enum import Enum, Flag
+from typing import Any
+
+from .claims import Claims, EnumClaim, TupleClaim
+from .header import checksum
+from .remarks import Remarks
+from .values import Objects, imported_class, is_named_tuple, name_of
+
+
+def claim_positions(objects: Objects, annotated: Collection[type], claims: Claims) -> None:
+    """Add the names for the members and the tuples of a call to its claims."""
+    for member in objects.members.values():
+        cls = type(member)
+        if (members := _numbered(member)) and _is_shared(cls, annotated):
+            new = EnumClaim(members={}, checksum=_checksum(cls.__members__), is_annotated=cls in annotated)
+            claims.setdefault("enums", {}).setdefault(name_of(cls), new)["members"].update(members)
+    for sent in objects.tuples:
+        row: Any = next((base for base in sent.__mro__ if base in annotated and is_named_tuple(base)), sent)
+        if _is_shared(row, annotated):
+            claim = TupleClaim(fields=[*row._fields], is_annotated=row in annotated)
+            claims.setdefault("tuples", {})[name_of(row)] = claim
+
+
+def check_positions(claims: Claims, annotated: Collection[type], remarks: Remarks) -> None:
+    """Raise :class:`ValueError` if a member or a field of the caller has another position in this process."""
+    enums, tuples = claims.get("enums", {}), claims.get("tuples", {})
+    for name, enum in enums.items():
+        classes = _counterparts(name, enum["members"], enum["is_annotated"], annotated, enums, _members_of)
+        _check_any(_check_enum, enum, classes, remarks)
+    for name, row in tuples.items():
+        classes = _counterparts(name, row["fields"], row["is_annotated"], annotated, tuples, _fields_of)
+        _check_any(_check_tuple, row, classes, remarks)
+
+
+def _numbered(member: Enum) -> dict[str, int]:
+    """Return the name and the number of a member, or those of each bit of a flag."""
+    members, value = type(member).__members__, member.value
+    if type(value) is not int:
+        return {}
+    if not isinstance(member, Flag):
+        return {member.name: value} if member.name in members else {}
+    bits = {name: it.value for name, it in members.items() if it.name == name and it.value & (it.value - 1) == 0}
+    return {name: bit for name, bit in bits.items() if bit & value}
+
+
+def _is_shared(cls: type, annotated: Collection[type]) -> bool:
+    """Return true if the receiver may have another version of a class. The standard library keeps its numbers."""
+    if cls.__module__.partition(".")[0] in getattr(sys, "stdlib_module_names", ()):
+        return False
+    return cls in annotated or imported_class(name_of(cls)) is cls
+
+
+def _counterparts(
+    name: str,
+    names: Collection[str],
+    is_annotated: bool,
+    annotated: Collection[type],
+    claimed: Collection[str],
+    names_of: Callable[[Any], Collection[str]],
+) -> list[type]:
+    """Return the classes that may stand for one of the caller, which may have been moved or renamed."""
+    alike = [cls for cls in annotated if names_of(cls)]
+    if same := [cls for cls in alike if name_of(cls) == name]:
+        return same
+    if (own := imported_class(name)) and names_of(own):
+        return [own]
+    moved = [cls for cls in alike if cls.__qualname__ == name.partition(":")[2]]
+    renamed = (cls for cls in alike if name_of(cls) not in claimed and not {*names}.isdisjoint(names_of(cls)))
+    return moved or ([*renamed] if is_annotated else [])
+
+
+def _check_any(check: Callable[[Any, Any], Remarks], claim: object, classes: list[type], remarks: Remarks) -> None:
+    """Raise the error for the first class, unless one of the classes agrees with a claim."""
+    errors = []
+    for cls in classes:
+        try:
+            return remarks.extend(check(claim, cls))
+        except ValueError as error:
+            errors.append(error)
+    if errors:
+        raise errors[0]
+    return None
+
+
+def _check_enum(claim: EnumClaim, cls: Any) -> Remarks:
+    own: Mapping[str, Enum] = cls.__members__
+    renamed = {}
+    for name, value in claim["members"].items():
+        # The messages name no member of the call, because some clients may read failures but not inputs.
+        if name in own and own[name].value != value:
+            raise ValueError(f"a member of `{cls.__name__}` has another number than in the caller's code")
+        if name not in own and (other := next((it for it in own if own[it].value == value), None)):
+            renamed[other] = name
+    if renamed and _checksum(renamed.get(name, name) for name in own) != claim["checksum"]:
+        raise ValueError(f"`{cls.__name__}` lacks a member of the caller's code, and has given its number to another")
+    return [_renamed(cls, old, new) for new, old in renamed.items()]
+
+
+def _check_tuple(claim: TupleClaim, cls: Any) -> Remarks:
+    sent, own = claim["fields"], cls._fields
+    if any(name in own and own.index(name) != place for place, name in enumerate(sent)):
+        raise ValueError(
+            f"`{cls.__name__}` has the fields ({', '.join(own)}), but the caller's has ({', '.join(sent)})"
+        )
+    return [_renamed(cls, old, new) for old, new in zip(sent, own) if old != new]
+
+
+def _renamed(cls: type, old: str, new: str) -> str:
+    return f"`{cls.__name__}` has no `{old}`, so `{new}` takes its place"
+
+
+def _members_of(cls: Any) -> Collection[str]:
+    return cls.__members__ if issubclass(cls, Enum) else ()
+
+
+def _fields_of(cls: Any) -> Collection[str]:
+    return cls._fields if is_named_tuple(cls) else ()
+
+
+def _checksum(names: Iterable[str]) -> str:
+    return checksum(" ".join(sorted(names)).encode())
