@@ -20,7 +20,8 @@ class Coroutines:
         self._limit = PRUNE_MIN
 
     def __bool__(self) -> bool:
-        self._prune()
+        if self._calls:
+            self._prune()
         return bool(self._calls)
 
     def add(self, coroutine: Coroutine[Any, Any, Any], call: str) -> None:

@@ -53,13 +53,15 @@ class Parameters:
         self._outer = _own_signature(function) if hasattr(function, "__wrapped__") else None
         by_place = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
         self._positional = [one for one in self._signature.parameters.values() if one.kind in by_place]
+        #: The number of parameters, if all can be passed by position.
+        self._count = len(self._positional) if len(self._positional) == len(self._signature.parameters) else None
 
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Input:
         """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
         claims: Claims = {}
         is_unchanged = self.expected.is_resolved and self.expected.are_unchanged(args, kwargs)
-        if is_unchanged and not kwargs and PLAIN.issuperset(map(type, args)):
-            text = self._encode(args, kwargs)
+        if is_unchanged and not kwargs and len(args) == self._count and PLAIN.issuperset(map(type, args)):
+            text = _joined([*args])  # The steps below would take much of the time of a short task.
         else:
             remarks: Remarks = []
             unchecked: Unchecked = {}
@@ -117,6 +119,9 @@ class Parameters:
     def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
         data, origin = json.loads(payload or b"null"), Origin.of(payload, header)
+        is_simple = origin.marks in (None, GIVEN) and not origin.names and not origin.claims
+        if is_simple and self._count == 1 and type(data) in self._unchanged:
+            return [data], {}  # The steps below would take much of the time of a short task.
         args, kwargs = self._arguments(data, payload, origin)
         try:
             self.check(args, kwargs)
@@ -190,6 +195,11 @@ class Parameters:
         return self.has_name(name, count) or (hasattr(reader, "__wrapped__") and _accepts(_own_signature(reader), name))
 
     @cached_property
+    def _unchanged(self) -> frozenset[type]:
+        """The scalar types of JSON that the first parameter takes as they are. ``null`` can mean no argument."""
+        return (PLAIN & self.expected.first.unchanged) - {type(None)} if self._outer is None else frozenset()
+
+    @cached_property
     def _annotated(self) -> frozenset[type]:
         """The classes that the annotations of the parameters name, also through the fields of other classes."""
         classes = [cls for shape in self.expected.shapes for cls in shape.classes]
@@ -240,7 +250,7 @@ class Parameters:
         self, args: Sequence[Any], kwargs: Mapping[str, Any], decorator: inspect.Signature | None
     ) -> inspect.BoundArguments | None:
         """Return the arguments by parameter, or ``None`` if they fill all by position or fit only the decorator."""
-        if not kwargs and len(args) == len(self._positional) == len(self._signature.parameters):
+        if not kwargs and len(args) == self._count:
             return None  # Binding would take much of the time of a short task.
         try:
             return self._signature.bind(*args, **kwargs)
@@ -326,6 +336,11 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     values = to_json(args)
     if kwargs:
         return json_text({TAG: "call", "args": values, "kwargs": to_json(kwargs)})
+    return _joined(values)
+
+
+def _joined(values: list[Any]) -> str:
+    """Return the input for the JSON of positional arguments."""
     is_clear = len(values) == 1 and values[0] is not None and not isinstance(values[0], list)
     return json_text(values[0]) if is_clear else _marked(values, GIVEN * len(values))
 

@@ -40,15 +40,17 @@ class Header(NamedTuple):
         """Return the names and the claims, or neither if the seal belongs to an input that has been replaced."""
         if not self.seal:
             return self.names, None
+        if self.seal == seal_for(payload, {}):
+            return self.names, {}
         claims = json.loads(self.seal)
         return (self.names, claims) if claims.pop("input", None) == checksum(payload) else (None, None)
 
 
-def seal_for(text: str, claims: Claims) -> str:
+def seal_for(payload: bytes, claims: Claims) -> str:
     """Return the seal for an input."""
     if not claims:
-        return f'{{"input":"{checksum(text.encode())}"}}'  # Encoding would take much of the time of a job's task.
-    seal = json.dumps({"input": checksum(text.encode()), **claims}, separators=(",", ":"), sort_keys=True)
+        return f'{{"input":"{checksum(payload)}"}}'  # Encoding would take much of the time of a job's task.
+    seal = json.dumps({"input": checksum(payload), **claims}, separators=(",", ":"), sort_keys=True)
     return seal.replace("(", "\\u0028")
 
 

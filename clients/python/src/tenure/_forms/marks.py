@@ -40,7 +40,7 @@ class Input(NamedTuple):
             text, is_sealed = self.text, True
         else:
             is_sealed = bool(self.claims)
-        seal = seal_for(text, self.claims) if is_sealed and self.claims is not None else ""
+        seal = seal_for(text.encode(), self.claims) if is_sealed and self.claims is not None else ""
         return text, headers_for(kind, self.names, seal, self.free_place) if seal or self.names else {}
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from operator import methodcaller
 from typing import NamedTuple
 
 from .line import Line
@@ -33,7 +34,7 @@ def exchange(connection: Line, method: str, path: str, headers: Mapping[str, str
 
 
 def _head(method: str, path: str, headers: Mapping[str, str], length: int) -> bytes:
-    lines = [f"{method} {path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
+    lines = [f"{method} {path} HTTP/1.1", *[f"{name}: {value}" for name, value in headers.items()]]
     # Without this header, a proxy may use any compression (RFC 9110, 12.5.3).
     lines.append("Accept-Encoding: identity")
     if length or method in ("POST", "PUT"):
@@ -56,7 +57,7 @@ class _Reader:
             if not _STATUS.match(first):
                 raise ConnectionError("the answer is not valid HTTP")
             status = int(first[9:12])
-        headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
+        headers = {name.lower(): value.strip() for name, _, value in map(_NAME_AND_VALUE, lines)}
         is_reusable = first.startswith("HTTP/1.1") and "close" not in headers.get("connection", "").lower()
         if status in (204, 304):
             body = b""
@@ -116,6 +117,7 @@ def _number(text: str, base: int) -> int:
     return number
 
 
+_NAME_AND_VALUE = methodcaller("partition", ":")
 _STATUS = re.compile(r"HTTP/1\.[01] [0-9]{3}")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 

@@ -56,7 +56,7 @@ class Reply(NamedTuple):
 
     def json(self) -> Any:
         try:
-            return json.loads(self.body)
+            return json.loads(self.body.decode())
         except ValueError as error:
             raise _NoJson(f"{self.node} sent invalid JSON: {error}") from None
 

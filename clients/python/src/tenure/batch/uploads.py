@@ -151,7 +151,7 @@ def _weight(task: NewTask) -> int:
     """Return the bytes that a task needs beyond what every task needs, rounded up. See ``JobTask::weight``."""
     size = len(task["payload_text"].encode())
     names = ("kind", "needs", "tenant", "headers", "resources", "on_failure")
-    texts = sum(len(json.dumps(task[name])) for name in names if name in task)
+    texts = len(json.dumps([task[name] for name in names if name in task]))
     limits = [*task.get("limits", ()), *filter(None, [task.get("one_per")])]
     permits = sum(PERMIT_BYTES + 2 * len(name.encode()) for name in limits) + (LIMITED_BYTES if limits else 0)
     return size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0) + texts + permits
