@@ -1,5 +1,6 @@
 """Random annotated values through Django's tasks. This is a program, because Django's settings are global."""
 
+import enum
 import sys
 import time
 import warnings
@@ -37,11 +38,19 @@ def double(count: int):
     return count * 2
 
 
+class Level(enum.IntEnum):
+    HIGH = 2
+
+
 def check_versions(client):
-    """A string pauses the task only if it has matched the annotation of its caller."""
+    """A call pauses only if its caller has other code."""
     # Any value matches, as it does for a caller whose version has no annotations.
-    with mock.patch("tenure.django._inputs._sent", lambda task, remarks, expected, value: value):
+    with mock.patch("tenure.django._inputs._sent", lambda task, expected, value, remarks: (value, True)):
         tasks = [tenure.django.task_of(double.enqueue("3")), client.submit(double, "3")]
+    # In the caller's version, this member has another number.
+    with mock.patch("tenure._forms.positions._numbered", lambda member: {"HIGH": 1}):
+        tasks += [client.submit(double, Level.HIGH)]
+        tasks += [] if IS_EARLY else [tenure.django.task_of(double.enqueue(Level.HIGH))]
     for task in tasks:
         deadline = time.monotonic() + 60
         while not (status := task.status()).pause:

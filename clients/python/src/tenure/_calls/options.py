@@ -62,6 +62,8 @@ class SubmitOptions(TaskOptions, total=False):
 
 def given(options: Mapping[str, Any]) -> dict[str, Any]:
     """Return the options of a task that are set among these arguments. The result can be used for several tasks."""
+    if not options:
+        return {}
     found = {name: value for name, value in options.items() if name in FIELDS and value is not None}
     for name in found.keys() & {"limits", "after", "after_any"}:
         items = found[name]
