@@ -13,8 +13,7 @@ from typing import Annotated, Any, Literal, NamedTuple, NewType, Optional, Typed
 
 import tenure
 from tenure._forms.annotations import fitted
-from tenure._forms.marks import Claims, Input, Match
-from tenure._forms.names import headers_for
+from tenure._forms.marks import Input
 from tenure._forms.results import retyped
 from tenure._forms.values import dumps
 from tenure._workflows.inputs import places_of
@@ -108,8 +107,8 @@ class Inputs(unittest.TestCase):
     def test_a_child_belongs_to_its_input_after_the_class_of_that_has_moved(self) -> None:
         new = describe_member(ship.with_args(Parcel(1, 2.0)), (), {})
         text = new["payload_text"].replace(Parcel.__module__, "parcels_before_the_move")
-        names = Input(text, "", Claims(Match.TYPES), 1).seal(text)
-        child = {"kind": new["kind"], "input": text, "headers": headers_for(new["kind"], names)}
+        _, headers = Input(text, "", {}, {}, 1).sent(new["kind"], keeps_bytes=True)
+        child = {"kind": new["kind"], "input": text, "headers": headers}
         assert places_of([child], [ship.with_args(Parcel(2, 1.0)), ship.with_args(Parcel(1, 2.0))]) == [1]
 
     def test_the_order_counts_in_a_list_and_not_in_a_set(self) -> None:

@@ -40,7 +40,7 @@ class Level(enum.IntEnum):
 
 @tenure.task
 def level(first, value: Level, last=None):
-    return [first, value.name, last, dict(tenure.current().headers)]
+    return [first, int(value), last, dict(tenure.current().headers)]
 
 @tenure.task
 def purge(customer=None):
@@ -83,7 +83,7 @@ class Release(RealCluster):
     def test_an_old_worker_reads_the_inputs_of_a_new_caller(self):
         self.python("-m", "tenure", "worker", "calls", env=self.old)
         self.check("assert submit() == [{1: 2}, '(1, 2)', '(1, 2)', {'value': 'ä'}, '']")
-        self.check("assert level.delay(1, value=Level.HIGH).result(60) == [1, 'HIGH', None, {}]")
+        self.check("assert level.delay(1, value=Level.HIGH).result(60) == [1, 1, None, {}]")
 
     def test_an_old_worker_refuses_an_argument_that_its_function_lacks(self):
         (self.folder / "earlier.py").write_text("import tenure\n@tenure.task\ndef purge(): return 'all'")

@@ -150,6 +150,8 @@ class ExpectedArguments:
         unchecked: Unchecked = {}
 
         def send(key: str, expected: Expected, value: Any) -> Any:
+            if type(value) is Placeholder and not prepare:
+                return value
             value, matches = prepare(expected, value, remarks) if prepare else expected.sent(value, remarks)
             if not (matches and expected.is_resolved):
                 unchecked[key] = expected.text if matches else None

@@ -103,7 +103,8 @@ class Layout:
                     yield from [cls(part)] if type(part) is int else ()
 
     def _subject(self, name: str) -> str:
-        return f"{self._cls.__qualname__}.{name}"
+        # A receiver may have only the generic model for `Page[int]`.
+        return f"{self._cls.__qualname__.partition('[')[0]}.{name}"
 
     def _is_as_annotated(self, name: str, value: Any) -> bool:
         try:
