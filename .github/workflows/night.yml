@@ -16,6 +16,16 @@ jobs:
       - uses: ./.github/actions/tools
       # Root installs packages and makes network namespaces.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run all
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/tools
+      # This is no step of `.ci/run`, because it needs the internet, and its result changes without a commit.
+      - run: .ci/install licences && PATH=$PWD/target/ci/bin:$PATH cargo deny --locked check advisories
   macos:
     runs-on: macos-15
     timeout-minutes: 90
