@@ -49,6 +49,42 @@ def digest(case: str, events: tuple[str, ...] = ()) -> Any:
 
 
 @tenure.task(retries=0)
+def account(case: str) -> Any:
+    """Rename its waits at a deployment."""
+    run, prefix = tenure.current(), "event" if SEEN[case] else "next"
+    return [run.signal(f"{prefix}-{number}", of="deposit") for number in range(3)]
+
+
+@tenure.task(retries=0)
+def shipment(case: str) -> None:
+    """Rename a wait and its signal at a deployment."""
+    run = tenure.current()
+    run.signal("approve" if SEEN[case] else "approval")
+    run.signal("shipped")
+
+
+@tenure.task(backoff=0.01)
+def cursor(case: str, fails: bool) -> None:
+    """Choose its waits from data outside of steps."""
+    run, rows = tenure.current(), SEEN[case]
+
+    def save(row: int) -> None:
+        rows.append(row)
+        if fails:
+            fail_once(f"{case}-failure")
+
+    for number in range(len(rows), 3):
+        run.step(f"save-{number}", save, run.signal(f"row-{number}", of="row"))
+
+
+@tenure.task(retries=0)
+async def eight_waits() -> Any:
+    run = tenure.current()
+    await run.signal_async("go")
+    return await asyncio.gather(*(run.signal_async(f"number-{it}", of="number") for it in range(8)))
+
+
+@tenure.task(retries=0)
 async def booking(case: str) -> None:
     """Let a quote beat a limit, and rename the step after the race at a deployment."""
     run = tenure.current()
@@ -164,6 +200,17 @@ async def restart_after_race(is_first: bool = True) -> Any:
     await run.step_async("fast", text)
     loser.cancel()
     return run.restart(False)
+
+
+@tenure.task(retries=0)
+async def restart_after_step(case: str, is_first: bool = True) -> Any:
+    run = tenure.current()
+    if not is_first:
+        return "restarted"
+    loser = asyncio.ensure_future(run.step_async("slow", endless, case))
+    await run.step_async("fast", until, lambda: SEEN[case])
+    loser.cancel()
+    return run.restart(case, False)
 
 
 @tenure.task(retries=0)

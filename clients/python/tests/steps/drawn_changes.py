@@ -22,8 +22,8 @@ MESSAGES = [f"message-{number}" for number in range(8)]
 class Action:
     kind: str
     name: str
-    #: True if it stands behind `patched_async`.
-    is_patched: bool = False
+    #: The patches that decide whether it runs, each with the answer for which it does.
+    conditions: tuple[tuple[str, bool], ...] = ()
 
 
 @dataclass
@@ -52,6 +52,8 @@ class World:
     booked: dict[str, set[str]] = field(default_factory=lambda: defaultdict(set))
     #: The key of each payment that a child has made.
     payments: list[str] = field(default_factory=list)
+    #: The ids of the independent tasks that have reported each phase.
+    reports: dict[int, set[str]] = field(default_factory=lambda: defaultdict(set))
 
     def may_crash(self) -> None:
         """Cut some attempts short, if the code never changes."""
@@ -73,7 +75,8 @@ def draw(seed: int, ways: list[str]) -> World:
     dice, names = random.Random(seed), (f"s{number}" for number in itertools.count())
 
     def action(is_patched: bool = False) -> Action:
-        return Action(dice.choice(["step", "step", "call", "sleep", "signal"]), next(names), is_patched)
+        kind, name = dice.choice(["step", "step", "call", "sleep", "signal"]), next(names)
+        return Action(kind, name, ((f"with-{name}", True),) if is_patched else ())
 
     def phase() -> Phase:
         branches = [[action() for _ in range(dice.randint(1, 2))] for _ in range(dice.randint(1, 3))]
@@ -86,23 +89,22 @@ def draw(seed: int, ways: list[str]) -> World:
     for _ in range(2 if ways else 0):
         versions.append(copy.deepcopy(versions[-1]))
         for _ in range(dice.randint(1, 2)):
-            way, changed = dice.choice(ways), dice.choice(versions[-1])
-            branch = dice.choice(changed.branches)
+            way, branch = dice.choice(ways), dice.choice(dice.choice(versions[-1]).branches)
             place = dice.randrange(len(branch))
             changes.append(f"{way} at {branch[place].name}")
-            if way in ("add", "patch"):
-                branch.insert(place + dice.randrange(2), action(way == "patch"))
-            elif way == "rename" and not branch[place].is_patched:
-                branch[place] = replace(branch[place], name=next(names))
-            elif way == "remove" and _may_remove(changed, branch, place):
+            old, is_patched = branch[place], way.startswith("patched")
+            if way.endswith("add"):
+                branch.insert(place + dice.randrange(2), action(is_patched))
+            elif is_patched:
+                patch = f"without-{next(names)}"
+                branch[place] = replace(old, conditions=(*old.conditions, (patch, False)))
+                if way.endswith("rename"):
+                    branch.insert(place + 1, Action(old.kind, next(names), (*old.conditions, (patch, True))))
+            elif way == "rename":
+                branch[place] = replace(old, name=next(names))
+            elif len(branch) > 1:
                 del branch[place]
     return World(dice, versions, changes)
-
-
-def _may_remove(phase: Phase, branch: list[Action], place: int) -> bool:
-    """Return true unless the branch would be empty, or the manual warns of the removal."""
-    rest = branch[place + 1 :] if phase.join != "gather" else [*branch[:place], *branch[place + 1 :]]
-    return not all(it.is_patched for it in rest)
 
 
 @tenure.task(retries=0)
@@ -118,10 +120,18 @@ def settle(seed: int) -> None:
         raise tenure.Fatal("an outage")
 
 
+@tenure.task
+def report(seed: int, phase: int) -> None:
+    """Finish while the workflow goes on. It has no signals, so the archive may take it."""
+    run = tenure.current()
+    run.step("report", WORLDS[seed].reports[phase].add, run.task)
+
+
 async def perform(world: World, action: Action) -> None:
     run, name = tenure.current(), action.name
-    if action.is_patched and not await run.patched_async(f"with-{name}"):
-        return
+    for patch, answer in action.conditions:
+        if await run.patched_async(patch) != answer:
+            return
     if action.kind == "step":
         await run.step_async(name, asyncio.sleep, world.dice.choice([0, 0.004]))
     elif action.kind == "call":
@@ -160,6 +170,7 @@ async def changing(seed: int) -> None:
             winner = min(map(tasks.index, done))
             await run.step_async(f"{number}/won-{winner}", world.winners[number].add, winner)
         await asyncio.gather(*tasks, return_exceptions=True)
+        await run.spawn_async(f"{number}/report", report.with_args(seed, number))
         await run.sleep_async(f"{number}/boundary", 0.01)
         if number == seed % PHASES:
             await run.call_async("settle", settle.with_args(seed))

@@ -76,7 +76,7 @@ class Decisions(cases.Base):
         assert (status := self.settled(self.client.submit(decisions.pages, "pages")))["state"] == "done", status
 
     def test_a_function_that_awaits_an_event_of_a_waiting_branch_is_suspended_at_once(self) -> None:
-        with mock.patch("tenure._workflows.operations.GRACE", flows.DAY):
+        with mock.patch("tenure._workflows.operations.GRACE", flows.DAY.total_seconds()):
             task = self.client.submit(decisions.await_event)
             self.await_wait(task, "go")
         task.signal("go", None)
@@ -90,6 +90,33 @@ class Decisions(cases.Base):
             task.send(name, value)
         assert task.result(60) == ["one", "two"]
 
+    def test_a_renamed_wait_that_the_task_has_passed_pauses_it_until_the_signals_are_discarded(self) -> None:
+        task = self.client.submit(decisions.account, "account")
+        for amount in (1, 2):
+            task.send("deposit", amount)
+        self.await_wait(task, "next-2")
+        SEEN["account"].append("deployed")
+        for amount in (3, 4, 5):
+            task.send("deposit", amount)
+        assert "`event-0` takes the place of `next-1`" in self.settled(task)["pause"]["why"]
+        self.client._http.send("POST", f"/v1/tasks/{task.id}/resume", {"step": "next-1", "rerun": True})
+        assert task.result(60) == [3, 4, 5]
+
+    def test_a_task_may_skip_the_waits_before_the_one_at_which_it_has_slept(self) -> None:
+        task = self.client.submit(decisions.cursor, "cursor", False)
+        for row in range(3):
+            self.await_wait(task, f"row-{row}")
+            task.send("row", row)
+        task.result(60)
+        assert SEEN["cursor"] == [0, 1, 2]
+
+    def test_concurrent_waits_take_signals_in_their_order(self) -> None:
+        task = self.client.submit(decisions.eight_waits)
+        for number in range(8):
+            task.send("number", number)
+        task.signal("go", None)
+        assert task.result(60) == [*range(8)]
+
     def test_no_step_follows_a_timeout_of_asyncio_that_races_with_a_step(self) -> None:
         for way in ("wait", "queue"):
             task = self.client.submit(decisions.give_up, f"give-up-{way}", way)
@@ -102,6 +129,7 @@ class Decisions(cases.Base):
 
     def test_a_restart_may_follow_a_cancellation_at_once(self) -> None:
         assert self.client.submit(decisions.restart_after_race).result(60) == "restarted"
+        assert self.client.submit(decisions.restart_after_step, "restart").result(60) == "restarted"
 
     def test_a_branch_that_is_cancelled_or_left_behind_is_no_forgotten_await(self) -> None:
         with warnings.catch_warnings():

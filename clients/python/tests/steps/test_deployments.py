@@ -22,21 +22,24 @@ from tenure._workflows.local.attempts import ResumingTask
 from tenure._workflows.local.loop import LocalLoop
 from tenure._workflows.local.task import Stuck
 
-#: The ways in which the programs change. A task must not pause for those of the first two lists.
-WAYS = [[], ["patch"], ["add"], ["remove"], ["rename"], ["add", "patch", "remove", "rename"]]
+PATCHED = ["patched add", "patched remove", "patched rename"]
 
-#: Seeds that add a step at the end of a winning branch, or cancel a wait whose signal was received.
-HARD_SEEDS = [1442, 4874, 5290, 5384]
+#: The ways in which the programs change. A task must not pause for those of the first two lists.
+WAYS = [[], PATCHED, ["add"], ["remove"], ["rename"], ["add", "remove", "rename", *PATCHED]]
+
+#: Seeds that add or remove the last step of a racing branch, or cancel a wait whose signal was received.
+HARD_SEEDS = [621, 669, 939, 1191, 1442, 4874, 5290, 5384]
 
 
 def check(seed: int, pause: str | None) -> None:
     world = WORLDS[seed]
     assert all(len(it) <= 1 for it in world.winners.values()), (seed, world)
     assert all(len(it) <= 1 for it in world.booked.values()), (seed, world)
+    assert all(len(it) <= 1 for it in world.reports.values()), (seed, world)
     if pause is None:
         assert world.received == {*MESSAGES} and len(world.payments) == 1, (seed, world)
     else:
-        assert seed % len(WAYS) >= 2 and "another winner" in pause, (seed, pause, world)
+        assert seed % len(WAYS) >= 2 and ("another winner" in pause or "takes the place" in pause), (seed, pause, world)
 
 
 class WithoutCluster(unittest.TestCase):
@@ -73,6 +76,13 @@ class WithCluster(cases.Base):
             task = self.send(seed, task, "end", None)
             with self.subTest(seed=seed):
                 check(seed, self.pause_of(seed, task))
+        self.after_the_tasks()
+        # Each task still knows the ids of its signals.
+        for task in tasks.values():
+            task.send("message", MESSAGES[0], id=MESSAGES[0])
+
+    def after_the_tasks(self) -> None:
+        pass
 
     def mended(self, seed: int, task: tenure.Task) -> tenure.Task:
         """Return the task, or its replay if the outage has failed it."""
@@ -85,9 +95,9 @@ class WithCluster(cases.Base):
 
     def send(self, seed: int, task: tenure.Task, name: str, value: object) -> tenure.Task:
         try:
-            task.send(name, value)
+            task.send(name, value, id=str(value))
         except tenure.TenureError:
-            (task := self.mended(seed, task)).send(name, value)
+            (task := self.mended(seed, task)).send(name, value, id=str(value))
         return task
 
     def pause_of(self, seed: int, task: tenure.Task) -> str | None:
@@ -98,7 +108,10 @@ class WithCluster(cases.Base):
 
 
 class WithArchive(WithCluster):
-    """The node archives each task at some moment soon after its end."""
+    """The node archives each task at some moment soon after its end, unless it must remember the task's signals."""
+
+    def after_the_tasks(self) -> None:
+        self.until(lambda: self.client._http.send("GET", "/v1/status").json()["archive"]["tasks"])
 
     @classmethod
     def connect(cls, stack: ExitStack) -> tenure.Client:

@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -30,6 +30,7 @@ from .deployments import Deployments
 from .event_loop import is_cancelled_at_rest, is_racing
 from .reactions import Reaction, Runner
 from .records import Record, Records, Store, check_name
+from .renamed_waits import Progress
 from .sequencer import Sequencer
 from .setbacks import Setbacks
 
@@ -56,6 +57,7 @@ class Operations:
         #: The number of changes to these two collections. It serves as a logical clock.
         self.changes = 0
         self.last_return = 0
+        self.progress = Progress()
         #: False if the last outcome that the function has seen has no number.
         self.is_ordered = True
         self.setbacks = Setbacks()
@@ -228,6 +230,10 @@ class Operation:
         self.step = None if returns_handle else name
         #: The kind of its step, once it has looked for the record.
         self.kind: str | None = None
+        #: The names for which it waits, if it is a wait for signals.
+        self.sources: Collection[str] = ()
+        #: The point of the attempt at which it began.
+        self.progress = operations.progress
         #: The reaction in which it began, and the number of the outcome that has caused it.
         self.reaction: Reaction | None = None
         self.after = 0
@@ -265,9 +271,8 @@ class Operation:
 
     @property
     def is_dropped(self) -> bool:
-        """True if the function has cancelled it just now, and it has no code or request to finish."""
-        is_waiting = self.is_at_gate or self.awaits_turn or self in self._all.parked
-        return is_waiting and is_cancelled_at_rest(self.task)
+        """True if the function has cancelled it, even if it has not noticed that yet."""
+        return self.is_cancelling or is_cancelled_at_rest(self.task)
 
     async def __aenter__(self) -> Operation:
         try:
@@ -390,6 +395,7 @@ class Operation:
                 warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACES}")
         if order is not None:
             self._all.is_ordered = order > 0
+            self._all.progress = self._all.progress.after(order, self.kind)
 
     async def _until_released(self) -> None:
         self._all.changed.notify()

@@ -60,9 +60,10 @@ class Reaction:
     def _possible_wins(self, other: Runner, records: Records, left_out: list[Record]) -> Iterator[Record]:
         """Yield the steps at whose end an earlier attempt may have decided the race differently."""
         record = records.get(other.name)
-        if record and has_ended(record) and other in self.losers:
-            # Cancelled timers and children end anyway, so an end after that of the winner proves nothing.
-            if records.orders[other.name] < records.orders.get(self.winner.name, 0):
+        if record and has_ended(record):
+            # A loser may end later. That does not count if a step which has followed the winner has ended before it.
+            winner, end = records.get(self.winner.name), records.orders[other.name]
+            if not any(winner and began_since(it, winner) and 0 < (it.get("end_order") or 0) < end for it in left_out):
                 yield record
         elif not record and (other.follows or other.after > self.winner.after):
             # The other branch may have ended where it has an added step.

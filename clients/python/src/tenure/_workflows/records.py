@@ -82,6 +82,8 @@ class Records:
         self.unreceived: frozenset[str] = frozenset()
         #: The steps that a remedy, a replay or a withdrawal has opened again.
         self.reopened: Collection[str] = ()
+        #: The positions of the waits for signals that a remedy has opened again.
+        self.discarded_waits: Mapping[str, int] = {}
         #: The steps that mark deployments.
         self.markers: tuple[Record, ...] = ()
         self.is_read = not state_of(attempt).steps.are_stored
@@ -111,6 +113,9 @@ class Records:
                 unused = (it for it in listed if not (self.has_checkpoint and has_ended(it)))
                 self.unreceived = frozenset(it["name"] for it in unused if it.get("is_unreceived"))
                 self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
+                # A withdrawn wait still has its timeout.
+                waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
+                self.discarded_waits = {it["name"]: it["number"] for it in waits if not it.get("until")}
                 self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:
@@ -160,6 +165,16 @@ class Records:
         if self.has_checkpoint:
             return []
         return [it for it in self._earlier if it["name"] not in reached and it.get("attempt")]
+
+    def ended_beside(self, reached: Container[str]) -> list[Record]:
+        """Return the other steps of earlier attempts whose ends have numbers. Withdrawn waits are not among them."""
+        with self._changing:
+            names = (it["name"] for it in self._earlier if it["name"] not in reached)
+            return [self._by_name[name] for name in names if self.orders.get(name)]
+
+    def has_all_ends_through(self, order: int) -> bool:
+        """Return true if the task has a step for each number up to this one."""
+        return self._numbers.issuperset(range(1, order + 1))
 
     @property
     def has_end_numbers(self) -> bool:

@@ -5,6 +5,7 @@ it begins work that has no stored outcome. Whenever the function is at rest, the
 
 1. It gives the turn to the open operation with the lowest number. If a lower number is unknown, it learns that first.
 2. If no open operation has an outcome, it opens the gates. So the loser of a race does not run in a later attempt.
+   Waits for the same signal pass one after the other, so they take the signals in the order in which they began.
 
 An operation that returns a handle has no number, and comes before all others. It passes no gate, because an attempt
 that delayed it could see another order than the attempts that find it stored. A check for a patch also comes first. If
@@ -139,6 +140,9 @@ class Sequencer:
         return candidates
 
     async def _open_gates(self, gated: Collection[Operation]) -> None:
+        if not (gated := {*gated} - self._queued_waits()):
+            await self._until_change()
+            return
         if self._all.deployments.is_ahead(self._open) and not has_busy_branch(self._all.attempt, self._all.tasks()):
             self._all.deployments.needs_marker = True
         for operation in gated:
@@ -146,6 +150,17 @@ class Sequencer:
                 self.check(operation.reaction)
         self._all.release(*sorted(gated, key=lambda it: it.began))
         await asyncio.sleep(0)
+
+    def _queued_waits(self) -> set[Operation]:
+        """Return the new waits that accept the same signal as an earlier one which the cluster does not have yet."""
+        queued: set[Operation] = set()
+        claimed: set[str] = set()
+        unsent = (it for it in self._open if it.sources and self._records.get(it.name) is None)
+        for wait in sorted(unsent, key=lambda it: it.began):
+            if not claimed.isdisjoint(wait.sources):
+                queued.add(wait)
+            claimed.update(wait.sources)
+        return queued
 
     async def _await_added(self) -> None:
         """Wait for the added operations. If they are parked, the task sleeps, and holds the other outcomes back."""
@@ -202,8 +217,8 @@ class Sequencer:
         self._last_order = self._records.orders[step]
         highest = max(self._last_order, self.reaction.highest if self.reaction else 0)
         self.reaction = Reaction(winner.runner._replace(name=step), winner.task, highest)
-        # In an unchanged program, few operations meet this condition.
-        rivals = [it for it in self._open if it is not winner and (it.is_at_gate or it.hides or self._records.markers)]
+        orders, markers = self._records.orders, self._records.markers
+        rivals = [it for it in self._open - {winner} if it.is_at_gate or it.hides or markers or it.name in orders]
         if rivals and is_racing(winner.task):
             self.reaction.rivals = [it.runner for it in rivals]
 

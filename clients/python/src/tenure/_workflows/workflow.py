@@ -35,6 +35,7 @@ from .code import CodeRun, check_code, is_wrong_call
 from .failures import failure_of
 from .operations import Operation, Operations
 from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
+from .renamed_waits import check_new_wait
 from .tries import Tries
 from .undone import undone_value
 from .waits import end_fields, has_other_sources, signal_value, source_fields, winner_of
@@ -221,6 +222,7 @@ class Workflow:
         return await self._result(operation, winner)
 
     async def _signalled(self, operation: Operation, timeout: Any, fields: Named) -> Record:
+        operation.sources = fields.get("of") or [operation.name]
         await self._begin_wait(operation, "signal", timeout, fields)
         record = await self._ready(operation, operation.name)
         operation.has_setback = record["state"] == "elapsed"
@@ -230,6 +232,10 @@ class Workflow:
         known = await self._known(operation, kind)
         if known is None or has_other_sources(known, fields):
             await self._begin_work(operation)
+            if known is None and kind == "signal":
+                check_new_wait(
+                    operation.name, operation.sources, operation.progress, self._records, self.operations.names
+                )
             await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
     # ---- children ----
@@ -339,6 +345,8 @@ class Workflow:
                 raise Mistake(f"the task restarts during the step `{min(running)}`; await that first")
             self.operations.check_last_race(others)
             self.operations.refuse_after_ending()
+            for request in self.operations.beginning.copy():
+                request.wait()  # Its wait may take a signal, which the restart would discard.
             for loser in others:
                 self.operations.has_cut_short = True
                 self._abandoned.note_cancelled(loser.name)

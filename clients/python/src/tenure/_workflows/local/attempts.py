@@ -73,6 +73,8 @@ class ResumingTask(LocalTask, Host):
                 continue
             else:
                 return self._read(output)
+            finally:
+                self._store.note_received()
             self._go_on_after(attempt, ending)
         remedy = "give it the signal that ends it, or more `attempts`"
         raise Stuck(f"`{self.new['kind']}` has not ended after {self.attempts} attempts; {remedy}")

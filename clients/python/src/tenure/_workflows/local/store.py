@@ -142,7 +142,9 @@ class LocalStore:
                 self.round.timers.pop(name, None)
                 self.round.unreceived.discard(name)
                 self.round.withdrawn[name] = step["due"]
-                step = _record(name, "signal", "pending", number=step["number"], attempt=1, is_reached=False)
+                until = datetime.fromtimestamp(step["due"], timezone.utc).isoformat()
+                fields = {"number": step["number"], "attempt": 1, "is_reached": False, "until": until}
+                step = _record(name, "signal", "pending", **fields)
                 self.round.steps[name] = step
             return dict(step)
 
@@ -155,13 +157,19 @@ class LocalStore:
         if not self.advance(names, end):
             self._now = end
 
+    def note_received(self) -> None:
+        """Note that the function may have used the signals of all waits: it has gone on, or its attempt has ended."""
+        with self._lock:
+            steps = self.round.steps
+            self.round.unreceived = {it for it in self.round.unreceived if steps[it]["state"] == "pending"}
+
     def _open(self, name: str, kind: str) -> dict[str, Any]:
         steps = self.round.steps
         if name not in steps or self.round.withdrawn.pop(name, None) is not None:
             number = steps[name]["number"] if name in steps else len(steps) + 1
             check_limit(number, STEPS_MAX, "steps before a `restart`", are_steps=True)
             steps[name] = _record(name, kind, "pending", number=number, attempt=1, began_at=_date())
-            self.round.unreceived = {it for it in self.round.unreceived if steps[it]["state"] == "pending"}
+            self.note_received()
         return steps[name]
 
     def _note_undo(self, name: str, undo: Call[Any]) -> None:
