@@ -13,6 +13,7 @@ pub mod client;
 pub mod consensus;
 pub mod durable;
 pub mod effects;
+pub mod files;
 pub mod founding;
 pub mod gate;
 pub mod hosting;

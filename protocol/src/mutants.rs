@@ -179,4 +179,22 @@ state::deliberate_bugs! {
     NeverPausesWorkers,
     /// Lets results for which the link had no room wait for the next renewal (F43).
     ResultsWaitForRenewals,
+    /// Reports an outcome without waiting for the copy of its output (O1).
+    ReportsBeforeCopying,
+    /// Keeps counting on a partner that is down or has restarted (O2).
+    KeepsLostPartners,
+    /// Hands files over to a drained voter although another voter would take them (O3).
+    HandsOverToDrained,
+    /// Confirms a file to a partner while it lies among the spare files (O3).
+    ConfirmsEvictableCopies,
+    /// Counts a file as stored although no other voter has seen it in the store (O4).
+    TrustsOwnStore,
+    /// Deletes files when the cluster does not respond, as if their tasks had no records (O5).
+    TakesSilenceForRemoval,
+    /// Takes a copy of a file whose task is erased (O5).
+    TakesErasedFiles,
+    /// Lets a full disk evict needed outputs (O6).
+    EvictsOnlyCopies,
+    /// Never looks for the outputs that were lost with a node (O9).
+    NeverAudits,
 }

@@ -1,0 +1,258 @@
+//! The ledger: the files that a node must keep, each with its partner. It is only in memory, and the sweeps rebuild it.
+//!
+//! # Invariants
+//!
+//! * A file without a partner has a scheduled retry.
+//! * A damaged file has no entry, so it is neither sent nor counted as a copy.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{FileId, FileRef, Intent, PeerProcess};
+use crate::Nanos;
+use crate::backoff::Backoff;
+
+/// The needed files of a node.
+#[derive(Default)]
+pub(super) struct Ledger {
+    entries: BTreeMap<FileId, LedgerEntry>,
+    /// The files that lack a partner, or wait for the store.
+    retries: BTreeMap<FileId, ScheduledRetry>,
+    /// The processes that may be partners. The search for lost ones reads only these.
+    processes: BTreeSet<PeerProcess>,
+    damaged: BTreeSet<FileId>,
+}
+
+/// The second place of a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Partner {
+    Node(PeerProcess),
+    Store,
+}
+
+struct LedgerEntry {
+    file: FileRef,
+    /// True if this node has seen the file in the result of its task.
+    is_in_result: bool,
+    partner: Option<Partner>,
+    /// True if the partner has the file durably, so that this node may leave.
+    is_durable: bool,
+}
+
+struct ScheduledRetry {
+    since: Nanos,
+    due: Nanos,
+    failures: u32,
+}
+
+impl Ledger {
+    /// Adds a file unless it is known or damaged.
+    pub(super) fn enter(&mut self, file: FileRef, now: Nanos) {
+        if self.file(file.id).is_none() && !self.is_damaged(file.id) {
+            self.entries.insert(file.id, LedgerEntry { file, is_in_result: false, partner: None, is_durable: false });
+            self.schedule(file.id, now, GRACE);
+        }
+    }
+
+    /// Adds a file that the result of its task names. If another node has claimed other content, the result is right.
+    pub(super) fn enter_from_result(&mut self, file: FileRef, now: Nanos) {
+        if self.file(file.id) != Some(file) {
+            self.release(file.id);
+            self.enter(file, now);
+        }
+        self.entries.entry(file.id).and_modify(|entry| entry.is_in_result = true);
+    }
+
+    /// Notes that a file needs no partner.
+    pub(super) fn release(&mut self, id: FileId) {
+        self.entries.remove(&id);
+        self.retries.remove(&id);
+    }
+
+    /// Notes that a file is not on the disk.
+    pub(super) fn forget(&mut self, id: FileId) {
+        self.release(id);
+        self.damaged.remove(&id);
+    }
+
+    pub(super) fn set_damaged(&mut self, id: FileId, is_damaged: bool) {
+        if is_damaged {
+            self.release(id);
+            self.damaged.insert(id);
+        } else {
+            self.damaged.remove(&id);
+        }
+    }
+
+    /// Notes that a partner has the file. A durable partner is replaced only by another durable one.
+    pub(super) fn pair(&mut self, id: FileId, partner: Partner, intent: Intent) {
+        let is_durable = partner == Partner::Store || intent == Intent::Leave;
+        let Some(entry) = self.entries.get_mut(&id).filter(|entry| is_durable || !entry.is_durable) else { return };
+        (entry.partner, entry.is_durable) = (Some(partner), is_durable);
+        self.retries.remove(&id);
+        if let Partner::Node(process) = partner {
+            self.processes.insert(process);
+        }
+    }
+
+    /// Notes that a file cannot count on this partner.
+    pub(super) fn unpair(&mut self, id: FileId, partner: Partner, now: Nanos) {
+        if let Some(entry) = self.entries.get_mut(&id).filter(|entry| entry.partner == Some(partner)) {
+            (entry.partner, entry.is_durable) = (None, false);
+            self.schedule(id, now, GRACE);
+        }
+    }
+
+    /// Notes that no file can count on this process.
+    pub(super) fn dismiss(&mut self, process: PeerProcess, now: Nanos) {
+        self.processes.remove(&process);
+        let partner = Partner::Node(process);
+        let paired = self.entries.values().filter(|entry| entry.partner == Some(partner));
+        for id in Vec::from_iter(paired.map(|entry| entry.file.id)) {
+            self.unpair(id, partner, now);
+        }
+    }
+
+    /// Schedules a retry for a known file, unless it has one.
+    pub(super) fn schedule(&mut self, id: FileId, now: Nanos, delay: Duration) {
+        if self.entries.contains_key(&id) {
+            self.retries.entry(id).or_insert(ScheduledRetry { since: now, due: now + delay, failures: 0 });
+        }
+    }
+
+    /// Ends a retry. A file without a partner gets another one, after a pause that grows.
+    pub(super) fn end_retry(&mut self, id: FileId, now: Nanos) {
+        if self.partner(id).is_some() {
+            self.retries.remove(&id);
+        } else if let Some(next) = self.retries.get_mut(&id) {
+            next.due = now + BACKOFF.nth(next.failures);
+            next.failures += 1;
+        }
+    }
+
+    /// Returns the files whose retry is due at this time, those with the fewest failures first.
+    pub(super) fn due(&self, time: Nanos) -> Vec<FileId> {
+        let due = self.retries.iter().filter(|(_, next)| next.due <= time).map(|(id, next)| (next.failures, *id));
+        BTreeSet::from_iter(due).into_iter().map(|(_, id)| id).collect()
+    }
+
+    /// Counts the outputs that have no partner after one failed retry, or after [`SOLE_AFTER`].
+    pub(super) fn sole_outputs(&self, time: Nanos) -> usize {
+        let overdue = self.retries.iter().filter(|(_, next)| next.failures > 0 || next.since + SOLE_AFTER <= time);
+        overdue.filter(|(id, _)| !id.is_log() && self.partner(**id).is_none()).count()
+    }
+
+    /// Returns true if a file is needed, and has no partner that is good enough for this intent.
+    pub(super) fn lacks_partner(&self, id: FileId, intent: Intent) -> bool {
+        self.entries.get(&id).is_some_and(|it| it.partner.is_none() || (intent == Intent::Leave && !it.is_durable))
+    }
+
+    pub(super) fn file(&self, id: FileId) -> Option<FileRef> {
+        self.entries.get(&id).map(|entry| entry.file)
+    }
+
+    pub(super) fn partner(&self, id: FileId) -> Option<Partner> {
+        self.entries.get(&id)?.partner
+    }
+
+    pub(super) fn is_stored(&self, id: FileId) -> bool {
+        self.partner(id) == Some(Partner::Store)
+    }
+
+    pub(super) fn is_in_result(&self, id: FileId) -> bool {
+        self.entries.get(&id).is_some_and(|entry| entry.is_in_result)
+    }
+
+    pub(super) fn is_damaged(&self, id: FileId) -> bool {
+        self.damaged.contains(&id)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
+    pub(super) fn has_retries(&self) -> bool {
+        !self.retries.is_empty()
+    }
+
+    /// Returns all files of which the ledger knows anything.
+    pub(super) fn ids(&self) -> BTreeSet<FileId> {
+        self.entries.keys().chain(&self.damaged).copied().collect()
+    }
+
+    pub(super) fn partner_processes(&self) -> Vec<PeerProcess> {
+        self.processes.iter().copied().collect()
+    }
+}
+
+/// Time before the first retry. A partner that only restarts returns within it, and so causes no third copy.
+const GRACE: Duration = Duration::from_secs(5);
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), PAUSE_MAX);
+
+/// Maximum pause between two retries.
+pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
+
+/// Time after which an output without a partner is counted, also if it has had no retry.
+pub(super) const SOLE_AFTER: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Incarnation, NodeId};
+
+    const FIRST_PROCESS: PeerProcess = PeerProcess { node: NodeId(1), incarnation: Incarnation(1) };
+    const FIRST: Partner = Partner::Node(FIRST_PROCESS);
+    const SECOND: Partner = Partner::Node(PeerProcess { node: NodeId(2), ..FIRST_PROCESS });
+
+    fn file(name: &str) -> FileRef {
+        FileRef { id: FileId::parse(name).unwrap(), bytes: 4, sha256: [1; 32] }
+    }
+
+    fn ledger_of<const N: usize>(names: [&str; N]) -> (Ledger, [FileId; N], Nanos) {
+        let (mut ledger, files, now) = (Ledger::default(), names.map(file), Nanos(0));
+        files.into_iter().for_each(|file| ledger.enter(file, now));
+        (ledger, files.map(|file| file.id), now)
+    }
+
+    #[test]
+    fn the_files_of_a_lost_partner_are_tried_and_then_counted() {
+        let (mut ledger, [lost, log, kept], now) = ledger_of(["t1-1.stdout", "t2-1.log", "t3-1.stdout"]);
+        for (id, partner) in [(lost, FIRST), (log, FIRST), (kept, SECOND)] {
+            ledger.pair(id, partner, Intent::Pair);
+        }
+        ledger.dismiss(FIRST_PROCESS, now);
+        assert_eq!((ledger.due(now), ledger.due(now + GRACE)), (vec![], vec![lost, log]));
+        assert_eq!([now + GRACE, now + SOLE_AFTER].map(|time| ledger.sole_outputs(time)), [0, 1]);
+    }
+
+    #[test]
+    fn a_refused_file_is_counted_immediately_and_waits_behind_the_others() {
+        let (mut ledger, [refused, fresh], now) = ledger_of(["t1-1.stdout", "t2-1.stdout"]);
+        (0..100).for_each(|_| ledger.end_retry(refused, now));
+        assert_eq!(ledger.sole_outputs(now), 1);
+        assert_eq!((ledger.due(now + GRACE), ledger.due(now + PAUSE_MAX)), (vec![fresh], vec![fresh, refused]));
+    }
+
+    #[test]
+    fn a_node_may_leave_only_while_a_partner_has_the_file_durably() {
+        let (mut ledger, [id], now) = ledger_of(["t1-1.stdout"]);
+        ledger.pair(id, FIRST, Intent::Pair);
+        assert!(!ledger.lacks_partner(id, Intent::Pair) && ledger.lacks_partner(id, Intent::Leave));
+        ledger.pair(id, FIRST, Intent::Leave);
+        ledger.pair(id, SECOND, Intent::Pair);
+        assert!(!ledger.lacks_partner(id, Intent::Leave));
+        ledger.unpair(id, FIRST, now);
+        assert!(ledger.lacks_partner(id, Intent::Leave));
+    }
+
+    #[test]
+    fn a_partner_with_other_content_than_the_result_names_does_not_count() {
+        let (mut ledger, [id], now) = ledger_of(["t1-1.stdout"]);
+        ledger.pair(id, FIRST, Intent::Pair);
+        ledger.enter_from_result(file("t1-1.stdout"), now);
+        assert_eq!(ledger.partner(id), Some(FIRST));
+        ledger.enter_from_result(FileRef { id, bytes: 4, sha256: [0; 32] }, now);
+        assert_eq!(ledger.partner(id), None);
+    }
+}

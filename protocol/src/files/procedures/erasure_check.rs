@@ -1,0 +1,95 @@
+//! Erasures: a node follows the cluster's list of erased tasks, and deletes their outputs, logs and history.
+
+use super::{Next, Procedure, StepContext};
+use crate::TaskId;
+use crate::client::Consistency;
+use crate::effects::Part;
+use crate::erasure::TaskSet;
+use crate::files::{Request, Response};
+use crate::mutants::{self, Bug};
+
+/// The part of the list that this process has read. The list consists of ranges of task ids, and only grows.
+#[derive(Default)]
+pub(in crate::files) struct KnownErasures {
+    tasks: TaskSet,
+    /// The number of ranges that were read.
+    read: u64,
+    /// The number of ranges whose outputs and logs were deleted.
+    applied: u64,
+    /// True if this node has had the log or any data. Other nodes do not read the list.
+    is_concerned: bool,
+}
+
+impl KnownErasures {
+    pub(in crate::files) fn contains(&self, task: TaskId) -> bool {
+        self.tasks.contains(task) && !mutants::is_on(Bug::TakesErasedFiles)
+    }
+}
+
+/// Reads the rest of the list, and deletes the data of the erased tasks.
+pub(in crate::files) struct ErasureCheck {
+    consistency: Consistency,
+    /// The number of ranges that this check has seen.
+    position: u64,
+}
+
+impl ErasureCheck {
+    pub(in crate::files) fn routine() -> Self {
+        Self { consistency: Consistency::Stale, position: 0 }
+    }
+
+    /// Returns a check that covers all tasks that were erased before it has begun.
+    pub(super) fn ordered() -> Self {
+        Self { consistency: Consistency::Linearizable, position: 0 }
+    }
+
+    fn is_ordered(&self) -> bool {
+        self.consistency == Consistency::Linearizable
+    }
+
+    fn read_next_page(&mut self, cx: &StepContext<'_>) -> Next {
+        self.position = cx.erasures.read;
+        Next::Ask(Request::ReadErasures { after: self.position, consistency: self.consistency })
+    }
+}
+
+impl Procedure for ErasureCheck {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.erasures.is_concerned |= cx.environment.part() != Part::Outside;
+        if self.is_ordered() || cx.erasures.is_concerned {
+            self.read_next_page(cx)
+        } else {
+            Next::Ask(Request::HasAnyData)
+        }
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match response {
+            Response::Answer(false) => Next::DONE,
+            Response::Answer(true) => {
+                cx.erasures.is_concerned = true;
+                self.read_next_page(cx)
+            }
+            Response::Erasures(page) if !page.ranges.is_empty() => {
+                cx.erasures.read = cx.erasures.read.max(self.position + page.ranges.len() as u64);
+                page.ranges.into_iter().for_each(|(first, last)| cx.erasures.tasks.insert(first, last));
+                self.read_next_page(cx)
+            }
+            Response::Erasures(end) => {
+                self.position = cx.erasures.read;
+                // A repeated order also reaches a log that was still open the first time.
+                let includes_files = self.position > if self.is_ordered() { 0 } else { cx.erasures.applied };
+                if includes_files {
+                    let erased = cx.ledger.ids().into_iter().filter(|id| cx.erasures.tasks.contains(id.task()));
+                    erased.for_each(|id| cx.ledger.forget(id));
+                }
+                Next::Ask(Request::Erase { tasks: cx.erasures.tasks.clone(), time: end.time, includes_files })
+            }
+            Response::Done => {
+                cx.erasures.applied = cx.erasures.applied.max(self.position);
+                Next::DONE
+            }
+            failure => Next::give_up(failure),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The copies that replace those of a leaving node.
+//!
+//! After a hand-over, a file is on the leaving node and on its partner. A third node gets an ordinary copy, if one
+//! takes it, so that the next machine may be lost right after this one has left (O3).
+
+use std::collections::VecDeque;
+
+use super::{Next, Procedure, StepContext, TransferOrder};
+use crate::files::ledger::Partner;
+use crate::files::{COPY_MAX, FileLocation, FileRef, Intent, PeerProcess, Request, Response};
+
+/// Asks the voters which files of a batch they have, and sends those that only the partner has.
+pub(super) struct ExtraCopies {
+    /// The files for which no third node is known.
+    lacking: Vec<FileRef>,
+    /// The voters that have not been asked.
+    voters: VecDeque<PeerProcess>,
+    /// The voter whose response is pending, and the files that the request names.
+    asked: Option<(PeerProcess, Vec<FileRef>)>,
+    /// The voters that have responded.
+    staying: Vec<PeerProcess>,
+}
+
+impl ExtraCopies {
+    pub(super) fn new(files: Vec<FileRef>) -> Self {
+        Self { lacking: files, voters: VecDeque::new(), asked: None, staying: Vec::new() }
+    }
+
+    fn ask_next_voter(&mut self, cx: &StepContext<'_>) -> Next {
+        while let Some(voter) = self.voters.pop_front() {
+            let files = Vec::from_iter(self.lacking.iter().copied().filter(|file| may_take_copy(voter, *file, cx)));
+            if !files.is_empty() {
+                self.asked = Some((voter, files.clone()));
+                return Next::Ask(Request::Have { node: voter.node, files, intent: Intent::Pair });
+            }
+        }
+        let orders = self.lacking.iter().map(|file| TransferOrder::for_extra_copy(*file, self.staying.clone()));
+        Next::Transfer(orders.collect())
+    }
+}
+
+impl Procedure for ExtraCopies {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.read_voters()
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match (self.asked.take(), response) {
+            (None, Response::Voters(_)) => self.voters = cx.ranked_voters(0).into(),
+            (Some((voter, files)), Response::Locations(locations)) => {
+                for (file, _) in files.iter().zip(locations).filter(|(_, location)| *location != FileLocation::No) {
+                    self.lacking.retain(|other| other != file);
+                }
+                self.staying.push(voter);
+            }
+            (Some(_), _) => {}
+            (None, _) => return Next::DONE,
+        }
+        self.ask_next_voter(cx)
+    }
+}
+
+/// Offers one file to the voters until one takes it.
+pub(super) struct ExtraCopy {
+    file: FileRef,
+    /// The voters that have not been offered the file.
+    voters: Vec<PeerProcess>,
+}
+
+impl ExtraCopy {
+    pub(super) fn new(file: FileRef, voters: Vec<PeerProcess>) -> Self {
+        Self { file, voters }
+    }
+}
+
+impl Procedure for ExtraCopy {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        let Some(Partner::Node(partner)) = cx.ledger.partner(self.file.id) else { return Next::DONE };
+        self.voters.retain(|voter| may_take_copy(*voter, self.file, cx));
+        cx.voters.sort_beside(&mut self.voters, partner.node, cx.environment);
+        if self.voters.is_empty() { Next::DONE } else { Next::Ask(Request::Find(vec![self.file.id])) }
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match response {
+            Response::Files(found) => {
+                cx.note_vanished(&[self.file.id], &found);
+                let Some(local) = found.first() else { return Next::DONE };
+                let node = self.voters.remove(0).node;
+                Next::Ask(Request::Put { node, file: self.file, age: local.age, intent: Intent::Pair })
+            }
+            Response::Failed(_) => self.begin(cx),
+            _ => Next::DONE,
+        }
+    }
+}
+
+/// Returns true if a voter could take the place of this node in the pair that has a file.
+fn may_take_copy(voter: PeerProcess, file: FileRef, cx: &StepContext<'_>) -> bool {
+    let is_third = matches!(cx.ledger.partner(file.id), Some(Partner::Node(partner)) if partner.node != voter.node);
+    is_third && file.bytes <= COPY_MAX && !cx.environment.has_failed(voter.node)
+}

@@ -1,0 +1,194 @@
+//! The comparison of some files on the disk with the records of their tasks. Needless files are deleted, evictable ones
+//! become spare, and the others enter the ledger.
+//!
+//! # Invariants
+//!
+//! * A file is deleted only after a linearizable read or an erasure, so a node that is behind or cut off deletes
+//!   nothing (O5).
+//! * A file becomes spare only if the store has it, or if the record of its task allows its eviction (O6).
+
+use super::{Next, Procedure, StepContext};
+use crate::files::{DiskFile, FileId, FileKind, FileRecords, FileRef, OutputDir, Request, Response, TaskResults};
+use crate::mutants::{self, Bug};
+use crate::state::TaskStage;
+
+/// The reason for checking files.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::files) enum Occasion {
+    /// The pace is slow, and the partners confirm their copies.
+    Routine,
+    /// Other work waits for the ledger.
+    Urgent,
+    /// A writer waits for disk space.
+    Shortage,
+}
+
+/// Brings the disk and the ledger up to date for some files. Ends with the files that stay, as [`Response::Files`].
+pub(super) struct FileCheck {
+    ids: Vec<FileId>,
+    occasion: Occasion,
+    stage: CheckStage,
+    /// The files that are on the disk.
+    files: Vec<DiskFile>,
+    records: FileRecords,
+    needless: Vec<FileId>,
+    /// The outputs of finished tasks whose results this node has not seen.
+    unmatched: Vec<DiskFile>,
+    /// The files whose length on the disk differs from their record. The last write may have come after the listing.
+    doubtful: Vec<FileRef>,
+}
+
+#[derive(Clone, Copy)]
+enum CheckStage {
+    Finding,
+    HashingLogs,
+    ReadingRecords,
+    Verifying,
+    Changing,
+}
+
+impl Procedure for FileCheck {
+    fn begin(&mut self, _: &mut StepContext<'_>) -> Next {
+        Next::Ask(Request::Find(self.ids.clone()))
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        let (stage, next) = match (self.stage, response) {
+            (CheckStage::Finding, Response::Files(found)) => {
+                cx.note_vanished(&self.ids, &found);
+                self.files = found;
+                (CheckStage::HashingLogs, Next::Ask(Request::Hash(self.new_logs(cx))))
+            }
+            (CheckStage::HashingLogs, Response::Hashes(logs)) => {
+                logs.into_iter().for_each(|log| cx.ledger.enter(log, cx.now));
+                let outputs = self.files.iter().map(|file| file.id).filter(|id| !id.is_log());
+                (CheckStage::ReadingRecords, Next::Ask(FileRecords::request(outputs)))
+            }
+            (CheckStage::ReadingRecords, Response::Failed(_)) if mutants::is_on(Bug::TakesSilenceForRemoval) => {
+                (CheckStage::ReadingRecords, Next::Resume(Response::Records(FileRecords::default())))
+            }
+            (CheckStage::ReadingRecords, Response::Records(records)) => {
+                self.records = records;
+                self.files.clone().into_iter().for_each(|file| self.compare_with_record(file, cx));
+                let tasks = self.unmatched.iter().map(|file| file.id.task()).collect();
+                (CheckStage::ReadingRecords, Next::Ask(Request::ReadResults(tasks)))
+            }
+            (CheckStage::ReadingRecords, Response::Results(results)) => {
+                self.compare_with_results(&results, cx);
+                (CheckStage::Verifying, Next::Ask(Request::Hash(self.doubtful.iter().map(|file| file.id).collect())))
+            }
+            (CheckStage::Verifying, Response::Hashes(actual)) => {
+                self.compare_with_hashes(&actual, cx);
+                (CheckStage::Changing, Next::Ask(self.changes(cx)))
+            }
+            // The next sweep repeats a change that has failed.
+            (CheckStage::Changing, _) => return Next::End(Response::Files(std::mem::take(&mut self.files))),
+            (_, failure) => return Next::give_up(failure),
+        };
+        self.stage = stage;
+        next
+    }
+}
+
+impl FileCheck {
+    pub(super) fn new(ids: Vec<FileId>, occasion: Occasion) -> Self {
+        Self {
+            ids,
+            occasion,
+            stage: CheckStage::Finding,
+            files: Vec::new(),
+            records: FileRecords::default(),
+            needless: Vec::new(),
+            unmatched: Vec::new(),
+            doubtful: Vec::new(),
+        }
+    }
+
+    /// Returns the logs that are not in the ledger. No record names a log, so its hash comes from the disk.
+    fn new_logs(&self, cx: &StepContext<'_>) -> Vec<FileId> {
+        let logs = self.files.iter().map(|file| file.id).filter(|id| id.is_log());
+        logs.filter(|id| cx.ledger.file(*id).is_none() && !cx.erasures.contains(id.task())).collect()
+    }
+
+    fn compare_with_record(&mut self, file: DiskFile, cx: &mut StepContext<'_>) {
+        let task = file.id.task();
+        match file.id.kind {
+            FileKind::Log if cx.erasures.contains(task) => self.needless.push(file.id),
+            FileKind::Log => {}
+            FileKind::Upload => match self.records.uploads.get(&task) {
+                None => self.needless.push(file.id),
+                // A cached copy enters the ledger only when another node chooses it as its partner.
+                Some(_) if file.dir == OutputDir::Spare => {}
+                Some(&recorded) => self.enter_if_complete(file, recorded, cx),
+            },
+            _ => match self.records.tasks.get(&task) {
+                None => self.needless.push(file.id),
+                Some(record) if record.is_evictable || record.stage == TaskStage::Pending => cx.ledger.release(file.id),
+                Some(record) if record.stage.is_final() && !cx.ledger.is_in_result(file.id) => {
+                    self.unmatched.push(file);
+                }
+                // The attempt of a running task may still write, or its outcome may be in flight.
+                Some(_) => {}
+            },
+        }
+    }
+
+    /// Enters the outputs that the results name. The outputs of other attempts are needless.
+    fn compare_with_results(&mut self, results: &TaskResults, cx: &mut StepContext<'_>) {
+        for file in std::mem::take(&mut self.unmatched) {
+            let Some(named) = results.get(&file.id.task()) else {
+                cx.ledger.release(file.id);
+                continue;
+            };
+            match named.iter().find(|(_, named)| named.id == file.id) {
+                Some(&(_, recorded)) => self.enter_if_complete(file, recorded, cx),
+                None => self.needless.push(file.id),
+            }
+        }
+    }
+
+    fn enter_if_complete(&mut self, file: DiskFile, recorded: FileRef, cx: &mut StepContext<'_>) {
+        if file.bytes == recorded.bytes {
+            cx.ledger.enter_from_result(recorded, cx.now);
+        } else {
+            self.doubtful.push(recorded);
+        }
+    }
+
+    fn compare_with_hashes(&self, actual: &[FileRef], cx: &mut StepContext<'_>) {
+        for &file in actual {
+            let is_intact = self.doubtful.contains(&file);
+            cx.note_verified(file.id, is_intact);
+            if is_intact {
+                cx.ledger.enter_from_result(file, cx.now);
+            }
+        }
+    }
+
+    fn changes(&mut self, cx: &mut StepContext<'_>) -> Request {
+        let mut deletions = std::mem::take(&mut self.needless);
+        self.files.retain(|file| !deletions.contains(&file.id));
+        let mut moves = Vec::from_iter(self.files.iter().filter_map(|it| Some((it.id, self.new_directory(it, cx)?))));
+        if !cx.voters.exchanges_files() {
+            // The previous release knows no spare files. So they are deleted directly, but only in a shortage.
+            let evictable = moves.drain(..).filter(|(_, dir)| *dir == OutputDir::Spare).map(|(id, _)| id);
+            deletions.extend(evictable.filter(|_| self.occasion == Occasion::Shortage));
+        }
+        deletions.iter().for_each(|id| cx.ledger.forget(*id));
+        Request::Change { moves, deletions }
+    }
+
+    /// Returns the directory to which a file moves, if it becomes spare or ceases to be so.
+    fn new_directory(&self, file: &DiskFile, cx: &StepContext<'_>) -> Option<OutputDir> {
+        let was_spare = file.dir == OutputDir::Spare;
+        let (is_evictable, home) = match file.id.kind {
+            FileKind::Log => return None,
+            FileKind::Upload => (was_spare && cx.ledger.file(file.id).is_none(), OutputDir::Copies),
+            _ => (self.records.tasks.get(&file.id.task())?.is_evictable, OutputDir::Own),
+        };
+        let is_spare = is_evictable
+            || cx.ledger.is_stored(file.id)
+            || (self.occasion == Occasion::Shortage && mutants::is_on(Bug::EvictsOnlyCopies));
+        (is_spare != was_spare).then_some(if is_spare { OutputDir::Spare } else { home })
+    }
+}

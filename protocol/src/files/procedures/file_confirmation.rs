@@ -1,0 +1,148 @@
+//! The responses of a node to other nodes that look for a partner or count copies.
+//!
+//! # Invariants
+//!
+//! * A leaving node is no partner: it takes no file and confirms none (O3).
+//! * A node confirms a file to a partner only when it cannot be evicted, and to a leaving node only when it is durable.
+//! * A node neither takes nor confirms a file of a task that it knows to be erased.
+
+use std::time::Duration;
+
+use super::{Next, Procedure, StepContext};
+use crate::effects::Part;
+use crate::files::ledger::Partner;
+use crate::files::step_context::{Knowledge, belongs_in_store};
+use crate::files::{
+    COPY_MAX, DiskFile, Environment, FileCaller, FileId, FileKind, FileLocation, FileRef, Intent, OutputDir, Request,
+    Response, StoreStatus,
+};
+use crate::mutants::{self, Bug};
+
+/// Returns the reason why this node does not take a file, if there is one.
+pub(in crate::files) fn admit(
+    knowledge: &Knowledge,
+    environment: &dyn Environment,
+    file: FileRef,
+    intent: Intent,
+) -> Result<(), String> {
+    let limit = match file.id.kind {
+        FileKind::Log => LOG_MAX,
+        FileKind::Upload => u64::MAX,
+        _ if intent == Intent::Leave || belongs_in_store(environment, file.id) => u64::MAX,
+        _ => COPY_MAX,
+    };
+    if knowledge.departure.is_leaving(environment) {
+        Err(LEAVING.into())
+    } else if environment.part() == Part::Outside {
+        Err("it is not a voter".into())
+    } else if knowledge.erasures.contains(file.id.task()) {
+        Err(format!("{} is erased", file.id.task()))
+    } else if file.bytes > limit {
+        Err(format!("{} has {} bytes, and a copy may have {limit}", file.id, file.bytes))
+    } else {
+        Ok(())
+    }
+}
+
+/// Tells a caller where this node has each of some files. Unless the caller only looks, this node then keeps them.
+pub(in crate::files) struct FileConfirmation {
+    caller: FileCaller,
+    files: Vec<FileRef>,
+    intent: Intent,
+    /// The files that are on the disk with the right length.
+    on_disk: Vec<DiskFile>,
+    locations: Vec<FileLocation>,
+    /// The confirmed files that are still to be made durable.
+    unsynced: Vec<FileId>,
+}
+
+impl Procedure for FileConfirmation {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        if self.intent != Intent::Look && cx.is_leaving() {
+            return Next::fail(LEAVING);
+        }
+        Next::Ask(Request::Find(self.files.iter().map(|file| file.id).collect()))
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match response {
+            Response::Files(mut found) => {
+                found.retain(|local| self.files.iter().any(|file| file.id == local.id && file.bytes == local.bytes));
+                self.on_disk = found;
+                // The disk comes first. A file stays there until another voter has seen it in the store, so this node
+                // never vouches for its own upload (O4).
+                let has_store = cx.environment.store() != StoreStatus::Absent;
+                let mut files = self.files.clone();
+                files.retain(|file| has_store && !file.id.is_log() && self.usable_copy(*file, cx).is_none());
+                Next::Ask(Request::FindInStore { files, in_any_cluster: self.intent == Intent::Look })
+            }
+            // The last transfers of a node that has begun to leave meanwhile might miss the files.
+            Response::Hashes(_) if self.intent != Intent::Look && cx.is_leaving() => Next::fail(LEAVING),
+            Response::Hashes(stored) => self.confirm(&stored, cx),
+            Response::Done if !self.unsynced.is_empty() => Next::Ask(Request::Sync(std::mem::take(&mut self.unsynced))),
+            Response::Done => Next::End(Response::Locations(std::mem::take(&mut self.locations))),
+            failure => Next::give_up(failure),
+        }
+    }
+}
+
+impl FileConfirmation {
+    pub(in crate::files) fn new(caller: FileCaller, files: Vec<FileRef>, intent: Intent) -> Self {
+        Self { caller, files, intent, on_disk: Vec::new(), locations: Vec::new(), unsynced: Vec::new() }
+    }
+
+    /// Returns the copy on this disk, unless it is known to be damaged or to have other content.
+    fn usable_copy(&self, file: FileRef, cx: &StepContext<'_>) -> Option<DiskFile> {
+        let is_usable = !cx.ledger.is_damaged(file.id) && cx.ledger.file(file.id).is_none_or(|known| known == file);
+        self.on_disk.iter().find(|local| is_usable && local.id == file.id).copied()
+    }
+
+    /// Decides the location of each file, and returns the changes that the disk needs before the reply.
+    fn confirm(&mut self, stored: &[FileRef], cx: &mut StepContext<'_>) -> Next {
+        let (mut moves, mut deletions) = (Vec::new(), Vec::new());
+        for file in std::mem::take(&mut self.files) {
+            let location = match self.usable_copy(file, cx) {
+                // The file was being written while this node deleted the files of its task.
+                Some(_) if cx.erasures.contains(file.id.task()) => {
+                    cx.ledger.forget(file.id);
+                    deletions.push(file.id);
+                    FileLocation::No
+                }
+                Some(_) if cx.ledger.is_stored(file.id) => FileLocation::Stored,
+                Some(_) if self.intent == Intent::Look => FileLocation::Here,
+                Some(local) => {
+                    // For example, this node has cached an upload for its own commands.
+                    if local.dir == OutputDir::Spare && !mutants::is_on(Bug::ConfirmsEvictableCopies) {
+                        moves.push((file.id, OutputDir::Copies));
+                    }
+                    self.keep(file, cx);
+                    FileLocation::Here
+                }
+                None if stored.contains(&file) => FileLocation::Stored,
+                None => FileLocation::No,
+            };
+            self.locations.push(location);
+        }
+        Next::Ask(Request::Change { moves, deletions })
+    }
+
+    /// Notes that both the caller and this node have a file.
+    fn keep(&mut self, file: FileRef, cx: &mut StepContext<'_>) {
+        let caller = Partner::Node(self.caller.process());
+        cx.ledger.enter(file, cx.now);
+        if self.intent == Intent::Leave {
+            cx.ledger.unpair(file.id, caller, cx.now);
+            self.unsynced.push(file.id);
+        } else {
+            cx.ledger.pair(file.id, caller, self.intent);
+        }
+        if cx.belongs_in_store(file.id) {
+            cx.ledger.schedule(file.id, cx.now, Duration::ZERO);
+        }
+    }
+}
+
+const LEAVING: &str = "it is shutting down";
+
+/// Maximum length of the file with the end of a log, in bytes. It begins with the position of that end.
+const LOG_MAX: u64 = (256 << 10) + 8;

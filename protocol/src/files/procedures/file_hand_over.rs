@@ -1,0 +1,201 @@
+//! The hand-over: a node that is drained, removed or stopped gives each needed file to a staying voter or to the store,
+//! durably and in any size (O3).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::disk_sweep::DiskSweep;
+use super::extra_copies::ExtraCopies;
+use super::file_check::Occasion;
+use super::partner_search::PartnerSearch;
+use super::repair::PartnerProbe;
+use super::{NO_VOTER, Next, Procedure, StepContext, take_front};
+use crate::client::Consistency;
+use crate::files::{BATCH, DiskFile, Effect, FileRef, Intent, MaintenancePass, OutputDir, Request, Response};
+
+/// Hands over the needed files and the history, and reports the outputs that remain. A log keeps no node from leaving.
+#[derive(Default)]
+pub(super) struct FileHandOver {
+    stage: HandOverStage,
+    /// The files that the present stage still has to give away.
+    remaining: VecDeque<FileRef>,
+    /// True after all files were offered once.
+    has_given: bool,
+    /// The reason why the sweep has not checked all files.
+    sweep_failure: Option<String>,
+    obstacle: Option<String>,
+}
+
+#[derive(Clone, Copy, Default)]
+enum HandOverStage {
+    #[default]
+    ReadingVoters,
+    ProbingPartners,
+    Sweeping,
+    ReadingDrains,
+    Giving,
+    CountingUnchecked,
+    GivingHistory,
+    /// This comes last, because a shutdown may run out of time.
+    MakingExtraCopies,
+}
+
+impl Procedure for FileHandOver {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.departure.last_hand_over = Some(cx.now);
+        report(files_to_give(cx), 0, cx);
+        if cx.ledger.is_empty() { Next::Resume(Response::Done) } else { cx.read_voters() }
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match self.stage {
+            HandOverStage::ReadingVoters => {
+                self.enter(HandOverStage::ProbingPartners, Next::call(PartnerProbe::default()))
+            }
+            HandOverStage::ProbingPartners => {
+                let sweep = Box::new(DiskSweep::new(Occasion::Urgent));
+                // A node that stops may get no response from the cluster. All files in its ledger count as needed then.
+                let next = if cx.is_leaving() { Next::CallWithin(LAST_SWEEP_MAX, sweep) } else { Next::Call(sweep) };
+                self.enter(HandOverStage::Sweeping, next)
+            }
+            HandOverStage::Sweeping => {
+                self.sweep_failure = response.into_failure();
+                self.read_drains(cx)
+            }
+            HandOverStage::ReadingDrains => {
+                cx.voters.confirm_drains();
+                // The second read is for another drain that has ended before the files arrived at its node.
+                if !dismiss_drained_partners(cx) && self.has_given {
+                    return self.count_remaining_files(cx);
+                }
+                (self.remaining, self.obstacle) = (files_to_give(cx).into(), None);
+                self.give_next_batch(cx)
+            }
+            HandOverStage::Giving => {
+                self.obstacle = response.into_failure().or(self.obstacle.take());
+                self.give_next_batch(cx)
+            }
+            HandOverStage::CountingUnchecked => match response {
+                Response::Files(listed) => self.give_history(count_unchecked(&listed, cx), cx),
+                // A disk that cannot be listed may have any number of outputs.
+                _ => self.give_history(1, cx),
+            },
+            HandOverStage::GivingHistory => {
+                let failure = response.into_failure().map(|why| format!("the task history is not handed over: {why}"));
+                self.obstacle = self.obstacle.take().or(failure);
+                self.remaining = cx.needed_files(cx.ledger.ids()).into();
+                self.copy_next_batch(cx)
+            }
+            HandOverStage::MakingExtraCopies => self.copy_next_batch(cx),
+        }
+    }
+}
+
+impl FileHandOver {
+    fn enter(&mut self, stage: HandOverStage, next: Next) -> Next {
+        self.stage = stage;
+        next
+    }
+
+    fn read_drains(&mut self, cx: &mut StepContext<'_>) -> Next {
+        if cx.ledger.is_empty() {
+            return self.count_remaining_files(cx);
+        }
+        // A stopping node has no time to wait for a quorum.
+        let consistency = if cx.is_leaving() { Consistency::Stale } else { Consistency::Linearizable };
+        self.enter(HandOverStage::ReadingDrains, Next::Ask(Request::ReadVoters(consistency)))
+    }
+
+    fn give_next_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
+        if !self.remaining.is_empty() {
+            report(self.remaining.iter().copied(), 0, cx);
+            let batch = take_front(&mut self.remaining, BATCH);
+            self.enter(HandOverStage::Giving, Next::call(PartnerSearch::new(batch, Intent::Leave)))
+        } else if std::mem::replace(&mut self.has_given, true) {
+            self.count_remaining_files(cx)
+        } else {
+            self.read_drains(cx)
+        }
+    }
+
+    fn count_remaining_files(&mut self, cx: &mut StepContext<'_>) -> Next {
+        match self.sweep_failure {
+            Some(_) => self.enter(HandOverStage::CountingUnchecked, Next::Ask(Request::List)),
+            None => self.give_history(0, cx),
+        }
+    }
+
+    fn give_history(&mut self, unchecked: u64, cx: &mut StepContext<'_>) -> Next {
+        let obstacle = self.obstacle.take().or(self.sweep_failure.take()).unwrap_or_else(|| NO_VOTER.into());
+        self.obstacle = (report(files_to_give(cx), unchecked, cx) > 0).then_some(obstacle);
+        cx.effects.push(Effect::OutputsHandedOver);
+        self.enter(HandOverStage::GivingHistory, Next::Ask(Request::HandOverHistory))
+    }
+
+    fn copy_next_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
+        let batch = take_front(&mut self.remaining, BATCH);
+        if !batch.is_empty() {
+            return self.enter(HandOverStage::MakingExtraCopies, Next::call(ExtraCopies::new(batch)));
+        }
+        cx.voters.release_drains();
+        self.obstacle.take().map_or(Next::DONE, Next::fail)
+    }
+}
+
+/// Returns the files without a durable partner, those without any partner first.
+fn files_to_give(cx: &StepContext<'_>) -> Vec<FileRef> {
+    let mut files = cx.needed_files(cx.ledger.ids());
+    files.retain(|file| cx.ledger.lacks_partner(file.id, Intent::Leave));
+    files.sort_by_cached_key(|file| cx.ledger.partner(file.id).is_some());
+    files
+}
+
+/// Reports the outputs among these files, and a number of further ones, as the backlog. Returns their total number.
+fn report(files: impl IntoIterator<Item = FileRef>, further: u64, cx: &mut StepContext<'_>) -> u64 {
+    let outputs = files.into_iter().filter(|file| !file.id.is_log());
+    let (count, bytes) =
+        outputs.fold((further, 0), |(count, bytes), file| (count + 1, file.bytes.saturating_add(bytes)));
+    cx.passes.get_mut(MaintenancePass::HandOver).report(count, bytes);
+    count
+}
+
+/// Counts the outputs that may be needed, but whose results this node has not seen.
+fn count_unchecked(listed: &[DiskFile], cx: &StepContext<'_>) -> u64 {
+    let known = cx.ledger.ids();
+    let kept = listed.iter().filter(|file| matches!(file.dir, OutputDir::Own | OutputDir::Copies));
+    kept.filter(|file| !known.contains(&file.id)).count() as u64
+}
+
+/// Dismisses the partners that are drained, if any voter is not. Returns true if there were such partners.
+fn dismiss_drained_partners(cx: &mut StepContext<'_>) -> bool {
+    let mut drained = cx.ledger.partner_processes();
+    drained.retain(|partner| cx.voters.is_drained(partner.node));
+    if drained.is_empty() || cx.ranked_voters(0).iter().all(|voter| cx.voters.is_drained(voter.node)) {
+        return false;
+    }
+    drained.into_iter().for_each(|partner| cx.ledger.dismiss(partner, cx.now));
+    true
+}
+
+/// Succeeds if any other voter stays. If the whole cluster stops, a hand-over would wait for a quorum in vain.
+pub(in crate::files) struct LastProbe;
+
+impl Procedure for LastProbe {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.read_voters()
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match response {
+            Response::Voters(_) => {
+                let nodes = cx.ranked_voters(0).iter().map(|voter| voter.node).collect();
+                Next::Ask(Request::Probe { nodes, stops_at_first: true })
+            }
+            Response::Staying(staying) if !staying.is_empty() => Next::DONE,
+            _ => Next::fail(NO_VOTER),
+        }
+    }
+}
+
+/// Time limit for the sweep in a shutdown.
+const LAST_SWEEP_MAX: Duration = Duration::from_secs(1);

@@ -1,0 +1,74 @@
+//! The expiry of logs. A log is deleted when it is older than the retention of the history and its task has no record.
+//!
+//! The end of a failed attempt's log also stays while the history lists its task, because the voters may retain their
+//! history for longer than this node.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use super::{Next, PAGE, PAUSE_PER_KEPT, Procedure, StepContext};
+use crate::TaskId;
+use crate::files::{FileId, Request, Response};
+
+/// Checks each old log once.
+#[derive(Default)]
+pub(in crate::files) struct LogExpiry {
+    /// The tasks with old logs that are still to be checked. `None` before the logs are listed.
+    remaining: Option<BTreeMap<TaskId, OldTaskLogs>>,
+    /// The tasks whose records are being read.
+    page: BTreeMap<TaskId, OldTaskLogs>,
+    /// The tasks of the last page that have no record, with the logs of their failed attempts.
+    unrecorded: VecDeque<(TaskId, Vec<FileId>)>,
+    /// The pause after the last page.
+    pause: Duration,
+}
+
+/// The old logs of one task.
+#[derive(Default)]
+struct OldTaskLogs {
+    has_whole_log: bool,
+    failed: Vec<FileId>,
+}
+
+impl Procedure for LogExpiry {
+    fn begin(&mut self, _: &mut StepContext<'_>) -> Next {
+        let Some(remaining) = &mut self.remaining else { return Next::Ask(Request::ListOldLogs) };
+        self.page = std::iter::from_fn(|| remaining.pop_first()).take(PAGE).collect();
+        if self.page.is_empty() {
+            return Next::DONE;
+        }
+        Next::Ask(Request::ReadRecords { tasks: self.page.keys().copied().collect(), uploads: Vec::new() })
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match response {
+            Response::OldLogs { whole, failed } => {
+                let remaining = self.remaining.insert(BTreeMap::new());
+                whole.into_iter().for_each(|task| remaining.entry(task).or_default().has_whole_log = true);
+                failed.into_iter().for_each(|id| remaining.entry(id.task()).or_default().failed.push(id));
+                self.begin(cx)
+            }
+            Response::Records(records) => {
+                self.pause = PAUSE_PER_KEPT * records.tasks.len() as u32;
+                self.page.retain(|task, _| !records.tasks.contains_key(task));
+                let whole = self.page.iter().filter(|(_, logs)| logs.has_whole_log).map(|(task, _)| *task).collect();
+                let failed = std::mem::take(&mut self.page).into_iter().map(|(task, logs)| (task, logs.failed));
+                self.unrecorded = failed.filter(|(_, logs)| !logs.is_empty()).collect();
+                Next::Ask(Request::DeleteWholeLogs(whole))
+            }
+            Response::Done => match self.unrecorded.front() {
+                Some((task, _)) => Next::Ask(Request::IsInHistory(*task)),
+                None => Next::Sleep(self.pause),
+            },
+            Response::Answer(is_in_history) => {
+                let (_, logs) = self.unrecorded.pop_front().expect("the history was asked about this task");
+                if is_in_history {
+                    self.pause += PAUSE_PER_KEPT;
+                    return Next::Resume(Response::Done);
+                }
+                Next::Ask(cx.delete(logs))
+            }
+            failure => Next::give_up(failure),
+        }
+    }
+}

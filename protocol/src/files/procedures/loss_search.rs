@@ -1,0 +1,191 @@
+//! The search for lost outputs: needed outputs that no running node and no store has.
+//!
+//! The replicated state does not know where files are, so a loss must be found. A task becomes a *suspect* when a
+//! reader misses its output, when its file vanishes from this disk or is damaged, or in an *audit*. The master audits
+//! all finished commands after its election, and whenever the process of a node has ended.
+//!
+//! # Invariants
+//!
+//! * A suspect is reported only after a check of its own, and only until its output is found or is not needed any more.
+//! * A node that is cut off confirms no suspect, because the check begins with a linearizable read (O9).
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use super::{Next, Procedure, StepContext, take_front};
+use crate::files::{BATCH, FileLocation, FileRef, Intent, PeerProcess, Request, Response};
+use crate::mutants::{self, Bug};
+use crate::{Nanos, NodeId, TaskId};
+
+/// The tasks whose outputs may be lost.
+#[derive(Default)]
+pub(in crate::files) struct LossSuspects {
+    /// Each suspect, with true if its last check has confirmed the loss.
+    tasks: BTreeMap<TaskId, bool>,
+    /// The other processes that have been seen since the start of the last complete audit of this master.
+    audited: Option<BTreeSet<PeerProcess>>,
+}
+
+/// The tasks whose outputs a node has found to be lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LostOutputs {
+    /// Their number, at most 10,000.
+    pub count: u32,
+    /// The oldest of them.
+    pub first: TaskId,
+}
+
+impl LossSuspects {
+    /// Has the output of a task checked soon.
+    pub(in crate::files) fn add(&mut self, task: TaskId) {
+        if self.tasks.len() < SUSPECTS_MAX {
+            self.tasks.entry(task).or_insert(false);
+        }
+    }
+
+    pub(in crate::files) fn is_confirmed(&self, task: TaskId) -> bool {
+        self.tasks.get(&task) == Some(&true)
+    }
+
+    pub(in crate::files) fn lost_outputs(&self) -> Option<LostOutputs> {
+        let mut lost = self.tasks.iter().filter(|(_, is_lost)| **is_lost);
+        let (&first, _) = lost.next()?;
+        Some(LostOutputs { count: 1 + lost.count() as u32, first })
+    }
+}
+
+/// Looks for the needed files of some tasks, batch by batch and at a slow pace.
+pub(in crate::files) struct LossSearch {
+    scope: Scope,
+    /// The tasks of the present batch, and its start.
+    batch: Vec<TaskId>,
+    began: Nanos,
+    /// The needed files of the batch that have not been found yet, each with the node that has written it.
+    missing: Vec<(NodeId, FileRef)>,
+    /// The nodes that have not been asked, each with true if it may have the files of other nodes.
+    nodes: VecDeque<(NodeId, bool)>,
+    /// The requests to one node that have not ended.
+    lookups: VecDeque<(NodeId, Vec<FileRef>)>,
+}
+
+enum Scope {
+    /// The suspects that are still to be checked.
+    Suspects(VecDeque<TaskId>),
+    /// All finished commands after a task. The set has the other processes that ran at the start of the audit.
+    Audit(Option<TaskId>, BTreeSet<PeerProcess>),
+}
+
+impl Procedure for LossSearch {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        self.began = cx.now;
+        match &mut self.scope {
+            Scope::Suspects(remaining) if remaining.is_empty() => Next::DONE,
+            Scope::Audit(..) if !cx.environment.is_master() => {
+                cx.suspects.audited = None;
+                Next::DONE
+            }
+            Scope::Audit(None, running) => {
+                cx.suspects.audited = Some(std::mem::take(running));
+                Next::DONE
+            }
+            _ => cx.read_voters(),
+        }
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        if let Some((_, files)) = self.lookups.pop_front() {
+            self.note_lookup(&files, response);
+            return self.ask_next_node(cx);
+        }
+        match (&mut self.scope, response) {
+            (_, Response::Voters(_)) if !cx.voters.exchanges_files() || cx.voters.others().is_none() => {
+                Next::fail("the places of files are not known")
+            }
+            (Scope::Suspects(remaining), Response::Voters(_)) => {
+                self.batch = take_front(remaining, BATCH);
+                self.read_records()
+            }
+            (Scope::Audit(Some(after), _), Response::Voters(_)) => Next::Ask(Request::ListCommands { after: *after }),
+            (Scope::Audit(after, _), Response::Commands { tasks, next }) => {
+                (self.batch, *after) = (tasks, next);
+                self.read_records()
+            }
+            (_, Response::Records(records)) => {
+                let needed = records.tasks.into_iter().filter(|(_, task)| task.is_command && !task.is_evictable);
+                Next::Ask(Request::ReadResults(needed.map(|(id, _)| id).collect()))
+            }
+            (_, Response::Results(results)) => {
+                self.missing = results.into_values().flatten().collect();
+                self.choose_nodes(cx);
+                self.ask_next_node(cx)
+            }
+            (_, failure) => Next::give_up(failure),
+        }
+    }
+}
+
+impl LossSearch {
+    pub(in crate::files) fn among_suspects(cx: &StepContext<'_>) -> Self {
+        Self::new(Scope::Suspects(cx.suspects.tasks.keys().copied().collect()))
+    }
+
+    /// Returns an audit, which checks nothing unless one is due.
+    pub(in crate::files) fn audit(cx: &StepContext<'_>) -> Self {
+        let running = if cx.environment.is_master() { cx.environment.processes() } else { BTreeSet::new() };
+        let is_due = cx.suspects.audited.as_ref().is_none_or(|before| !before.is_subset(&running));
+        Self::new(Scope::Audit((is_due && !mutants::is_on(Bug::NeverAudits)).then_some(TaskId(0)), running))
+    }
+
+    fn new(scope: Scope) -> Self {
+        let (nodes, lookups) = (VecDeque::new(), VecDeque::new());
+        Self { scope, batch: Vec::new(), began: Nanos::NEVER, missing: Vec::new(), nodes, lookups }
+    }
+
+    fn read_records(&self) -> Next {
+        Next::Ask(Request::ReadRecords { tasks: self.batch.clone(), uploads: Vec::new() })
+    }
+
+    /// This node comes first, so that a file in the store costs one lookup.
+    fn choose_nodes(&mut self, cx: &StepContext<'_>) {
+        let holders = Vec::from_iter([cx.node].iter().chain(cx.voters.others().unwrap_or_default()).copied());
+        let writers = self.missing.iter().map(|(writer, _)| *writer).filter(|writer| !holders.contains(writer));
+        let writers = BTreeSet::from_iter(writers).into_iter().map(|writer| (writer, false));
+        self.nodes = holders.iter().map(|holder| (*holder, true)).chain(writers).collect();
+    }
+
+    fn ask_next_node(&mut self, cx: &mut StepContext<'_>) -> Next {
+        while self.lookups.is_empty() {
+            let Some((node, has_copies)) = self.nodes.pop_front() else { return self.end_batch(cx) };
+            let sought = self.missing.iter().filter(|(writer, _)| has_copies || *writer == node);
+            let files = Vec::from_iter(sought.map(|(_, file)| *file));
+            self.lookups = files.chunks(BATCH).map(|batch| (node, batch.to_vec())).collect();
+        }
+        let (node, files) = self.lookups[0].clone();
+        Next::Ask(Request::Have { node, files, intent: Intent::Look })
+    }
+
+    fn note_lookup(&mut self, files: &[FileRef], response: Response) {
+        let Response::Locations(locations) = response else { return self.lookups.clear() };
+        for (found, _) in files.iter().zip(locations).filter(|(_, location)| *location != FileLocation::No) {
+            self.missing.retain(|(_, file)| file.id != found.id);
+        }
+    }
+
+    fn end_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
+        let lost = BTreeSet::from_iter(self.missing.iter().map(|(_, file)| file.id.task()));
+        for &task in &self.batch {
+            match (&self.scope, lost.contains(&task)) {
+                (Scope::Audit(..), true) => cx.suspects.add(task),
+                (Scope::Audit(..), false) => {}
+                (Scope::Suspects(_), true) => _ = cx.suspects.tasks.insert(task, true),
+                (Scope::Suspects(_), false) => _ = cx.suspects.tasks.remove(&task),
+            }
+        }
+        Next::Sleep(cx.now.since(self.began) * REST)
+    }
+}
+
+/// The pause after a batch is so many times as long as its work.
+const REST: u32 = 9;
+
+/// Maximum number of suspects of a node.
+const SUSPECTS_MAX: usize = 10_000;

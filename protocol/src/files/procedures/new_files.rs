@@ -1,0 +1,61 @@
+//! The files of an attempt that has just ended, or of a completed upload.
+//!
+//! # Invariants
+//!
+//! * An outcome is reported after its files have a second place, or after none could be had. The outcome itself never
+//!   depends on that (O1).
+
+use super::{Next, Procedure, StepContext, TransferOrder};
+use crate::Attempt;
+use crate::files::{FileRef, Request, Response};
+use crate::mutants::{self, Bug};
+
+/// Gives each new file a partner.
+pub(in crate::files) struct NewFiles {
+    files: Vec<FileRef>,
+    /// The attempt whose log is still to be written to a file.
+    failed_log: Option<Attempt>,
+    is_transferring: bool,
+}
+
+impl NewFiles {
+    pub(in crate::files) fn new(files: Vec<FileRef>, failed_log: Option<Attempt>, cx: &mut StepContext<'_>) -> Self {
+        files.iter().for_each(|file| enter(*file, cx));
+        Self { files, failed_log, is_transferring: false }
+    }
+
+    fn transfer(&mut self, cx: &StepContext<'_>) -> Next {
+        self.is_transferring = true;
+        Next::Transfer(self.files.iter().map(|file| TransferOrder::for_partner(*file, cx.intent())).collect())
+    }
+}
+
+impl Procedure for NewFiles {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        if mutants::is_on(Bug::ReportsBeforeCopying) { Next::DONE } else { cx.read_voters() }
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match response {
+            _ if self.is_transferring => Next::End(response),
+            Response::Voters(_) if !cx.voters.exchanges_files() => Next::fail("the cluster exchanges no files yet"),
+            Response::Voters(_) => match self.failed_log.take() {
+                Some(attempt) => Next::Ask(Request::KeepLog(attempt)),
+                None => self.transfer(cx),
+            },
+            Response::Hashes(log) => {
+                log.iter().for_each(|file| enter(*file, cx));
+                self.files.extend(log);
+                self.transfer(cx)
+            }
+            // The outputs are copied even if the log could not be kept.
+            _ => self.transfer(cx),
+        }
+    }
+}
+
+/// After a restore, an attempt can have the number of an earlier one whose file is still in the ledger.
+fn enter(file: FileRef, cx: &mut StepContext<'_>) {
+    cx.ledger.forget(file.id);
+    cx.ledger.enter(file, cx.now);
+}

@@ -1,0 +1,77 @@
+//! The search for partners for a batch of files. It first asks the voters which files they have, and sends only the
+//! rest.
+
+use std::collections::VecDeque;
+
+use super::{Next, Procedure, StepContext, TransferOrder};
+use crate::files::{FileRef, Intent, PeerProcess, Request, Response};
+
+/// Finds a partner for each file of a batch, or fails with the last obstacle.
+pub(super) struct PartnerSearch {
+    files: Vec<FileRef>,
+    intent: Intent,
+    /// The voters that have not been asked.
+    voters: VecDeque<PeerProcess>,
+    /// The voter whose response is pending, and the files that the request names.
+    asked: Option<(PeerProcess, Vec<FileRef>)>,
+    /// The last refusal of a voter.
+    refusal: Option<String>,
+    /// True if any voter may take a file, because it has responded or was not asked.
+    has_candidate: bool,
+}
+
+impl PartnerSearch {
+    pub(super) fn new(files: Vec<FileRef>, intent: Intent) -> Self {
+        Self { files, intent, voters: VecDeque::new(), asked: None, refusal: None, has_candidate: false }
+    }
+
+    /// A hand-over does not settle for the copy of a drained voter before it has offered the file to the others.
+    fn choose_voters(&mut self, cx: &StepContext<'_>) {
+        self.voters = cx.ranked_voters(0).into();
+        let drained = self.voters.iter().filter(|voter| cx.voters.is_drained(voter.node)).count();
+        if self.intent == Intent::Leave && (1..self.voters.len()).contains(&drained) {
+            self.voters.retain(|voter| !cx.voters.is_drained(voter.node));
+            self.has_candidate = true;
+        }
+    }
+
+    fn ask_next_voter(&mut self, cx: &mut StepContext<'_>) -> Next {
+        let intent = self.intent;
+        let files = Vec::from_iter(self.files.iter().copied().filter(|file| cx.ledger.lacks_partner(file.id, intent)));
+        if !files.is_empty()
+            && let Some(voter) = self.voters.pop_front()
+        {
+            self.asked = Some((voter, files.clone()));
+            return Next::Ask(Request::Have { node: voter.node, files, intent });
+        }
+        match self.refusal.take().filter(|_| !self.has_candidate) {
+            Some(refusal) => {
+                self.files.iter().for_each(|file| cx.ledger.end_retry(file.id, cx.now));
+                Next::fail(refusal)
+            }
+            // A file with a partner may still belong in the store.
+            None => Next::Transfer(self.files.iter().map(|file| TransferOrder::for_partner(*file, intent)).collect()),
+        }
+    }
+}
+
+impl Procedure for PartnerSearch {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.read_voters()
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        match (self.asked.take(), response) {
+            (None, Response::Voters(_)) => self.choose_voters(cx),
+            (Some((voter, files)), Response::Locations(locations)) => {
+                self.has_candidate = true;
+                for (file, location) in files.iter().zip(locations) {
+                    cx.note_location(file.id, voter, location, self.intent);
+                }
+            }
+            (Some(_), failure) => self.refusal = failure.into_failure(),
+            (None, result_of_transfers) => return Next::End(result_of_transfers),
+        }
+        self.ask_next_voter(cx)
+    }
+}

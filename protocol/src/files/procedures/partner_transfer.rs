@@ -1,0 +1,133 @@
+//! The transfer of one file to a second place: to the store if it works, or else to a voter.
+//!
+//! # Invariants
+//!
+//! * A file counts as stored only when another voter, if there is one, has seen it in the store. A directory that is
+//!   not mounted takes files, too (O4).
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::extra_copies::ExtraCopy;
+use super::{NO_VOTER, Next, Procedure, StepContext};
+use crate::files::{FileLocation, FileRef, Intent, PeerProcess, Request, Response};
+use crate::mutants::{self, Bug};
+
+/// A transfer that waits for its turn.
+pub(in crate::files) struct TransferOrder {
+    pub(in crate::files) file: FileRef,
+    procedure: Box<dyn Procedure>,
+}
+
+impl TransferOrder {
+    pub(super) fn for_partner(file: FileRef, intent: Intent) -> Self {
+        let (stage, obstacle) = (TransferStage::Preparing, NO_VOTER.to_owned());
+        let transfer = PartnerTransfer { file, intent, age: Duration::ZERO, stage, voters: VecDeque::new(), obstacle };
+        Self { file, procedure: Box::new(transfer) }
+    }
+
+    pub(super) fn for_extra_copy(file: FileRef, voters: Vec<PeerProcess>) -> Self {
+        Self { file, procedure: Box::new(ExtraCopy::new(file, voters)) }
+    }
+
+    pub(in crate::files) fn into_procedure(self) -> Box<dyn Procedure> {
+        self.procedure
+    }
+}
+
+/// Finds a partner for one file, or fails with the last obstacle.
+pub(super) struct PartnerTransfer {
+    file: FileRef,
+    intent: Intent,
+    age: Duration,
+    stage: TransferStage,
+    /// The voters that have not been asked in this stage.
+    voters: VecDeque<PeerProcess>,
+    obstacle: String,
+}
+
+#[derive(Clone, Copy)]
+enum TransferStage {
+    Preparing,
+    Uploading,
+    /// The voters are asked, one after the other, if they see the file in the store.
+    SeekingWitness,
+    Sending(PeerProcess),
+}
+
+impl Procedure for PartnerTransfer {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.read_voters()
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        let id = self.file.id;
+        match (self.stage, response) {
+            (TransferStage::Preparing, Response::Voters(_)) => Next::Ask(Request::Find(vec![id])),
+            (TransferStage::Preparing, Response::Files(found)) => {
+                cx.note_vanished(&[id], &found);
+                self.age = found.first().map_or(Duration::ZERO, |file| file.age);
+                if cx.ledger.file(id).is_some() && cx.belongs_in_store(id) && !cx.ledger.is_stored(id) {
+                    self.stage = TransferStage::Uploading;
+                    return Next::Ask(Request::Upload(self.file));
+                }
+                self.begin_sending(cx)
+            }
+            (TransferStage::Uploading, Response::Done) => {
+                if cx.voters.others().is_some_and(<[_]>::is_empty) || mutants::is_on(Bug::TrustsOwnStore) {
+                    return self.confirm_stored(cx);
+                }
+                (self.stage, self.voters) = (TransferStage::SeekingWitness, cx.ranked_voters(id.task().0).into());
+                self.ask_next_witness(cx)
+            }
+            (TransferStage::Preparing | TransferStage::Uploading, _) => self.begin_sending(cx),
+            (TransferStage::SeekingWitness, Response::Locations(found)) if found == [FileLocation::Stored] => {
+                self.confirm_stored(cx)
+            }
+            (TransferStage::SeekingWitness, Response::Locations(found)) if found == [FileLocation::No] => {
+                cx.unseen_since.get_or_insert(cx.now);
+                self.ask_next_witness(cx)
+            }
+            (TransferStage::SeekingWitness, _) => self.ask_next_witness(cx),
+            (TransferStage::Sending(voter), Response::Locations(found)) => {
+                found.into_iter().for_each(|location| cx.note_location(id, voter, location, self.intent));
+                self.send_to_next_voter(cx)
+            }
+            (TransferStage::Sending(_), failure) => {
+                self.obstacle = failure.into_failure().expect("a voter names a location, or the request fails");
+                self.send_to_next_voter(cx)
+            }
+        }
+    }
+}
+
+impl PartnerTransfer {
+    fn ask_next_witness(&mut self, cx: &mut StepContext<'_>) -> Next {
+        match self.voters.pop_front() {
+            Some(voter) => Next::Ask(Request::Have { node: voter.node, files: vec![self.file], intent: Intent::Look }),
+            None => self.begin_sending(cx),
+        }
+    }
+
+    fn confirm_stored(&mut self, cx: &mut StepContext<'_>) -> Next {
+        *cx.unseen_since = None;
+        cx.note_stored(self.file.id);
+        self.begin_sending(cx)
+    }
+
+    fn begin_sending(&mut self, cx: &mut StepContext<'_>) -> Next {
+        self.voters = cx.ranked_voters(self.file.id.task().0).into();
+        self.send_to_next_voter(cx)
+    }
+
+    fn send_to_next_voter(&mut self, cx: &mut StepContext<'_>) -> Next {
+        let Self { file, age, intent, .. } = *self;
+        let lacks_partner = cx.ledger.lacks_partner(file.id, intent);
+        if lacks_partner && let Some(voter) = self.voters.pop_front() {
+            self.stage = TransferStage::Sending(voter);
+            return Next::Ask(Request::Put { node: voter.node, file, age, intent });
+        }
+        cx.ledger.end_retry(file.id, cx.now);
+        if lacks_partner { Next::fail(&self.obstacle) } else { Next::DONE }
+    }
+}

@@ -1,0 +1,111 @@
+//! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2).
+//!
+//! A node whose disk is short may have to stop. So it hands over the files that have no partner, in any size.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use super::file_check::{FileCheck, Occasion};
+use super::partner_search::PartnerSearch;
+use super::{Next, Procedure, StepContext, take_front};
+use crate::files::ledger::PAUSE_MAX;
+use crate::files::step_context::VOTERS_AGE_MAX;
+use crate::files::{BATCH, FileId, FileRef, Intent, PeerProcess, Request, Response, StoreStatus};
+
+/// Makes the retries that are due. Stops at a batch without any success, to spare voters that are full.
+pub(in crate::files) struct Repair {
+    /// True if a node waits for this repair. It then makes all scheduled retries, whether they are due or not.
+    is_ordered: bool,
+    intent: Intent,
+    due: VecDeque<FileId>,
+    /// The files for which partners are being sought.
+    batch: Option<Vec<FileRef>>,
+}
+
+impl Procedure for Repair {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        if cx.ledger.is_empty() {
+            return Next::DONE;
+        }
+        let is_idle = !self.is_ordered && !cx.ledger.has_retries();
+        cx.read_voters_if_older(if is_idle { IDLE_VOTERS_AGE_MAX } else { VOTERS_AGE_MAX })
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        if let Some(batch) = self.batch.take() {
+            let is_stuck = batch.iter().all(|file| cx.ledger.lacks_partner(file.id, Intent::Pair));
+            return if is_stuck && !response.is_success() { Next::End(response) } else { self.check_next_batch() };
+        }
+        match response {
+            Response::Voters(_) if self.is_ordered => Next::call(PartnerProbe::default()),
+            Response::Done => self.repair(PAUSE_MAX, cx),
+            Response::Voters(_) => {
+                cx.dismiss_lost_partners();
+                if cx.ledger.has_retries() { Next::Ask(Request::IsDiskShort) } else { Next::Resume(NOT_SHORT) }
+            }
+            Response::Answer(is_short) => {
+                let has_become_short = !std::mem::replace(cx.was_short, is_short) && is_short;
+                self.intent = if is_short { Intent::Leave } else { Intent::Pair };
+                self.repair(if has_become_short { PAUSE_MAX } else { Duration::ZERO }, cx)
+            }
+            Response::Files(kept) => {
+                let batch = cx.needed_files(kept.iter().map(|file| file.id));
+                self.batch = Some(batch.clone());
+                Next::call(PartnerSearch::new(batch, self.intent))
+            }
+            failure => Next::give_up(failure),
+        }
+    }
+}
+
+impl Repair {
+    pub(in crate::files) fn routine() -> Self {
+        Self { is_ordered: false, intent: Intent::Pair, due: VecDeque::new(), batch: None }
+    }
+
+    pub(super) fn ordered() -> Self {
+        Self { is_ordered: true, ..Self::routine() }
+    }
+
+    /// Begins the retries that are due within this time, if there is any place for the files.
+    fn repair(&mut self, within: Duration, cx: &StepContext<'_>) -> Next {
+        let has_place = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
+        if cx.voters.exchanges_files() && has_place {
+            self.due = cx.ledger.due(cx.now + within).into();
+        }
+        self.check_next_batch()
+    }
+
+    /// A routine sweep is slow, so the ledger may have files that are not needed any more.
+    fn check_next_batch(&mut self) -> Next {
+        let batch = take_front(&mut self.due, BATCH);
+        if batch.is_empty() { Next::DONE } else { Next::call(FileCheck::new(batch, Occasion::Urgent)) }
+    }
+}
+
+/// Dismisses the lost partners, and also those that are leaving or whose death gossip has not noticed yet.
+#[derive(Default)]
+pub(super) struct PartnerProbe {
+    partners: Vec<PeerProcess>,
+}
+
+impl Procedure for PartnerProbe {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        cx.dismiss_lost_partners();
+        self.partners = cx.ledger.partner_processes();
+        Next::Ask(Request::Probe { nodes: self.partners.iter().map(|it| it.node).collect(), stops_at_first: false })
+    }
+
+    fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        if let Response::Staying(staying) = response {
+            self.partners.retain(|partner| !staying.contains(&partner.node));
+        }
+        self.partners.iter().for_each(|partner| cx.ledger.dismiss(*partner, cx.now));
+        Next::DONE
+    }
+}
+
+const NOT_SHORT: Response = Response::Answer(false);
+
+/// Time after which a node whose files all have partners reads the voters again. Thousands of workers may do that.
+const IDLE_VOTERS_AGE_MAX: Duration = Duration::from_secs(3);

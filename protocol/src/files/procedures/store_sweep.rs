@@ -1,0 +1,60 @@
+//! The sweep of the store, in which the master deletes the objects that are not needed any more.
+//!
+//! # Invariants
+//!
+//! * An object is deleted only after a linearizable read has not found its task or upload. That was recorded before the
+//!   object was listed, so a node that is behind or cut off deletes nothing (O5).
+
+use std::time::Duration;
+
+use super::{Next, PAUSE_PER_KEPT, Procedure, StepContext};
+use crate::files::{FileRecords, Request, Response, StoreStatus, StoredObject};
+
+/// Checks each object of this cluster once.
+pub(in crate::files) struct StoreSweep {
+    listing: u64,
+    is_first_page: bool,
+    is_routine: bool,
+    page: Vec<StoredObject>,
+    /// The pause after the last page.
+    pause: Duration,
+}
+
+impl StoreSweep {
+    /// Returns a slow sweep, which only the master makes.
+    pub(in crate::files) fn routine(cx: &mut StepContext<'_>) -> Self {
+        Self { is_routine: true, ..Self::urgent(cx) }
+    }
+
+    /// Returns a sweep without pauses.
+    pub(super) fn urgent(cx: &mut StepContext<'_>) -> Self {
+        *cx.listings += 1;
+        Self { listing: *cx.listings, is_first_page: true, is_routine: false, page: Vec::new(), pause: Duration::ZERO }
+    }
+}
+
+impl Procedure for StoreSweep {
+    fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        if cx.environment.store() == StoreStatus::Absent || (self.is_routine && !cx.environment.is_master()) {
+            return Next::DONE;
+        }
+        Next::Ask(Request::ListObjects { listing: self.listing, is_first: std::mem::take(&mut self.is_first_page) })
+    }
+
+    fn resume(&mut self, response: Response, _: &mut StepContext<'_>) -> Next {
+        match response {
+            Response::Objects(None) => Next::DONE,
+            Response::Objects(Some(page)) => {
+                self.page = page;
+                Next::Ask(FileRecords::request(self.page.iter().map(|object| object.id)))
+            }
+            Response::Records(records) => {
+                let (kept, needless): (Vec<_>, _) = self.page.drain(..).partition(|it| records.contains(it.id));
+                self.pause = if self.is_routine { PAUSE_PER_KEPT * kept.len() as u32 } else { Duration::ZERO };
+                Next::Ask(Request::DeleteObjects(needless))
+            }
+            Response::Done => Next::Sleep(self.pause),
+            failure => Next::give_up(failure),
+        }
+    }
+}

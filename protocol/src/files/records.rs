@@ -1,0 +1,82 @@
+//! The facts in the replicated state that decide whether a file is needed.
+
+use std::collections::BTreeMap;
+
+use super::{FileId, FileKind, FileRef, Request};
+use crate::access::EXEC;
+use crate::state::{TaskDetails, TaskStage};
+use crate::{NodeId, TaskId};
+
+/// The records that a linearizable read has found. A file without a record is not needed, because a task or an upload
+/// is recorded before its first file is created, and an id is never used again (O5).
+#[derive(Clone, Debug, Default)]
+pub struct FileRecords {
+    /// The tasks whose files are retained.
+    pub tasks: BTreeMap<TaskId, FileRetention>,
+    /// The file of each upload, by the id of the upload.
+    pub uploads: BTreeMap<TaskId, FileRef>,
+}
+
+/// The facts in the record of a task that concern its files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FileRetention {
+    /// The stage of the task.
+    pub stage: TaskStage,
+    /// True if its outputs may be evicted, for example because its client has saved them.
+    pub is_evictable: bool,
+    /// True if it is a command. No other result names files.
+    pub is_command: bool,
+}
+
+/// The files that the result of each task names, each with the node that has written it. A task without a result is
+/// missing; a cancelled task may still get one.
+pub type TaskResults = BTreeMap<TaskId, Vec<(NodeId, FileRef)>>;
+
+impl FileRecords {
+    /// Returns the request that reads the records of these files.
+    pub(super) fn request(files: impl IntoIterator<Item = FileId>) -> Request {
+        let (mut tasks, mut uploads) = (Vec::new(), Vec::new());
+        for id in files {
+            if id.kind == FileKind::Upload { &mut uploads } else { &mut tasks }.push(id.task());
+        }
+        Request::ReadRecords { tasks, uploads }
+    }
+
+    /// Adds the record of a task, unless only the archive has it. The archive retains results for longer than their
+    /// `keep` time, but its size limit does not cover files.
+    pub fn add_task(&mut self, task: &TaskDetails) {
+        let is_command = task.definition.spec.kind == EXEC;
+        if !task.is_past_keep {
+            let retention = FileRetention { stage: task.stage, is_evictable: task.output_gives_way(), is_command };
+            self.tasks.insert(task.task, retention);
+        }
+    }
+
+    /// Returns true if the task or the upload of this file has a record.
+    pub(super) fn contains(&self, id: FileId) -> bool {
+        if id.kind == FileKind::Upload {
+            self.uploads.contains_key(&id.task())
+        } else {
+            self.tasks.contains_key(&id.task())
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::TaskSpec;
+
+    #[test]
+    fn the_output_of_a_dead_task_may_be_evicted_after_its_keep_time() {
+        let is_evictable = |stage, is_lingering| {
+            let (mut task, mut records) =
+                (TaskDetails::new(TaskId(1), stage, TaskSpec::new(EXEC, "").into()), FileRecords::default());
+            task.definition.options.is_lingering = is_lingering;
+            records.add_task(&task);
+            records.tasks[&TaskId(1)].is_evictable
+        };
+        assert!(is_evictable(TaskStage::Failed, true));
+        assert!(!is_evictable(TaskStage::Failed, false) && !is_evictable(TaskStage::Done, true));
+    }
+}

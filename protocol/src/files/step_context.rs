@@ -1,0 +1,213 @@
+//! The knowledge that all activities of a node share, and the decisions that several procedures need.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::ledger::{Ledger, Partner};
+use super::passes::Passes;
+use super::procedures::{KnownErasures, LossSuspects, Next};
+use super::voters::Voters;
+use super::{
+    DiskFile, Effect, Environment, FileId, FileLocation, FileRef, Intent, PeerProcess, Request, Response, StoreStatus,
+    VoterFacts,
+};
+use crate::client::Consistency;
+use crate::effects::Part;
+use crate::mutants::{self, Bug};
+use crate::{Nanos, NodeId};
+
+/// Everything that a process knows about files. A new process knows nothing, and its sweeps rebuild the knowledge.
+pub(super) struct Knowledge {
+    pub(super) node: NodeId,
+    pub(super) ledger: Ledger,
+    pub(super) voters: Voters,
+    pub(super) erasures: KnownErasures,
+    pub(super) suspects: LossSuspects,
+    pub(super) passes: Passes,
+    pub(super) departure: Departure,
+    /// The time since which no other voter sees the files that this node puts into its store.
+    pub(super) unseen_since: Option<Nanos>,
+    /// True if the last repair has found the disk short.
+    was_short: bool,
+    /// The number of listings of the store that have begun.
+    listings: u64,
+}
+
+/// The signs that this node is about to leave.
+#[derive(Default)]
+pub(super) struct Departure {
+    pub(super) is_shutting_down: bool,
+    pub(super) last_hand_over: Option<Nanos>,
+}
+
+/// The [`Knowledge`], the environment and the time during one step.
+pub(super) struct StepContext<'a> {
+    pub(super) now: Nanos,
+    pub(super) environment: &'a dyn Environment,
+    pub(super) effects: &'a mut Vec<Effect>,
+    pub(super) node: NodeId,
+    pub(super) ledger: &'a mut Ledger,
+    pub(super) voters: &'a mut Voters,
+    pub(super) erasures: &'a mut KnownErasures,
+    pub(super) suspects: &'a mut LossSuspects,
+    pub(super) passes: &'a mut Passes,
+    pub(super) departure: &'a mut Departure,
+    pub(super) unseen_since: &'a mut Option<Nanos>,
+    pub(super) was_short: &'a mut bool,
+    pub(super) listings: &'a mut u64,
+}
+
+impl Knowledge {
+    pub(super) fn new(node: NodeId, zone: Option<String>) -> Self {
+        Self {
+            node,
+            ledger: Ledger::default(),
+            voters: Voters::new(zone),
+            erasures: KnownErasures::default(),
+            suspects: LossSuspects::default(),
+            passes: Passes::default(),
+            departure: Departure::default(),
+            unseen_since: None,
+            was_short: false,
+            listings: 0,
+        }
+    }
+
+    pub(super) fn context<'a>(
+        &'a mut self,
+        now: Nanos,
+        environment: &'a dyn Environment,
+        effects: &'a mut Vec<Effect>,
+    ) -> StepContext<'a> {
+        let Self { node, ledger, voters, erasures, suspects, passes, departure, unseen_since, was_short, listings } =
+            self;
+        StepContext {
+            now,
+            environment,
+            effects,
+            node: *node,
+            ledger,
+            voters,
+            erasures,
+            suspects,
+            passes,
+            departure,
+            unseen_since,
+            was_short,
+            listings,
+        }
+    }
+}
+
+impl Departure {
+    pub(super) fn is_leaving(&self, environment: &dyn Environment) -> bool {
+        self.is_shutting_down || environment.is_removed()
+    }
+}
+
+impl StepContext<'_> {
+    /// Reads the facts about the voters, unless they are fresh. The procedure resumes with [`Response::Voters`].
+    pub(super) fn read_voters(&mut self) -> Next {
+        self.read_voters_if_older(VOTERS_AGE_MAX)
+    }
+
+    pub(super) fn read_voters_if_older(&mut self, max_age: Duration) -> Next {
+        if self.voters.begin_read(max_age, self.now) {
+            Next::Ask(Request::ReadVoters(Consistency::Stale))
+        } else {
+            Next::Resume(Response::Voters(VoterFacts::default()))
+        }
+    }
+
+    /// Returns the other voters that are up, the best partner first.
+    pub(super) fn ranked_voters(&self, turn: u64) -> Vec<PeerProcess> {
+        self.voters.ranked(self.environment, turn)
+    }
+
+    pub(super) fn is_leaving(&self) -> bool {
+        self.departure.is_leaving(self.environment)
+    }
+
+    /// Returns the intent for new files. After a hand-over, the machine may be switched off at any moment.
+    pub(super) fn intent(&self) -> Intent {
+        let has_handed_over = self.departure.last_hand_over.is_some_and(|time| self.now.since(time) < LEAVES_WITHIN);
+        if has_handed_over || self.is_leaving() { Intent::Leave } else { Intent::Pair }
+    }
+
+    /// Returns true if the store works, and if this file belongs there.
+    pub(super) fn belongs_in_store(&self, id: FileId) -> bool {
+        belongs_in_store(self.environment, id)
+    }
+
+    /// Notes the place at which a voter has a file.
+    pub(super) fn note_location(&mut self, id: FileId, voter: PeerProcess, location: FileLocation, intent: Intent) {
+        match location {
+            FileLocation::No => {}
+            FileLocation::Here => self.ledger.pair(id, Partner::Node(voter), intent),
+            FileLocation::Stored => self.note_stored(id),
+        }
+    }
+
+    /// Notes that a file is in the store. A copy has then served its purpose, and the next sweep makes an original
+    /// spare.
+    pub(super) fn note_stored(&mut self, id: FileId) {
+        self.ledger.pair(id, Partner::Store, Intent::Pair);
+        self.effects.push(Effect::DeleteCopy(id));
+    }
+
+    /// Forgets the files that were sought on the disk and not found. A needed output among them may be lost.
+    pub(super) fn note_vanished(&mut self, sought: &[FileId], found: &[DiskFile]) {
+        let found = BTreeSet::from_iter(found.iter().map(|file| file.id));
+        for &id in sought.iter().filter(|id| !found.contains(id)) {
+            if !id.is_log() && self.ledger.file(id).is_some() {
+                self.suspects.add(id.task());
+            }
+            self.ledger.forget(id);
+        }
+    }
+
+    pub(super) fn note_verified(&mut self, id: FileId, is_intact: bool) {
+        self.ledger.set_damaged(id, !is_intact);
+        if !is_intact {
+            self.suspects.add(id.task());
+        }
+    }
+
+    /// Returns the request that deletes these files, and forgets them.
+    pub(super) fn delete(&mut self, deletions: Vec<FileId>) -> Request {
+        deletions.iter().for_each(|id| self.ledger.forget(*id));
+        Request::Change { moves: Vec::new(), deletions }
+    }
+
+    /// Returns the needed files among these.
+    pub(super) fn needed_files(&self, ids: impl IntoIterator<Item = FileId>) -> Vec<FileRef> {
+        ids.into_iter().filter_map(|id| self.ledger.file(id)).collect()
+    }
+
+    /// Dismisses the partners that are down or have restarted. Readers ask the voters, so one of a pair must be a
+    /// voter.
+    pub(super) fn dismiss_lost_partners(&mut self) {
+        if mutants::is_on(Bug::KeepsLostPartners) {
+            return;
+        }
+        for partner in self.ledger.partner_processes() {
+            // Gossip may not know of a new process yet.
+            let is_up = self.environment.process(partner.node).is_some_and(|it| it.incarnation <= partner.incarnation);
+            let has_voter = self.environment.part() == Part::Voter || self.voters.contains(partner.node);
+            if !is_up || !has_voter {
+                self.ledger.dismiss(partner, self.now);
+            }
+        }
+    }
+}
+
+/// Returns true if the store works, and if this file belongs there.
+pub(super) fn belongs_in_store(environment: &dyn Environment, id: FileId) -> bool {
+    !id.is_log() && environment.store() == StoreStatus::Working
+}
+
+/// Time after which the facts about the voters are read again.
+pub(super) const VOTERS_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Time after a hand-over in which the node expects to be stopped.
+const LEAVES_WITHIN: Duration = Duration::from_secs(600);
