@@ -215,6 +215,7 @@ impl World {
             }
         }
         self.finish_upgrades();
+        self.end_file_faults();
         for host in &mut self.hosts {
             (host.disk.slow_until, host.disk.fails_next, host.wrong_clock) = (0, false, None);
         }
@@ -238,6 +239,7 @@ impl World {
             if self.options.leave > 0 && self.hosts[at].is_node && self.dice.happens(self.options.leave) {
                 self.tell(at, || "drains".into());
                 self.hosts[at].is_leaving = true;
+                self.begin_file_shutdown(at);
                 self.hand_on(at, Part::Application, LocalInput::Replica(replica::Input::Leave));
                 if self.leader() == Some(at) {
                     self.hand_on(at, Part::Application, LocalInput::Replica(replica::Input::Transfer { to: None }));

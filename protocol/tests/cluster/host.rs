@@ -27,6 +27,7 @@ use crate::calls::backlog::PARKED;
 use crate::calls::guards::Guards;
 use crate::checks::progress::LiveWorker;
 use crate::checks::resources::Holder;
+use crate::files::{FileDisk, FileProcess};
 use crate::gateway::Server;
 use crate::options::MS;
 use crate::travel::place;
@@ -130,6 +131,8 @@ pub struct Machines {
     pub server: Option<Box<Server>>,
     /// The archiver, on the nodes of some runs.
     pub archiver: Option<Box<ArchiverThread>>,
+    /// The machine for the files of tasks, on the nodes of some runs.
+    pub files: Option<Box<FileProcess>>,
 }
 
 /// A disk with a queue. All batches that wait when a sync begins are synced together.
@@ -138,6 +141,8 @@ pub struct Disk {
     pub durable: Durable,
     /// The files of the archive.
     pub archive: SharedDisk,
+    /// The outputs, uploads and logs.
+    pub files: FileDisk,
     /// Batches that were written but not synced, oldest first.
     pub waiting: VecDeque<Persist>,
     /// Number of these batches that the present sync covers.
@@ -167,6 +172,7 @@ impl Disk {
         Self {
             durable: Durable::fresh(id, Incarnation(0)),
             archive: SharedDisk::default(),
+            files: FileDisk::default(),
             images: VecDeque::new(),
             batches: (0, 0),
             is_imaging: false,
@@ -325,6 +331,7 @@ impl Host {
             client,
             gate: DiskGate::default(),
             server: None,
+            files: None,
             archiver: None,
         };
         if self.is_node {

@@ -10,7 +10,7 @@
 //! `TENURE_CROWDS=1` replays one with stretched sessions. `TENURE_JOBS=1` replays one with jobs.
 //! `TENURE_POLICIES=1` replays one with choices about retries, and `TENURE_PREFETCH=1` one with programs that prefetch.
 //! `TENURE_RESOURCES=1` replays one with resources, and `TENURE_WORKFLOWS=1` one with workflows.
-//! `TENURE_ARCHIVE=1` replays one with an archive.
+//! `TENURE_ARCHIVE=1` replays one with an archive, and `TENURE_FILES=1` one with outputs and uploads.
 
 #![allow(clippy::disallowed_methods)] // The state machines use no environment and no threads, but this test does.
 
@@ -19,6 +19,7 @@ mod beginning;
 mod calls;
 mod checks;
 mod faults;
+mod files;
 mod gateway;
 mod gray;
 mod host;
@@ -65,6 +66,7 @@ fn replay() {
     mutants::set(mutants::asked());
     let draw = match (number("TENURE_ZOOKEEPER"), number("TENURE_ACTORS"), number("TENURE_OFFERS")) {
         _ if number("TENURE_ARCHIVE").is_some() => Options::draw_with_archive,
+        _ if number("TENURE_FILES").is_some() => Options::draw_with_files,
         _ if number("TENURE_JOBS").is_some() => Options::draw_with_jobs,
         _ if number("TENURE_WORKFLOWS").is_some() => Options::draw_with_workflows,
         _ if number("TENURE_POLICIES").is_some() => Options::draw_with_policies,
@@ -118,6 +120,13 @@ fn swarm_with_an_archive() {
     let count = swarm_size().div_ceil(4);
     let first = number("TENURE_FIRST_SEED").unwrap_or(0);
     swarm::run_all(first..first + count, Options::draw_with_archive);
+}
+
+#[test]
+fn swarm_with_files() {
+    let count = swarm_size().div_ceil(3);
+    let first = number("TENURE_FIRST_SEED").unwrap_or(0);
+    swarm::run_all(first..first + count, Options::draw_with_files);
 }
 
 #[test]

@@ -181,6 +181,12 @@ const SCRIPTED: &[(Bug, &str, &str)] = &[
     (Machine(HidesLostResults), "A5", include_str!("scripts/archive/a5_a_loss_is_as_small_as_the_damage.txt")),
     (Machine(TakesSilenceForLoss), "A5", include_str!("scripts/archive/a5_a_silent_voter_proves_no_loss.txt")),
     (Machine(OmitsLostFiles), "A7", include_str!("scripts/archive/a7_a_backup_counts_what_it_lacks.txt")),
+    (
+        Machine(ConfirmsEvictableCopies),
+        "O3",
+        include_str!("scripts/files/o3_a_cached_upload_is_kept_when_promised.txt"),
+    ),
+    (Machine(TakesErasedFiles), "O5", include_str!("scripts/files/o5_an_erased_file_does_not_come_back.txt")),
     (State(ReplacesChangedSchedule), "D50", include_str!("scripts/schedules/d50_two_changes_both_stay.txt")),
     (State(IntervalStaysAhead), "D51", include_str!("scripts/schedules/d51_an_interval_returns.txt")),
     (Machine(IgnoresDepths), "D40", include_str!("scripts/parents/d40_a_lent_slot_goes_to_a_child.txt")),
@@ -327,6 +333,15 @@ fn options(bug: Bug, seed: u64) -> Options {
         | State(CancelFiresJobHook)
         | State(GrantsPausedJob)
         | State(KeepsOldPriority) => Options::draw_with_jobs(seed),
+        Machine(
+            ReportsBeforeCopying
+            | KeepsLostPartners
+            | HandsOverToDrained
+            | TrustsOwnStore
+            | TakesSilenceForRemoval
+            | EvictsOnlyCopies
+            | NeverAudits,
+        ) => Options::draw_with_files(seed),
         State(GrantsBeyondOffer) | Machine(TrustsTheGrant) | Machine(NeverEarmarks) => {
             Options::draw_with_resources(seed)
         }

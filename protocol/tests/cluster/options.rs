@@ -9,6 +9,7 @@ use protocol::replica::Compaction;
 use protocol::state::dice::Dice;
 use protocol::version::Version;
 
+use crate::files::FileLoad;
 use crate::hosting::ActorLoad;
 use crate::load::{Backlog, SlowDisks, Starvation};
 
@@ -174,6 +175,8 @@ pub struct Options {
     pub heavy: Option<usize>,
     /// True if every finished task is archived.
     pub has_archive: bool,
+    /// The faults of files. Without it, attempts write no files.
+    pub files: Option<FileLoad>,
     /// Maximum duration of the few errands that take long.
     pub slow_errand: u64,
     /// The end of the faults.
@@ -254,6 +257,7 @@ impl Options {
             workflows: None,
             heavy: None,
             has_archive: false,
+            files: None,
             slow_errand: MS,
             faults: 10 * SECOND,
             end: 40 * SECOND,

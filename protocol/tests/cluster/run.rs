@@ -129,6 +129,7 @@ fn live(world: &mut World) -> Verdict {
     every_seat_is_taken(world)?;
     world.every_voter_has_the_archive()?;
     world.a_backup_is_complete(operator)?;
+    world.files_come_to_rest()?;
     world.sessions_live_with_their_owners()?;
     world.all_work_is_under_rights()?;
     world.zookeeper_clients_are_served()?;

@@ -28,6 +28,7 @@ use protocol::{Incarnation, Profile, founding, replica, worker};
 use crate::bare_state::BareState;
 use crate::calls::work::value;
 use crate::checks::oracle::Decided;
+use crate::files::FileLoad;
 use crate::host::Part;
 use crate::hosting::ActorLoad;
 use crate::jobs;
@@ -157,6 +158,8 @@ impl Stage {
             has_resources: words.plain.contains(&"resources"),
             has_commands: words.plain.contains(&"commands"),
             has_archive: words.plain.contains(&"archive"),
+            files: (words.plain.contains(&"files"))
+                .then(|| FileLoad { has_store: words.plain.contains(&"store"), ..FileLoad::default() }),
             heavy: words.named.get("heavy").map(|text| text.parse().expect("a number")),
             ..Options::calm(nodes)
         };
@@ -285,6 +288,7 @@ impl Stage {
             }
             "backup" => self.world.begin_backup(self.host(words.plain[0])),
             "check-archive" => self.world.check_archived_reads(10).map(drop).expect("no script breaks an invariant"),
+            "files" => self.world.files_by_script(&words.plain, &self.hosts),
             "heal" => self.world.heal(),
             "hold-up" => {
                 let part = match words.plain[1] {

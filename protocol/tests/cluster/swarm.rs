@@ -28,6 +28,7 @@ pub fn run_all(seeds: Range<u64>, draw: impl Fn(u64) -> Options + Sync) {
                         Ok(report) => all.0.add(&report),
                         Err(why) => {
                             let more = match draw(seed) {
+                                Options { files: Some(_), .. } => "TENURE_FILES=1 ",
                                 Options { has_jobs: true, .. } => "TENURE_JOBS=1 ",
                                 Options { workflows: Some(_), .. } => "TENURE_WORKFLOWS=1 ",
                                 Options { has_archive: true, .. } => "TENURE_ARCHIVE=1 ",

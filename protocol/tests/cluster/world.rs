@@ -40,6 +40,7 @@ use crate::calls::work::History;
 use crate::checks::check::{Checker, Verdict, mix};
 use crate::checks::oracle::Decided;
 use crate::checks::progress::Stalls;
+use crate::files::{FileWorld, ToFiles};
 use crate::gateway::{Clients, ToClient, ToServer, TreeRecord};
 use crate::host::{Host, Part, Setup, behaviour, result, target};
 use crate::hosting::{Hosting, Ledger, ToHosting};
@@ -73,6 +74,8 @@ pub struct World {
     pub hosting: Hosting,
     /// The handlers and the callers of workflows.
     pub workflows: Workflows,
+    /// The store, and the facts about the files of tasks.
+    pub files: FileWorld,
     /// The outside workers.
     pub programs: Vec<Program>,
     /// Number of steps of work under rights.
@@ -193,6 +196,8 @@ pub(crate) enum Happening {
     Program { program: usize, what: ToProgram },
     /// An event of a member of a set of shards, or of a caller of actors.
     Hosting { at: usize, run: u64, what: ToHosting },
+    /// An event of the files of a node.
+    Files { at: usize, run: u64, what: ToFiles },
     /// An event of a handler or a caller of workflows.
     Workflows { at: usize, run: u64, what: ToWorkflows },
 }
@@ -232,6 +237,7 @@ impl World {
             zookeeper: Clients::default(),
             hosting: Hosting::default(),
             workflows: Workflows::default(),
+            files: FileWorld::default(),
             programs: Vec::new(),
             worked: 0,
             dice,
@@ -368,7 +374,9 @@ impl World {
                 }
             }
             Happening::Handled { at, run, fence, outcome } => {
-                if self.hosts[at].run == run {
+                if self.hosts[at].run == run
+                    && let Some(outcome) = self.await_copies(at, fence, outcome)
+                {
                     self.hosts[at].running.remove(&fence);
                     self.hosts[at].handlers.remove(&fence);
                     self.hosts[at].holders.remove(&fence);
@@ -427,6 +435,11 @@ impl World {
                     self.step_hosting(at, what);
                 }
             }
+            Happening::Files { at, run, what } => {
+                if self.hosts[at].run == run && self.hosts[at].machines.is_some() {
+                    self.step_files(at, what);
+                }
+            }
             Happening::Workflows { at, run, what } => {
                 if self.hosts[at].run == run && self.hosts[at].machines.is_some() {
                     self.step_workflows(at, what);
@@ -472,6 +485,7 @@ impl World {
         if let Some(replica) = self.hosts[at].replica_mut() {
             self.endings.start(at, replica);
         }
+        self.start_files(at);
         self.start_gateway(at);
         self.plan_hosting(at);
         self.plan_workflows(at);
@@ -691,6 +705,7 @@ impl Happening {
             | Self::Leave { at, .. }
             | Self::Server { at, .. }
             | Self::Hosting { at, .. }
+            | Self::Files { at, .. }
             | Self::Workflows { at, .. }
             | Self::Idea { at, .. } => Some(*at),
             Self::Connect { .. }

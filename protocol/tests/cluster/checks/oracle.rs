@@ -147,7 +147,7 @@ pub struct Task {
     pub has_result: bool,
     /// Number of starts, on all workers.
     pub starts: u32,
-    /// True if a purge has removed it. Its record expires soon.
+    /// True if a purge or an erasure has removed it. Its record expires soon, or is gone.
     pub is_purged: bool,
     /// Its plan, if it has one.
     pub plan: Option<Planned>,
@@ -245,6 +245,7 @@ impl Oracle {
                     let moment = Moment { time, before, lives: &lives, holds: &holds, records };
                     self.book.follow(command, &answer, &changes, moment)?;
                     self.follow_purge(command, &answer, &changes)?;
+                    self.follow_erasure(command, &answer);
                     self.follow_tasks(command, &answer, &changes)?;
                     changes.iter().try_for_each(|change| self.blame.follow(command, change, &self.state))?;
                     self.follow_jobs(&changes)?;
@@ -311,6 +312,15 @@ impl Oracle {
                 && let Some(state) = self.state.task_state(*task)
             {
                 decided.push(Decided::Ended(*task, state.clone()));
+            }
+        }
+    }
+
+    fn follow_erasure(&mut self, command: &Command, answer: &Answer) {
+        if let (Command::Client { operation: Operation::Erase(tasks), .. }, Answer::Erased(erased)) = (command, answer)
+        {
+            for &id in tasks.iter().filter(|id| !erased.kept.contains(id)) {
+                self.task(id).into_iter().for_each(|task| task.is_purged = true);
             }
         }
     }

@@ -12,6 +12,7 @@ impl World {
         if let Some(seen) = &mut self.seen {
             seen.push(Seen::Said(at, event.clone()));
         }
+        self.note_for_files(at, &event);
         match event {
             Event::Start(run) => self.begin_attempt(at, run),
             Event::Outside(address, news) => self.hear_news(at, address, news),
@@ -26,7 +27,8 @@ impl World {
                 self.abort_attempt(at, attempt.task, fence);
             }
             Event::Completed { call, result } => {
-                if self.complete_for_gateway(at, call, &result)
+                if self.complete_for_files(at, call, &result)
+                    || self.complete_for_gateway(at, call, &result)
                     || self.complete_for_hosting(call, &result)
                     || self.complete_for_workflows(call, &result)
                     || self.complete_for_backup(call, &result)
@@ -66,8 +68,8 @@ impl World {
                 self.judge(Err(format!("the monitor of {} found {rule:?}: {evidence}", self.hosts[at].id)));
             }
             Event::Drained => {
-                let run = self.hosts[at].run;
-                self.queue.add(self.time + MS, Happening::Leave { at, run });
+                let (run, wait) = (self.hosts[at].run, self.finish_file_shutdown(at));
+                self.queue.add(self.time + MS + wait, Happening::Leave { at, run });
             }
             Event::Authority(None)
             | Event::Role { .. }
