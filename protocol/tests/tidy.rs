@@ -138,11 +138,8 @@ fn locks_come_from_parking_lot() {
 }
 
 /// Files that may name the locks of `std`.
-const STD_LOCKS: [&str; 5] = [
+const STD_LOCKS: [&str; 2] = [
     "node/sdk/src/handler/conversions.rs", // converts the errors of an application's locks
-    "node/sdk/src/mutex.rs",
-    "node/sdk/src/handler/outputs/",
-    "node/src/files/",
     "actors/src/links/cluster/pool.rs",
 ];
 

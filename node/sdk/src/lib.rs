@@ -17,7 +17,6 @@ pub mod fixtures;
 pub mod handler;
 pub mod job_refusal;
 pub mod keys;
-pub mod mutex;
 pub mod os;
 mod refusal;
 pub mod remote;

@@ -1,8 +1,8 @@
-//! Claims: exclusive rights to transfer a file.
+//! Claims, which let only one caller at a time fetch a file.
 
 use std::collections::BTreeSet;
 
-use actors::links::cluster::FileId;
+use protocol::files::FileId;
 use tokio::sync::watch;
 
 /// The files that are claimed.

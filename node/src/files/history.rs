@@ -12,6 +12,7 @@ use actors::task_history::{HistoryHandle, HistoryReply, HistoryRequest, Wanted, 
 use futures_util::StreamExt as _;
 use futures_util::future::select_ok;
 use futures_util::stream::FuturesUnordered;
+use protocol::backoff::Backoff;
 use protocol::effects::Part;
 use protocol::erasure::TaskSet;
 use protocol::state::{Answer, Query};
@@ -94,7 +95,7 @@ impl ClusterHistory {
 
     /// Returns when a voter has filled its gaps from this node.
     pub(crate) async fn hand_over(&self) -> Result<(), String> {
-        if !self.kept().is_ok_and(HistoryHandle::has_files) || !self.peers.is_open().await {
+        if !self.kept().is_ok_and(HistoryHandle::has_files) || !self.peers.exchanges_files().await {
             return Ok(());
         }
         let mut offers = Vec::new();
@@ -130,7 +131,7 @@ impl ClusterHistory {
             let need = self.need(handle).await;
             if need != unmet || tried.elapsed() >= pause {
                 self.fill(handle, &need).await;
-                pause = if need == unmet { RETRY_MAX.min(pause * 2) } else { CHECK };
+                pause = if need == unmet { Backoff::new(CHECK, RETRY_MAX).after(pause) } else { CHECK };
                 (unmet, tried) = (need, Instant::now());
             }
         }
@@ -145,7 +146,7 @@ impl ClusterHistory {
 
     async fn need(&self, handle: &HistoryHandle) -> GapsToFill {
         let gaps = handle.wanted().await.unwrap_or_default();
-        if gaps.is_empty() || !self.peers.is_open().await {
+        if gaps.is_empty() || !self.peers.exchanges_files().await {
             return GapsToFill::default();
         }
         let mut sources = self.peers.voters().await;

@@ -1,82 +1,77 @@
 //! The files of tasks on a running node: stored outputs, uploads, the logs of failed attempts, and the history.
 //!
-//! A node that has a needed file sees to it that a second place has it: another voter, or the store. That place is the
-//! file's *partner*. Nodes push their files, and the replicated state knows no locations. The same code runs before an
-//! outcome is reported, after a partner is lost, after a start, and when the node leaves.
-//!
-//! The modules state the rules O1 to O5 of `docs/internals/rules.md`. Until the cluster is [open](Peers::is_open) for
-//! files, none is sent or moved, because the previous release may return to the data folder.
+//! The state machine [`FileReplica`](protocol::files::FileReplica) decides which files are copied, handed over, evicted
+//! and deleted. The modules here carry out its effects and serve readers: [`driver`] runs the machine, and [`requests`]
+//! performs its requests. The [`history`] has a replication of its own (O7 in `docs/internals/rules.md`).
 
-mod chores;
 mod claims;
-mod erasures;
+mod driver;
 pub(crate) mod history;
-mod leaving;
-mod ledger;
-mod losses;
 mod outcomes;
+mod passes;
 pub(crate) mod peers;
-mod ranking;
+mod readiness;
 mod reading;
 mod receiving;
 pub(crate) mod records;
-mod repair;
+mod requests;
 mod sending;
+mod shutdown;
 pub(crate) mod store;
-mod sweeps;
 #[cfg(test)]
 mod tests;
 mod uploads;
 
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::io::{self, ErrorKind};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use actors::links::cluster::{FileAnswer, FileKind, FileRef, StoredAnswer, StoredQuestion};
+use actors::links::cluster::{FileAnswer, StoredAnswer, StoredQuestion};
 use actors::{ArchiveHandle, KnownMaster};
 use futures_util::future::join_all;
-use protocol::effects::Part;
+use platform::conditions;
+pub(crate) use protocol::files::LostOutputs;
+use protocol::files::{FileId, FileRef, Input};
 use protocol::task_history::{HistoryPage, HistorySearch};
 use protocol::{ClusterId, NodeId};
 use sdk::handler::outputs::OutputStore;
 use sdk::handler::task_logs::TaskLogs;
-use sdk::mutex::lock;
 use sdk::os::service_thread::ServiceThread;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{JoinError, spawn_blocking};
 
+use self::driver::{Driver, EffectReceiver};
 use self::history::ClusterHistory;
-use self::ledger::Ledger;
-pub(crate) use self::losses::LostOutputs;
-pub(crate) use self::outcomes::Remains;
+pub(crate) use self::outcomes::AttemptFiles;
 use self::peers::Peers;
-use self::ranking::Ranking;
 pub(crate) use self::reading::Copies;
-use self::store::Store;
+use self::store::{Store, StoreFault};
 pub(crate) use self::uploads::open_upload;
 
-/// The files of a node, and its access to those of the others.
+/// The files of a node, and its access to the files of the other nodes.
 pub(crate) struct Files {
+    driver: Driver,
     outputs: Arc<OutputStore>,
     logs: TaskLogs,
+    log_retention: Duration,
     store: Option<Store>,
     history: ClusterHistory,
     archive: ArchiveHandle,
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
     runtime: Handle,
-    ranking: Ranking,
     disk_calls: Arc<Semaphore>,
-    ledger: Mutex<Ledger>,
-    outgoing: sending::Outgoing,
-    incoming: receiving::Incoming,
+    /// Limits the parts from other nodes that wait for the disk, so that they leave threads for readers.
+    incoming_writes: Semaphore,
     /// The uploads that this node is fetching.
     fetches: claims::Claims,
     checked_uploads: uploads::CheckedUploads,
-    erasures: erasures::KnownErasures,
-    chores: chores::Chores,
-    departure: leaving::Departure,
-    losses: losses::Losses,
+    /// Notified when a hand-over has dealt with the outputs.
+    outputs_handed_over: Notify,
+    /// True if this node has received the files that were due to it as a new voter.
+    is_settled: AtomicBool,
 }
 
 /// The parts of a node on which [`Files`] works.
@@ -92,55 +87,70 @@ pub(crate) struct Parts {
 }
 
 impl Files {
-    /// Tends the files and answers other processes until `thread` ends. A log may go when it is older than `keep_logs`.
-    pub(crate) fn start(parts: Parts, keep_logs: Duration, thread: &ServiceThread) -> Arc<Self> {
-        let files = Arc::new(Self::new(parts, thread.handle().clone()));
+    /// Maintains the files and serves other processes until `thread` ends. A log may expire after `log_retention`.
+    pub(crate) fn start(parts: Parts, log_retention: Duration, thread: &ServiceThread) -> Arc<Self> {
+        let (files, effects) = Self::new(parts, log_retention, thread.handle().clone());
         files.serve();
         files.runtime.spawn_blocking(OutputStore::remove_abandoned);
-        thread.spawn("the sweep of stored outputs", files.clone().sweep_regularly());
-        thread.spawn("the sweep for a short disk", files.clone().sweep_for_room());
-        thread.spawn("the expiry of logs", files.clone().expire_logs(keep_logs));
-        thread.spawn("the repair of copies", files.clone().repair_regularly());
-        thread.spawn("the audit of outputs", files.clone().audit_regularly());
-        thread.spawn("the checks of missing outputs", files.clone().check_suspects());
-        thread.spawn("the reader of erasures", files.clone().follow_erasures());
-        thread.spawn("the work on files for other nodes", files.clone().do_chores());
+        thread.spawn("the replication of files", files.clone().drive(effects));
+        thread.spawn("the first files of a voter", files.clone().settle());
         thread.spawn("the filling of the history", files.history.clone().run());
-        if platform::conditions::are_possible() {
-            thread.spawn("the sweeps that a test orders", files.clone().sweep_on_order(keep_logs));
+        if conditions::are_possible() {
+            thread.spawn("the sweeps that a test orders", files.clone().sweep_on_order());
         }
         if let Some(store) = files.store.clone() {
-            let checks = store.run(files.peers.client.clone(), files.peers.me, files.mastership.clone());
-            thread.spawn("the checks of the store", checks);
+            thread.spawn("the checks of the store", store.probe_regularly(files.peers.me, files.mastership.clone()));
         }
         files
     }
 
-    fn new(Parts { outputs, logs, store, history, archive, peers, mastership, zone }: Parts, runtime: Handle) -> Self {
-        Self {
+    fn new(parts: Parts, log_retention: Duration, runtime: Handle) -> (Arc<Self>, EffectReceiver) {
+        let Parts { outputs, logs, store, history, archive, peers, mastership, zone } = parts;
+        let (driver, effects) = Driver::new(peers.me, zone, log_retention);
+        let files = Self {
+            driver,
             outputs,
             logs,
+            log_retention,
             store,
             history,
             archive,
             peers,
             mastership,
             runtime,
-            ranking: Ranking::new(zone),
             disk_calls: Arc::new(Semaphore::new(DISK_CALLS_MAX)),
-            ledger: Mutex::default(),
-            outgoing: Default::default(),
-            incoming: Default::default(),
+            incoming_writes: Semaphore::new(DISK_CALLS_MAX / 2),
             fetches: Default::default(),
             checked_uploads: Default::default(),
-            erasures: Default::default(),
-            chores: Default::default(),
-            departure: Default::default(),
-            losses: Default::default(),
-        }
+            outputs_handed_over: Notify::new(),
+            is_settled: AtomicBool::new(false),
+        };
+        (Arc::new(files), effects)
     }
 
-    /// Connects to the exchange. That runs on the thread of the heartbeats, so all work moves to the own runtime.
+    /// Returns the number of needed outputs that only this node has.
+    pub(crate) fn sole_outputs(&self) -> usize {
+        self.machine().sole_outputs(self.driver.now())
+    }
+
+    /// Returns the confirmed losses, if there are any.
+    pub(crate) fn lost_outputs(&self) -> Option<LostOutputs> {
+        self.machine().lost_outputs()
+    }
+
+    /// Returns the fault of the store, if this node has a store and that has one.
+    pub(crate) fn store_fault(&self) -> Option<StoreFault> {
+        let is_unshared = self.machine().is_store_unshared(self.driver.now());
+        self.store.as_ref()?.fault().or(is_unshared.then_some(StoreFault::Unshared))
+    }
+
+    /// Waits until a hand-over has dealt with the outputs.
+    pub(crate) async fn handed_over(&self) {
+        self.outputs_handed_over.notified().await;
+    }
+
+    /// Connects to the exchange. That runs on the thread of the heartbeats, so all work moves to the runtime of the
+    /// files.
     fn serve(self: &Arc<Self>) {
         let Some(exchange) = &self.peers.exchange else { return };
         let weak = Arc::downgrade(self);
@@ -154,6 +164,16 @@ impl Files {
         if let Some(history) = &self.history.handle {
             let weak = Arc::downgrade(self);
             history.complete_with(move |asker, search, page| complete_history(weak.clone(), Some(asker), search, page));
+        }
+    }
+
+    /// Sweeps whenever a test orders it. After an error, the order stays, and the next sweep tries again.
+    async fn sweep_on_order(self: Arc<Self>) {
+        loop {
+            conditions::sweep_ordered().await;
+            if self.call(|call| Input::SweepAll { call }).await.is_success() {
+                conditions::confirm_sweep();
+            }
         }
     }
 
@@ -173,39 +193,38 @@ impl Files {
         std::future::pending().await
     }
 
-    /// Returns true if this node has the file with its length and hash. Notes any damage, and its end.
-    async fn verify(&self, file: FileRef) -> bool {
-        let is_intact = move |disk: &OutputStore| {
-            let has_length = disk.find(file.id)?.bytes == file.bytes;
-            Some(has_length && disk.hash(file.id).ok()? == file.sha256)
+    /// Returns true if this node has the file with its length and hash, and tells the machine if a file is damaged.
+    ///
+    /// # Errors
+    ///
+    /// An error that says nothing about the content, for example because the process has too many open files.
+    async fn verify(&self, file: FileRef) -> io::Result<bool> {
+        let is_intact = match self.on_disk(move |disk| disk.hash(file.id)).await {
+            Ok(actual) => actual == file,
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
+            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => false,
+            Err(error) => return Err(error),
         };
-        let Some(is_intact) = self.on_disk(is_intact).await else { return false };
-        self.ledger().set_damaged(file.id, !is_intact);
-        if !is_intact {
-            self.losses.suspect(file.id.attempt.task);
-        }
-        is_intact
+        self.step(Input::Verified { file: file.id, is_intact });
+        Ok(is_intact)
     }
 
-    /// Returns the store if it works, and if this file belongs there.
-    fn store_for(&self, file: FileRef) -> Option<&Store> {
-        self.store.as_ref().filter(|store| file.id.kind != FileKind::Log && store.fault().is_none())
+    /// Deletes a file if the machine knows that it is damaged, so that a good copy can take its place.
+    async fn delete_if_damaged(&self, id: FileId) -> io::Result<()> {
+        let is_damaged = self.machine().discard_if_damaged(id);
+        if is_damaged { self.on_disk(move |disk| disk.delete(id)).await } else { Ok(()) }
+    }
+
+    fn is_leaving(&self) -> bool {
+        self.machine().is_leaving(self)
     }
 
     fn cluster(&self) -> ClusterId {
         self.mastership.borrow().cluster
     }
-
-    fn part(&self) -> Part {
-        self.mastership.borrow().part
-    }
-
-    fn ledger(&self) -> MutexGuard<'_, Ledger> {
-        lock(&self.ledger)
-    }
 }
 
-/// Answers a question about the stored outputs of any node.
+/// Responds to a request about the stored outputs of any node.
 pub(crate) async fn ask_stored(files: Weak<Files>, holder: NodeId, question: StoredQuestion) -> StoredAnswer {
     let answer = delegate(files, move |files| async move { files.answer_stored(holder, question).await });
     answer.await.unwrap_or_else(|| StoredAnswer::Unavailable(STOPPED.into()))
@@ -236,7 +255,7 @@ where
 /// Awaits at most `limit` futures at a time, and returns their results in order.
 ///
 /// Unlike with `StreamExt::buffered`, a slow future does not keep later ones from starting before a shared deadline.
-async fn at_most<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
+async fn join_limited<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
     let (permits, mut limited) = (&Semaphore::new(limit), Vec::new());
     for future in work {
         limited.push(async move {
@@ -249,14 +268,8 @@ async fn at_most<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
 
 const STOPPED: &str = "the asked node has stopped";
 
-/// Maximum length of an ordinary copy, in bytes. A voter takes a longer file only for the store, or from a leaving node.
-const COPY_MAX: u64 = 16 << 20;
-
-/// Maximum number of files in one question.
-const BATCH: usize = 100;
-
-/// Maximum number of nodes that are asked at a time.
-const NODES_AT_ONCE: usize = 32;
+/// Maximum number of nodes that are asked concurrently.
+const CONCURRENT_NODES: usize = 32;
 
 /// Maximum number of threads that a stalled disk blocks.
 const DISK_CALLS_MAX: usize = 16;

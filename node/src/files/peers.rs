@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actors::links::cluster::{FileAnswer, FileQuestion, Output};
 use api::types::short;
-use protocol::state::{Query, RosterView};
+use parking_lot::Mutex;
+use protocol::files::{VoterDetails, VoterFacts};
+use protocol::state::{Query, RosterView, WorkerView};
 use protocol::{Incarnation, NodeId};
 use sdk::client::{Client, ClientInternals as _};
-use sdk::mutex::lock;
 use tokio::time::timeout;
 
 use crate::compat;
@@ -58,7 +59,7 @@ impl Peers {
     }
 
     /// Returns true if the cluster is known to have the exchange of files. From then on, this costs no request.
-    pub(crate) async fn is_open(&self) -> bool {
+    pub(crate) async fn exchanges_files(&self) -> bool {
         timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
     }
 
@@ -70,7 +71,7 @@ impl Peers {
     /// Returns the other voters, up or not. They come from the roster, because a worker chooses its own gossip tags.
     /// Without an answer, the last list counts. `None` before the first answer.
     pub(crate) async fn known_voters(&self) -> Option<Vec<NodeId>> {
-        if let Some(known) = self.known().as_mut() {
+        if let Some(known) = self.known.lock().as_mut() {
             if known.asked.elapsed() < VOTERS_AGE_MAX {
                 return Some(known.voters.clone());
             }
@@ -78,9 +79,18 @@ impl Peers {
             known.asked = Instant::now();
         }
         if let Some(voters) = self.read_voters().await {
-            *self.known() = Some(KnownVoters { voters, asked: Instant::now() });
+            *self.known.lock() = Some(KnownVoters { voters, asked: Instant::now() });
         }
-        self.known().as_ref().map(|known| known.voters.clone())
+        self.known.lock().as_ref().map(|known| known.voters.clone())
+    }
+
+    /// Reads the facts that decide where files go. `client` reads the drains and the zones.
+    pub(super) async fn voter_facts(&self, client: Client) -> VoterFacts {
+        if !self.exchanges_files().await {
+            return VoterFacts::default();
+        }
+        let (others, details) = tokio::join!(self.read_voters(), read_details(client.timeout(TIMEOUT)));
+        VoterFacts { exchanges_files: true, others, details }
     }
 
     /// Asks a node, and notes a failure if it does not answer. The box keeps the futures of all callers small.
@@ -99,7 +109,7 @@ impl Peers {
         let (true, Some(exchange)) = (is_up, &self.exchange) else {
             return Err(format!("node {name} does not answer"));
         };
-        if !self.is_open().await {
+        if !self.exchanges_files().await {
             return Err(format!("node {name} exchanges no files until all nodes run this release"));
         }
         exchange.ask_files((node, link), question).await.map_err(|why| format!("node {name} does not answer: {why}"))
@@ -120,13 +130,13 @@ impl Peers {
     }
 
     pub(super) fn note_failure(&self, node: NodeId) {
-        let mut failures = lock(&self.failures);
+        let mut failures = self.failures.lock();
         failures.retain(|_, time| time.elapsed() < FAILURE_MEMORY);
         failures.insert(node, Instant::now());
     }
 
     pub(super) fn has_failed(&self, node: NodeId) -> bool {
-        lock(&self.failures).get(&node).is_some_and(|time| time.elapsed() < FAILURE_MEMORY)
+        self.failures.lock().get(&node).is_some_and(|time| time.elapsed() < FAILURE_MEMORY)
     }
 
     async fn read_voters(&self) -> Option<Vec<NodeId>> {
@@ -135,13 +145,16 @@ impl Peers {
         // The roster of a node that has not applied the log yet is empty.
         (!voters.is_empty()).then(|| voters.into_iter().filter(|voter| *voter != self.me).collect())
     }
-
-    fn known(&self) -> MutexGuard<'_, Option<KnownVoters>> {
-        lock(&self.known)
-    }
 }
 
-/// Time limit for reading the version or the roster.
+async fn read_details(client: Client) -> Option<VoterDetails> {
+    let (pauses, voters) = tokio::join!(client.pauses(), client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes));
+    let voters = voters.ok()?.unwrap_or_default();
+    let zones = voters.iter().filter_map(|voter| Some((voter.node, voter.offer.zone()?.to_owned()))).collect();
+    Some(VoterDetails { drained: pauses.ok()?.workers, zones })
+}
+
+/// Time limit for reading the version, the voters or the drains.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time for which a node is asked last after it has not answered.

@@ -11,18 +11,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use actors::links::cluster::{
-    FileAnswer, FileId, FileKind, FileLocation, FileQuestion, FileRef, Intent, StoredAnswer, StoredQuestion,
-};
+use actors::links::cluster::{FileAnswer, FileQuestion, StoredAnswer, StoredQuestion};
 use api::types::short;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use protocol::files::{BATCH, COPY_MAX, FileId, FileKind, FileLocation, FileRef, Input, Intent};
 use protocol::{Attempt, NodeId};
 use tokio::time::{Instant, timeout_at};
 
 use super::peers::Peer;
-use super::{BATCH, COPY_MAX, Files, NODES_AT_ONCE, at_most, records};
+use super::{CONCURRENT_NODES, Files, join_limited, records};
 
 /// The number of places that have a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,10 +54,10 @@ impl Files {
                 let own = self.read_disk(id, offset).await;
                 if is_part(&own) {
                     stored_answer(own)
-                } else if self.peers.is_open().await {
+                } else if self.peers.exchanges_files().await {
                     let found = self.read_elsewhere(Some(named), id, offset, own).await;
                     if !is_part(&found) {
-                        self.losses.suspect(attempt.task);
+                        self.step(Input::Missed(attempt.task));
                     }
                     stored_answer(found)
                 } else if named == self.peers.me {
@@ -179,9 +178,9 @@ impl Files {
             && let Ok(Some(file)) = self.expected(id).await
             && file.bytes <= COPY_MAX
         {
-            self.verify(file).await;
+            let _ = self.verify(file).await;
         }
-        Ok(Some(if self.ledger().is_damaged(id) { Bytes::new() } else { part }))
+        Ok(Some(if self.machine().is_damaged(id) { Bytes::new() } else { part }))
     }
 
     async fn read_store(&self, id: FileId, offset: u64) -> Found {
@@ -193,7 +192,7 @@ impl Files {
 
     /// Returns the length and the hash that a file should have.
     async fn expected(&self, id: FileId) -> Result<Option<FileRef>, String> {
-        let known = self.ledger().file(id);
+        let known = self.machine().needed_file(id);
         if known.is_some() || id.kind == FileKind::Log {
             return Ok(known);
         }
@@ -203,7 +202,7 @@ impl Files {
 
     /// Counts the places of files, each of which comes with the node that its result names.
     pub(crate) async fn copies(&self, files: &[(NodeId, FileRef)]) -> Vec<Copies> {
-        if !self.peers.is_open().await {
+        if !self.peers.exchanges_files().await {
             return vec![Copies::One; files.len()];
         }
         let mut for_all = self.peers.voters().await;
@@ -214,7 +213,7 @@ impl Files {
             self.look(node, asked.map(|(_, file)| *file).collect())
         }));
         let mut copies = BTreeMap::new();
-        for (id, held) in at_most(NODES_AT_ONCE, looks).await.into_iter().flatten() {
+        for (id, held) in join_limited(CONCURRENT_NODES, looks).await.into_iter().flatten() {
             let is_safe = held == FileLocation::Stored || copies.contains_key(&id);
             copies.insert(id, if is_safe { Copies::Safe } else { Copies::One });
         }
@@ -222,16 +221,10 @@ impl Files {
     }
 
     /// Returns those files that a node has, on its disk or in its store.
-    pub(super) async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
+    async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
         let mut found = BTreeMap::new();
         for batch in files.chunks(BATCH) {
-            let is_here = node == self.peers.me;
-            let answer = if is_here {
-                Ok(self.held(batch, Intent::Look).await)
-            } else {
-                self.have(node, batch, Intent::Look).await
-            };
-            let Ok(places) = answer else { break };
+            let Ok(places) = self.have(node, batch.to_vec(), Intent::Look).await else { break };
             found.extend(batch.iter().map(|file| file.id).zip(places).filter(|(_, held)| *held != FileLocation::No));
         }
         found

@@ -1,27 +1,32 @@
 //! Facts about files from the records of their tasks, or from those of uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use actors::links::cluster::{FileId, FileKind, FileRef};
-use protocol::state::{HistoryEvent, Query, TaskDetails, TaskPart, TaskState, Upload, UploadKey};
+use protocol::files::{BATCH, FileId, FileKind, FileRecords, FileRef, TaskResults};
+use protocol::state::{
+    HistoryEvent, Query, TaskDetails, TaskFilter, TaskPart, TaskRange, TaskStage, TaskState, TaskView, Upload,
+    UploadKey,
+};
 use protocol::task_history::{HistorySearch, PastTask};
 use protocol::{Attempt, NodeId, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
+use sdk::handler::exec;
 use sdk::handler::outputs::OutputFiles;
-use sdk::tasks::details;
+use sdk::tasks::{details, search};
 
 /// The facts in the record of a task that concern its files.
-pub(super) struct Record {
+struct FileFacts {
     /// The files that its result names, with their writers. `None` if it has no result; a cancelled task may
     /// still get one.
-    pub(super) files: Option<Vec<(NodeId, FileRef)>>,
+    files: Option<Vec<(NodeId, FileRef)>>,
     /// The numbers of its attempts, each with a node on which or through which it ran.
     runs: Vec<(u32, NodeId)>,
 }
 
-impl Record {
-    fn of(task: &TaskDetails) -> Self {
+impl FileFacts {
+    fn from_details(task: &TaskDetails) -> Self {
         let result = match task.view.as_ref().map(|view| &view.state) {
             Some(TaskState::Done { output, .. } | TaskState::Failed { output, .. }) => Some(output),
             _ => task.cancelled_output.as_ref(),
@@ -38,27 +43,52 @@ impl Record {
     }
 
     /// Returns the length and the hash of a file, if the result names it.
-    pub(super) fn file(&self, id: FileId) -> Option<FileRef> {
+    fn file(&self, id: FileId) -> Option<FileRef> {
         self.files.iter().flatten().map(|(_, file)| *file).find(|file| file.id == id)
     }
 }
 
 /// Reads the records of those tasks that have one. Results can be large, so only one page of them is in memory.
-pub(super) async fn read(client: &Client, mut tasks: &[TaskId]) -> Result<BTreeMap<TaskId, Record>, Error> {
+async fn read(client: &Client, mut tasks: &[TaskId]) -> Result<BTreeMap<TaskId, FileFacts>, Error> {
     let mut records = BTreeMap::new();
     while !tasks.is_empty() {
         let page = details::page(client, tasks, TaskPart::View).await?;
         tasks = tasks.get(page.len()..).unwrap_or_default();
-        records.extend(page.iter().flatten().map(|task| (task.task, Record::of(task))));
+        records.extend(page.iter().flatten().map(|task| (task.task, FileFacts::from_details(task))));
     }
     Ok(records)
 }
 
-/// Returns those of these tasks whose files must be kept, in the same order. The archive retains results for longer,
-/// but its size limit does not cover files.
-pub(super) async fn within_keep(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
-    let found = details::all(client, tasks, TaskPart::Brief).await?;
-    Ok(found.into_iter().map(|task| task.filter(|task| !task.is_past_keep)).collect())
+/// Reads the records that decide whether the files of these tasks and uploads are retained.
+pub(super) async fn retention(client: &Client, tasks: &[TaskId], upload_ids: &[TaskId]) -> Result<FileRecords, Error> {
+    let mut records = FileRecords::default();
+    details::all(client, tasks, TaskPart::Brief).await?.iter().flatten().for_each(|task| records.add_task(task));
+    let keys = Vec::from_iter(upload_ids.iter().copied().map(UploadKey::Id));
+    records.uploads = uploads(client, &keys).await?.into_iter().flatten().map(|file| (file.id.task(), file)).collect();
+    Ok(records)
+}
+
+/// Reads the files that the results of these tasks name.
+pub(super) async fn results(client: &Client, tasks: &[TaskId]) -> Result<TaskResults, Error> {
+    Ok(read(client, tasks).await?.into_iter().filter_map(|(task, record)| Some((task, record.files?))).collect())
+}
+
+/// Returns a page of the finished commands whose results may name files, and the id after which the next page begins.
+pub(super) async fn finished_commands(client: &Client, after: TaskId) -> Result<(Vec<TaskId>, Option<TaskId>), Error> {
+    let stages = TaskStage::ALL.into_iter().filter(|stage| stage.is_final()).collect();
+    let filter = TaskFilter { stages, kind: Some(exec::KIND.to_owned()), since: None };
+    let page = search::find(client, filter, TaskRange::After(after), BATCH as u32, PAGE_TIME).await?;
+    Ok((page.tasks.iter().filter(|task| may_name_files(task)).map(|task| task.id).collect(), page.next))
+}
+
+/// Returns true if the result of a task names a file. A list does not show the output of a cancelled task.
+fn may_name_files(task: &TaskView) -> bool {
+    match &task.state {
+        TaskState::Done { output, .. } | TaskState::Failed { output, .. } if !output.is_empty() => {
+            OutputFiles::parse(output) != OutputFiles::default()
+        }
+        _ => task.attempts > 0,
+    }
 }
 
 /// Returns the file of each upload that is recorded, in the order of the keys.
@@ -112,3 +142,6 @@ pub(super) async fn past(client: &Client, task: TaskId) -> Result<Option<PastTas
     search.task = Some(task);
     Ok(client.task_history(&search).await?.tasks.pop())
 }
+
+/// Time after which a search returns the tasks that it has found so far.
+const PAGE_TIME: Duration = Duration::from_millis(100);

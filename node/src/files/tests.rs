@@ -1,22 +1,22 @@
-//! Tests of a voter whose cluster does not answer.
+//! Tests of the driver on a voter whose cluster does not respond. The simulator tests the decisions.
 
 use std::fs;
 
 use actors::Fatal;
-use actors::links::cluster::{Caller, FileId, FileLocation, FileQuestion, Intent};
+use actors::links::cluster::FileQuestion;
 use bytes::Bytes;
-use protocol::state::{TaskDetails, TaskSpec, TaskStage};
-use protocol::{Incarnation, TaskId};
+use protocol::Incarnation;
+use protocol::effects::Part;
+use protocol::files::{COPY_MAX, FileCaller, FileLocation, Intent, MaintenancePass, OutputDir};
 use sdk::handler::task_logs::Limits;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
 use super::peers::{Directory, Peer};
-use super::sweeps::Sweep;
 use super::*;
 
 const TEXT: &str = "text";
-const MEMBER: Caller = Caller { node: NodeId(2), incarnation: Incarnation(1), is_member: true };
+const MEMBER: FileCaller = FileCaller { node: NodeId(2), incarnation: Incarnation(1), is_member: true };
 
 struct Alone;
 
@@ -30,23 +30,21 @@ impl Directory for Alone {
     }
 }
 
-fn voter() -> (Files, TempDir) {
-    let data = tempfile::tempdir().unwrap();
+/// Starts the files of a voter with this data directory.
+fn voter(data: &TempDir) -> Arc<Files> {
     let outputs = Arc::new(OutputStore::new(Some(data.path().to_owned())));
     let logs = TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap();
     let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Alone), None);
     let (_, mastership) = watch::channel(KnownMaster { part: Part::Voter, ..KnownMaster::default() });
     let history = ClusterHistory::new(None, peers.clone(), mastership.clone());
-    (
-        Files::new(
-            Parts { outputs, logs, store: None, history, archive: Default::default(), peers, mastership, zone: None },
-            Handle::current(),
-        ),
-        data,
-    )
+    let archive = Default::default();
+    let parts = Parts { outputs, logs, store: None, history, archive, peers, mastership, zone: None };
+    let (files, effects) = Files::new(parts, Duration::from_secs(3600), Handle::current());
+    tokio::spawn(files.clone().drive(effects));
+    files
 }
 
-pub(super) fn file(name: &str) -> FileRef {
+fn file(name: &str) -> FileRef {
     FileRef { id: FileId::parse(name).unwrap(), bytes: TEXT.len() as u64, sha256: Sha256::digest(TEXT).into() }
 }
 
@@ -54,36 +52,41 @@ fn put(file: FileRef, intent: Intent) -> FileQuestion {
     FileQuestion::Put { file, age: Duration::ZERO, intent, offset: 0, part: TEXT.into() }
 }
 
-async fn voter_with_copy() -> (Files, FileRef, TempDir) {
-    let ((files, data), file) = (voter(), file("t7-1.stdout"));
+async fn voter_with_copy() -> (Arc<Files>, FileRef, TempDir) {
+    let (data, file) = (tempfile::tempdir().unwrap(), file("t7-1.stdout"));
+    let files = voter(&data);
     assert_eq!(files.answer(MEMBER, put(file, Intent::Pair)).await, FileAnswer::Held(vec![FileLocation::Here]));
     (files, file, data)
 }
 
-#[test]
-fn the_output_of_a_dead_task_gives_way_after_its_keep_time() {
-    let goes = |stage, is_lingering| {
-        let mut task = TaskDetails::new(TaskId(1), stage, TaskSpec::new("exec", "").into());
-        task.definition.options.is_lingering = is_lingering;
-        task.output_gives_way()
-    };
-    assert!(goes(TaskStage::Failed, true) && !goes(TaskStage::Failed, false) && !goes(TaskStage::Done, true));
+/// Returns the number of outputs that a hand-over leaves behind.
+async fn hand_over(files: &Files) -> u64 {
+    loop {
+        let backlog = files.poll_own_pass(MaintenancePass::HandOver, 1).await;
+        if !backlog.is_working {
+            return backlog.files;
+        }
+    }
 }
 
 #[tokio::test]
-async fn a_node_without_an_answer_removes_nothing_and_counts_what_it_cannot_hand_over() {
-    let (files, file, _data) = voter_with_copy().await;
-    assert!(files.sweep(Sweep::Shortage).await.is_err());
-    assert_eq!(files.hand_over().await.files, 1);
-    files.ledger().forget(file.id);
-    assert_eq!(files.hand_over().await.files, 1, "also after a restart");
+async fn a_node_without_a_response_counts_what_it_cannot_hand_over() {
+    let (files, _, data) = voter_with_copy().await;
+    assert_eq!(hand_over(&files).await, 1);
+    assert_eq!(hand_over(&voter(&data)).await, 1, "also after a restart");
 }
 
 #[tokio::test]
-async fn a_node_that_knows_no_roster_takes_no_file_for_stored_or_lost() {
-    let ((files, _data), file) = (voter(), file("t7-1.stdout"));
-    assert!(!files.is_seen_in_store(file).await);
-    assert!(files.read_elsewhere(None, file.id, 0, Ok(None)).await.is_err());
+async fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
+    let data = tempfile::tempdir().unwrap();
+    fs::write(data.path().join("copies"), "").unwrap();
+    assert_ne!(hand_over(&voter(&data)).await, 0);
+}
+
+#[tokio::test]
+async fn a_node_that_knows_no_voters_takes_no_file_for_lost() {
+    let (files, _, _data) = voter_with_copy().await;
+    assert!(files.read_elsewhere(None, file("t8-1.stdout").id, 0, Ok(None)).await.is_err());
 }
 
 #[tokio::test]
@@ -98,23 +101,34 @@ async fn a_leaving_node_is_no_partner_but_serves_readers() {
 
 #[tokio::test]
 async fn a_large_file_is_taken_only_from_a_leaving_node() {
-    let ((files, _data), large) = (voter(), FileRef { bytes: COPY_MAX + 1, ..file("t7-1.stdout") });
+    let (files, _, _data) = voter_with_copy().await;
+    let large = FileRef { bytes: COPY_MAX + 1, ..file("t8-1.stdout") };
     assert!(matches!(files.answer(MEMBER, put(large, Intent::Pair)).await, FileAnswer::Refused(_)));
     assert_eq!(files.answer(MEMBER, put(large, Intent::Leave)).await, FileAnswer::Taken);
 }
 
 #[tokio::test]
 async fn a_token_worker_needs_a_record_of_its_attempt() {
-    let ((files, _data), worker) = (voter(), Caller { is_member: false, ..MEMBER });
-    assert!(matches!(files.answer(worker, put(file("t7-1.stdout"), Intent::Pair)).await, FileAnswer::Refused(_)));
+    let ((files, _, _data), worker) = (voter_with_copy().await, FileCaller { is_member: false, ..MEMBER });
+    assert!(matches!(files.answer(worker, put(file("t8-1.stdout"), Intent::Pair)).await, FileAnswer::Refused(_)));
 }
 
 #[tokio::test]
-async fn a_damaged_copy_counts_as_absent_until_a_good_one_replaces_it() {
+async fn a_cached_upload_is_not_evictable_after_it_was_confirmed() {
+    let ((files, _, _data), upload) = (voter_with_copy().await, file("t8-0.upload"));
+    assert!(files.outputs.cache(NodeId(1), upload, 0, TEXT.as_bytes()).unwrap());
+    let answer = files.answer(MEMBER, FileQuestion::Have { files: vec![upload], intent: Intent::Leave }).await;
+    assert_eq!(answer, FileAnswer::Held(vec![FileLocation::Here]));
+    assert_eq!(files.outputs.find(upload.id).unwrap().dir, OutputDir::Copies);
+}
+
+#[tokio::test]
+async fn only_a_damaged_copy_is_replaced_and_until_then_it_counts_as_absent() {
     let (files, file, _data) = voter_with_copy().await;
-    fs::write(files.outputs.find(file.id).unwrap().path, "test").unwrap();
+    files.delete_if_damaged(file.id).await.unwrap();
+    fs::write(files.outputs.find(file.id).expect("an intact file stays").path, "test").unwrap();
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(Bytes::new())));
-    assert_eq!(files.held(&[file], Intent::Look).await, [FileLocation::No]);
+    assert_eq!(files.have(NodeId(1), vec![file], Intent::Look).await, Ok(vec![FileLocation::No]));
     files.answer(MEMBER, put(file, Intent::Pair)).await;
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
 }

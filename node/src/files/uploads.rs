@@ -11,21 +11,18 @@
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::Weak;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileId, FileRef, Intent};
 use api::types::UploadProgress;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use protocol::NodeId;
+use protocol::files::{FileId, FileRef, Input, Intent};
 use protocol::state::{UploadHash, UploadKey};
-use sdk::error::Error;
-use sdk::handler::outputs::{LocalFile, OutputDir};
 use sdk::handler::task_error::TaskError;
-use sdk::mutex::lock;
 use tokio::time::{sleep, timeout};
 
-use super::sweeps::Changes;
 use super::{Files, STOPPED, delegate, records};
 
 /// The uploads on this disk whose hashes this process has checked.
@@ -45,7 +42,7 @@ impl Files {
     ///
     /// Those of [`OutputStore::receive`](sdk::handler::outputs::OutputStore::receive).
     pub(crate) async fn take_upload(
-        self: &Arc<Self>,
+        &self,
         file: FileRef,
         transfer: u64,
         offset: u64,
@@ -54,30 +51,27 @@ impl Files {
         if self.is_leaving() {
             return Err(ErrorKind::WouldBlock.into());
         }
+        let is_needed = self.machine().needed_file(file.id) == Some(file);
+        let is_known = is_needed && self.on_disk(move |disk| disk.find(file.id)).await.is_some();
         let mut progress = UploadProgress::default();
-        let is_known = self.ledger().file(file.id) == Some(file) && !self.find_all(vec![file.id]).await.is_empty();
         progress.is_complete = is_known || self.write_upload(file, NodeId(transfer), offset, part).await?;
         if !progress.is_complete {
             return Ok(progress);
         }
         progress.is_copying = if is_known {
-            timeout(COPY_WAIT, self.outgoing.in_flight.claim(file.id)).await.is_err()
+            !self.wait_until(COPY_WAIT, |machine| !machine.is_transferring(file.id)).await
         } else {
-            self.ledger().enter(file, Instant::now());
-            let files = Arc::clone(self);
-            let copy = self.runtime.spawn(async move { Box::pin(files.protect(file, files.intent())).await });
+            let copy = self.call(|call| Input::Written { call, files: vec![file], failed_log: None });
             timeout(COPY_WAIT, copy).await.is_err()
         };
-        let has_partner = self.ledger().partner(file.id).is_some();
-        progress.lacks_copy = !progress.is_copying && !has_partner && !self.peers.voters().await.is_empty();
+        let lacks_partner = self.machine().lacks_partner(file.id);
+        progress.lacks_copy = !progress.is_copying && lacks_partner && !self.peers.voters().await.is_empty();
         Ok(progress)
     }
 
     /// Writes a part durably. Returns true if the file is whole. `sender` only keeps transfers of the same file apart.
     async fn write_upload(&self, file: FileRef, sender: NodeId, offset: u64, part: Bytes) -> io::Result<bool> {
-        if self.ledger().is_damaged(file.id) {
-            self.delete(vec![file.id]).await?;
-        }
+        self.delete_if_damaged(file.id).await?;
         let began = Instant::now();
         loop {
             let part = part.clone();
@@ -88,6 +82,7 @@ impl Files {
                 Err(error) if error.kind() == ErrorKind::WouldBlock && began.elapsed() < TURN_WAIT => {
                     sleep(PAUSE).await;
                 }
+                Ok(true) => return self.on_disk(move |disk| disk.sync(&[file.id])).await.map(|()| true),
                 written => return written,
             }
         }
@@ -102,7 +97,8 @@ impl Files {
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);
         }
-        if !self.verify(file).await {
+        let unreadable = |error| TaskError::retry(format!("cannot read the files of the command: {error}"));
+        if !self.verify(file).await.map_err(unreadable)? {
             self.fetch(file).await?;
         }
         self.checked_uploads.insert(hash, file.id);
@@ -115,7 +111,7 @@ impl Files {
     }
 
     async fn open_checked(&self, hash: UploadHash) -> Option<File> {
-        let id = lock(&self.checked_uploads.0).get(&hash).copied()?;
+        let id = self.checked_uploads.0.lock().get(&hash).copied()?;
         self.on_disk(move |disk| disk.open(id).ok()).await
     }
 
@@ -130,8 +126,7 @@ impl Files {
     /// Copies an upload into the cache, from the store or from the voters.
     async fn fetch(&self, file: FileRef) -> Result<(), TaskError> {
         let unavailable = |why: &str| TaskError::retry(format!("cannot fetch the files of the command: {why}"));
-        // The disk may have a damaged copy.
-        self.delete(vec![file.id]).await.map_err(unstored)?;
+        self.delete_if_damaged(file.id).await.map_err(unstored)?;
         let (me, mut offset, mut advanced) = (self.peers.me, 0, Instant::now());
         loop {
             let obstacle = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
@@ -156,28 +151,6 @@ impl Files {
             sleep(PAUSE).await;
         }
     }
-
-    /// Enters the uploads that this node must keep into the ledger, and adds the changes for the disk.
-    pub(super) async fn judge_uploads(&self, uploads: Vec<LocalFile>, changes: &mut Changes) -> Result<(), Error> {
-        let keys = Vec::from_iter(uploads.iter().map(|local| UploadKey::Id(local.id.attempt.task)));
-        for (local, file) in uploads.into_iter().zip(records::uploads(&self.peers.client, &keys).await?) {
-            let Some(file) = file else {
-                changes.needless.push(local.id);
-                continue;
-            };
-            let was_spare = local.dir == OutputDir::Spare;
-            if !was_spare && (local.bytes == file.bytes || self.verify(file).await) {
-                self.ledger().enter_from_result(file, Instant::now());
-            }
-            let ledger = self.ledger();
-            // A cached copy enters the ledger when another node chooses it as its partner.
-            let is_spare = ledger.is_stored(local.id) || (was_spare && ledger.file(local.id).is_none());
-            if is_spare != was_spare {
-                changes.moves.push((local.id, if is_spare { OutputDir::Spare } else { OutputDir::Copies }));
-            }
-        }
-        Ok(())
-    }
 }
 
 fn unstored(error: io::Error) -> TaskError {
@@ -186,7 +159,7 @@ fn unstored(error: io::Error) -> TaskError {
 
 impl CheckedUploads {
     fn insert(&self, hash: UploadHash, id: FileId) {
-        let mut checked = lock(&self.0);
+        let mut checked = self.0.lock();
         if checked.len() >= CHECKED_MAX {
             checked.clear();
         }

@@ -50,7 +50,7 @@ use tokio::runtime::Handle;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
-use crate::files::{Files, Remains};
+use crate::files::{AttemptFiles, Files};
 use crate::tasks::http_workers::{HttpWorkers, RelayTiming};
 
 /// The handlers of a node and its running attempts.
@@ -228,10 +228,10 @@ impl Handlers {
             drop(until_end);
             span.end(cx.client(), end.as_ref().and_then(HandlerEnd::outcome));
             let is_command = !is_relayed && run.grant.kind == exec::KIND;
-            if let Some(remains) = end.as_ref().and_then(|end| end.remains(&cx, is_command))
+            if let Some(written) = end.as_ref().and_then(|end| end.written_files(&cx, is_command))
                 && let Some(files) = files.get().and_then(Weak::upgrade)
             {
-                let copies = files.secure(remains);
+                let copies = files.replicate(written);
                 if !is_relayed {
                     Box::pin(await_copies(copies, &cx, began, run.grant.timeout)).await;
                 }
@@ -374,14 +374,18 @@ impl HandlerEnd {
     }
 
     /// Returns the files that need a second place, if there are any.
-    fn remains(&self, cx: &TaskCx, is_command: bool) -> Option<Remains> {
+    fn written_files(&self, cx: &TaskCx, is_command: bool) -> Option<AttemptFiles> {
         let (output, has_failed) = match self {
             Self::Reported(Outcome::Done { output, .. }) => (output, false),
             Self::Reported(Outcome::Failed { output, .. } | Outcome::Faulted { output, .. })
             | Self::Stopped(output) => (output, true),
             Self::Reported(_) => return None,
         };
-        Remains::of(cx.attempt(), is_command.then_some(&output[..]), has_failed && cx.reports().log().has_output())
+        AttemptFiles::from_result(
+            cx.attempt(),
+            is_command.then_some(&output[..]),
+            has_failed && cx.reports().log().has_output(),
+        )
     }
 }
 

@@ -24,7 +24,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use platform::partition;
-use protocol::{Incarnation, NodeId};
+use protocol::NodeId;
+use protocol::files::FileCaller;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -41,17 +42,6 @@ use crate::links::{LinkRole, Refusal};
 /// The exchange of logs, outputs and files with other nodes.
 #[derive(Clone)]
 pub struct Output(pub(super) Arc<Shared>);
-
-/// The process that has sent a request.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Caller {
-    /// Its id.
-    pub node: NodeId,
-    /// Its incarnation.
-    pub incarnation: Incarnation,
-    /// False for a client, and for a worker that has joined with a token.
-    pub is_member: bool,
-}
 
 /// A type of request: its encoding, and the callers that may send it.
 pub(super) trait Request: Sized + Send + Sync + 'static {
@@ -96,13 +86,13 @@ pub(super) struct Exchange<R: Request> {
 }
 
 type Handler<R> =
-    Arc<dyn Fn(Caller, R) -> Pin<Box<dyn Future<Output = <R as Request>::Response> + Send>> + Send + Sync>;
+    Arc<dyn Fn(FileCaller, R) -> Pin<Box<dyn Future<Output = <R as Request>::Response> + Send>> + Send + Sync>;
 
 /// A connection, on the side that serves it.
 pub(super) struct Connection {
     pub stream: HelloStream,
     pub magic: [u8; 4],
-    pub caller: Caller,
+    pub caller: FileCaller,
     long_requests: Arc<Semaphore>,
     /// The permit of the current request, if that is a long one.
     permit: Option<OwnedSemaphorePermit>,
@@ -128,7 +118,7 @@ impl<R: Request> Exchange<R> {
     }
 
     /// Sets the function that responds to requests. Only the first call counts.
-    pub(super) fn serve<F>(&self, handler: impl Fn(Caller, R) -> F + Send + Sync + 'static)
+    pub(super) fn serve<F>(&self, handler: impl Fn(FileCaller, R) -> F + Send + Sync + 'static)
     where
         F: Future<Output = R::Response> + Send + 'static,
     {
@@ -244,7 +234,7 @@ async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[LinkRole]) -> io
     let is_accepted = refusal.is_none();
     hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;
     let caller =
-        Caller { node: theirs.node, incarnation: theirs.incarnation, is_member: theirs.role == LinkRole::Node };
+        FileCaller { node: theirs.node, incarnation: theirs.incarnation, is_member: theirs.role == LinkRole::Node };
     let long_requests = shared.exchanges.long_requests.clone();
     Ok(is_accepted.then_some(Connection { stream, magic, caller, long_requests, permit: None }))
 }

@@ -11,10 +11,11 @@ use std::io;
 use std::net::SocketAddr;
 
 use protocol::NodeId;
+use protocol::files::{FileCaller, FileKind};
 use tokio::time::timeout;
 
-use super::exchange::{Caller, Connection, MESSAGE_MAX, Output, Request, TIMEOUT};
-use super::file_messages::{FileAnswer, FileKind, FileQuestion};
+use super::exchange::{Connection, MESSAGE_MAX, Output, Request, TIMEOUT};
+use super::file_messages::{FileAnswer, FileQuestion};
 use super::hello_stream::long_frame;
 use crate::links::LinkRole;
 
@@ -22,7 +23,7 @@ impl Output {
     /// Answers questions about files with this function. Only the first call counts.
     ///
     /// The function and its future run on the thread that sends heartbeats, so they must leave all work to another one.
-    pub fn serve_files<F>(&self, source: impl Fn(Caller, FileQuestion) -> F + Send + Sync + 'static)
+    pub fn serve_files<F>(&self, source: impl Fn(FileCaller, FileQuestion) -> F + Send + Sync + 'static)
     where
         F: Future<Output = FileAnswer> + Send + 'static,
     {

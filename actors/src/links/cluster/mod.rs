@@ -33,10 +33,8 @@ use tokio_util::sync::CancellationToken;
 pub use self::copies::find_original;
 pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
 use self::exchange::Exchanges;
-pub use self::exchange::{Caller, Output};
-pub use self::file_messages::{
-    Backlog, Chore, FileAnswer, FileId, FileKind, FileLocation, FileQuestion, FileRef, Intent, PUT_MAX,
-};
+pub use self::exchange::Output;
+pub use self::file_messages::{FileAnswer, FileQuestion, PUT_MAX};
 pub use self::gate::JoinGate;
 use self::gateway::{GatewayWire, LinkGateway, PeerGateway, gateway_name};
 use self::hello::Hello;

@@ -9,8 +9,8 @@ use std::time::SystemTime;
 use protocol::sorting::OrderBy as _;
 
 use super::{BLOCK, DRAFT_PREFIX, DiskShortage, HISTORY, OUTPUT, named, open};
-use crate::links::cluster::FileId;
 use crate::task_history::is_segment;
+use protocol::files::FileId;
 
 /// The worth of a file, the least first. The files of each worth have a folder of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

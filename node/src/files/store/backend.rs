@@ -2,6 +2,7 @@
 
 use std::io;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -26,7 +27,7 @@ pub(super) trait Backend: Send + Sync {
     fn delete(&self, keys: Vec<String>) -> Pending<()>;
 
     /// Lists the names in a folder, at most [`PAGE`] at a time.
-    fn list(&self, folder: String) -> BoxStream<'_, io::Result<Vec<String>>>;
+    fn list(self: Arc<Self>, folder: String) -> Pages;
 
     fn folders(&self) -> Pending<Vec<String>>;
 
@@ -39,6 +40,8 @@ pub(super) trait Backend: Send + Sync {
 pub(super) type Pending<T> = BoxFuture<'static, io::Result<T>>;
 
 pub(super) type Chunks = BoxStream<'static, io::Result<Bytes>>;
+
+pub(super) type Pages = BoxStream<'static, io::Result<Vec<String>>>;
 
 /// Number of names that are listed together.
 pub(super) const PAGE: usize = 500;

@@ -15,10 +15,10 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::links::cluster::FileRef;
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use parking_lot::Mutex;
+use protocol::files::FileRef;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 

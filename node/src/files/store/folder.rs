@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream;
 use rustix::io::Errno;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::backend::{Backend, Chunks, PAGE, Pending};
+use super::backend::{Backend, Chunks, PAGE, Pages, Pending};
 use super::downloads::PART_MAX;
 use super::source::Source;
 
@@ -84,7 +84,7 @@ impl Backend for Folder {
         })
     }
 
-    fn list(&self, folder: String) -> BoxStream<'_, io::Result<Vec<String>>> {
+    fn list(self: Arc<Self>, folder: String) -> Pages {
         let next = move |rest: Option<ReadDir>| {
             let folder = folder.clone();
             self.run(move |root| match rest.map_or_else(|| fs::read_dir(root.join(folder)), Ok) {

@@ -13,6 +13,8 @@ mod backend;
 mod downloads;
 mod fault;
 mod folder;
+mod listings;
+mod probes;
 #[cfg(feature = "s3")]
 mod s3;
 #[cfg(any(feature = "s3", test))]
@@ -20,23 +22,23 @@ mod settings;
 mod source;
 #[cfg(test)]
 mod tests;
-mod upkeep;
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::links::cluster::{FileId, FileRef};
 use api::diagnostic::{Code, Diagnostic};
 use api::paths;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use protocol::ClusterId;
+use protocol::files::{FileId, FileRef, StoredObject};
 use protocol::text::{from_hex, hex};
 use tokio::sync::watch;
 
-use self::backend::{Backend, Pending};
+use self::backend::{Backend, Pages, Pending};
 use self::downloads::{Download, Downloads};
 pub(crate) use self::fault::StoreFault;
 use self::folder::Folder;
@@ -50,6 +52,8 @@ pub(crate) struct Store {
     fault: watch::Sender<Option<StoreFault>>,
     /// The folders of other clusters, if they were listed since the last probe.
     siblings: Arc<Mutex<Option<Vec<String>>>>,
+    /// The listings that have further pages, by their numbers.
+    listings: Arc<Mutex<BTreeMap<u64, Pages>>>,
 }
 
 impl Store {
@@ -87,15 +91,18 @@ impl Store {
             downloads: Arc::new(Downloads::new()),
             fault: watch::Sender::new(None),
             siblings: Arc::default(),
+            listings: Arc::default(),
         }
     }
 
-    /// Returns the reason why the store takes no files at the moment. It is never `Unshared`, which one node cannot see.
+    /// Returns the reason why the store takes no files at the moment. It is never `Unshared`, which one node cannot
+    /// see.
     pub(crate) fn fault(&self) -> Option<StoreFault> {
         *self.fault.borrow()
     }
 
-    /// Stores a local file durably. If that file is missing or damaged, the error is `Away`, but the store has no fault.
+    /// Stores a local file durably. If that file is missing or damaged, the error is `Away`, but the store has no
+    /// fault.
     pub(crate) async fn put(&self, cluster: ClusterId, file: FileRef, from: PathBuf) -> Result<(), StoreFault> {
         self.fault().map_or(Ok(()), Err)?;
         let key = format!("{cluster}/{}", name_of(file));
@@ -195,14 +202,18 @@ impl Store {
 }
 
 /// Returns the name of a file's object.
-fn name_of(file: FileRef) -> String {
-    format!("{}.{}", file.id, hex(&file.sha256))
+fn name_of(FileRef { id, sha256, .. }: FileRef) -> String {
+    object_name(StoredObject { id, sha256 })
 }
 
-/// Returns the file of an object, or `None` for any other name.
-fn file_of(name: &str) -> Option<FileId> {
-    let (id, _) = name.rsplit_once('.').filter(|(_, hash)| is_hex(hash, 32))?;
-    FileId::parse(id)
+fn object_name(object: StoredObject) -> String {
+    format!("{}.{}", object.id, hex(&object.sha256))
+}
+
+/// Returns the object with this name, or `None` for any other name.
+fn parse_object_name(name: &str) -> Option<StoredObject> {
+    let (id, hash) = name.rsplit_once('.')?;
+    Some(StoredObject { id: FileId::parse(id)?, sha256: from_hex(hash)?.try_into().ok()? })
 }
 
 fn is_hex(text: &str, bytes: usize) -> bool {

@@ -14,9 +14,10 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{self, BoxStream};
+use futures_util::stream;
 use futures_util::{StreamExt as _, TryFutureExt as _, TryStreamExt as _};
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::list::{PaginatedListOptions, PaginatedListStore as _};
@@ -29,7 +30,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 
-use super::backend::{Backend, Chunks, PAGE, Pending};
+use super::backend::{Backend, Chunks, PAGE, Pages, Pending};
 use super::settings::{self, Setting, Variables};
 use super::source::Source;
 use super::{RATE_MIN, TIMEOUT};
@@ -105,7 +106,7 @@ impl Backend for Bucket {
         Box::pin(results.try_collect::<()>())
     }
 
-    fn list(&self, folder: String) -> BoxStream<'_, io::Result<Vec<String>>> {
+    fn list(self: Arc<Self>, folder: String) -> Pages {
         let names = self.client().list(Some(&self.locate(&folder))).map_ok(|object| name_of(&object.location));
         names.try_chunks(PAGE).map_err(|error| failure(error.1)).boxed()
     }

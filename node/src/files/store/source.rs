@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::PathBuf;
 
-use actors::links::cluster::FileRef;
+use protocol::files::FileRef;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 

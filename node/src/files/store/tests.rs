@@ -11,7 +11,6 @@ use tempfile::TempDir;
 
 use super::downloads::PART_MAX;
 use super::*;
-use crate::fixtures::idle_client;
 
 pub(super) const OWN: ClusterId = ClusterId(1);
 
@@ -127,19 +126,22 @@ async fn a_missing_root_is_a_fault_until_a_probe_finds_it() {
 }
 
 #[tokio::test]
-async fn a_sweep_without_an_answer_removes_only_leftovers() {
+async fn a_listing_removes_only_leftovers() {
     let Setup { store, root, local, file, _folder } = setup();
-    assert_eq!(store.sweep(OWN, &idle_client()).await, Ok(()));
+    assert_eq!(store.list_page(OWN, 1, true).await, Ok(None));
     store.probe(OWN, NodeId(1)).await;
     let paths =
         [".draft-old", "probe-2", ".draft-new", "t7-1.stdout.bak"].map(|name| root.join(format!("{OWN}/{name}")));
     let files = paths.each_ref().map(|path| fs::File::create(path).unwrap());
     files[0].set_modified(SystemTime::UNIX_EPOCH).unwrap();
-    assert_eq!(store.sweep(OWN, &idle_client()).await, Ok(()));
+    assert_eq!(store.list_page(OWN, 2, true).await, Ok(Some(Vec::new())));
     assert_eq!(paths.map(|path| path.exists()), [false, false, true, true]);
     store.put(OWN, file, local).await.unwrap();
-    assert!(store.sweep(OWN, &idle_client()).await.is_err());
+    let objects = store.list_page(OWN, 3, true).await.unwrap().expect("the store has an object");
+    assert_eq!((objects.len(), store.list_page(OWN, 3, false).await), (1, Ok(None)));
     assert_eq!(store.has(OWN, file).await, Ok(true));
+    store.delete(OWN, &objects).await.unwrap();
+    assert_eq!(store.has(OWN, file).await, Ok(false));
 }
 
 #[test]

@@ -2,13 +2,13 @@
 
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{Backlog, Chore};
 use api::cluster::roster::{self, HandOver, HandOverQuery};
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;
 use api::text::counted;
 use axum::http::HeaderMap;
 use protocol::NodeId;
+use protocol::files::{Backlog, MaintenancePass};
 use protocol::state::{Operation, RosterChange};
 
 use super::roster::Aim;
@@ -58,7 +58,7 @@ impl HttpState {
     /// Begins or polls a hand-over at a node, which waits a second for its end. The caller checks the permission.
     pub(crate) async fn ask_to_hand_over(&self, node: NodeId, round: u32) -> Result<Backlog, String> {
         let files = self.node.files().ok_or("the asked node exchanges no files")?;
-        let answer = tokio::time::timeout(WAIT, files.tend(node, Chore::HandOver, round.into())).await;
+        let answer = tokio::time::timeout(WAIT, files.poll_pass(node, MaintenancePass::HandOver, round.into())).await;
         answer.unwrap_or_else(|_| Err(format!("{} does not answer", self.node.name_of(node))))
     }
 

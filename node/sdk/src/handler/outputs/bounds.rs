@@ -8,7 +8,8 @@ use std::time::{Duration, Instant};
 
 use protocol::sorting::OrderBy as _;
 
-use super::dirs::{OutputDir, OutputDirs};
+use super::OutputDir;
+use super::dirs::OutputDirs;
 
 /// The space of the copies. A full directory refuses further ones.
 #[derive(Debug, Default)]

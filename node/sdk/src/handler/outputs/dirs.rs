@@ -3,28 +3,15 @@
 use std::fs::{self, DirEntry, File};
 use std::io;
 use std::path::PathBuf;
-use std::sync::{Mutex, Once};
+use std::sync::Once;
 use std::time::Duration;
 
-use actors::links::cluster::{FileId, FileKind};
 use actors::store::spare::{DRAFT_PREFIX, Worth};
+use parking_lot::Mutex;
+use protocol::files::{FileId, OutputDir};
 use tempfile::NamedTempFile;
 
 use super::temporary::TemporaryDirectory;
-use crate::mutex::lock;
-
-/// One of the directories in which a node keeps the outputs and logs of tasks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OutputDir {
-    /// The outputs of this node.
-    Own,
-    /// The outputs of other nodes.
-    Copies,
-    /// The outputs that may be evicted.
-    Spare,
-    /// The ends of the logs of failed attempts, of any node.
-    FailedLogs,
-}
 
 /// A file on the disk of this node.
 #[derive(Clone, Debug)]
@@ -59,7 +46,7 @@ impl OutputDirs {
 
     /// Returns the parent of the output directories.
     pub(super) fn root(&self) -> io::Result<PathBuf> {
-        let temporary = || lock(&self.temporary).as_ref().map(|folder| folder.path().to_owned());
+        let temporary = || self.temporary.lock().as_ref().map(|folder| folder.path().to_owned());
         self.data.clone().or_else(temporary).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -67,11 +54,19 @@ impl OutputDirs {
         Ok(self.folder(dir)?.join(id.to_string()))
     }
 
+    /// Lists the files of a directory, as far as it can be read.
     pub(super) fn list(&self, dir: OutputDir) -> impl Iterator<Item = LocalFile> + Send + use<> {
-        self.entries(dir).filter_map(move |entry| {
-            let id = FileId::parse(entry.file_name().to_str()?).filter(|id| OutputDir::all_for(*id).contains(&dir))?;
-            LocalFile::at(entry.path(), dir, id)
-        })
+        self.entries(dir).filter_map(move |entry| LocalFile::from_entry(&entry, dir))
+    }
+
+    /// Lists all files of a directory, or fails. A missing directory has no files.
+    pub(super) fn list_all(&self, dir: OutputDir) -> io::Result<Vec<LocalFile>> {
+        match self.folder(dir).and_then(fs::read_dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+            entries => {
+                entries?.filter_map(|entry| entry.map(|it| LocalFile::from_entry(&it, dir)).transpose()).collect()
+            }
+        }
     }
 
     pub(super) fn find(&self, id: FileId) -> Option<LocalFile> {
@@ -93,7 +88,7 @@ impl OutputDirs {
     pub(super) fn create(&self, dir: OutputDir) -> io::Result<PathBuf> {
         // A data directory is not created again. If it was removed, the node stops.
         if self.data.is_none() {
-            let mut temporary = lock(&self.temporary);
+            let mut temporary = self.temporary.lock();
             if temporary.as_ref().is_none_or(TemporaryDirectory::is_removed) {
                 temporary.insert(TemporaryDirectory::new()?).warn_if_in_memory();
             }
@@ -122,7 +117,7 @@ impl OutputDirs {
     }
 
     pub(super) fn remove_temporary(&self) {
-        *lock(&self.temporary) = None;
+        *self.temporary.lock() = None;
     }
 
     /// Returns true if the files outlast the process, so that a sync is of use.
@@ -133,9 +128,9 @@ impl OutputDirs {
     /// Makes the names in an output directory durable.
     pub(super) fn sync(&self, dir: OutputDir) -> io::Result<()> {
         File::open(self.folder(dir)?)?.sync_all()?;
-        if !lock(&self.durable).contains(&dir) {
+        if !self.durable.lock().contains(&dir) {
             File::open(self.root()?)?.sync_all()?;
-            lock(&self.durable).push(dir);
+            self.durable.lock().push(dir);
         }
         Ok(())
     }
@@ -145,30 +140,25 @@ impl OutputDirs {
     }
 
     fn folder(&self, dir: OutputDir) -> io::Result<PathBuf> {
-        Ok(self.root()?.join(dir.worth().folder()))
+        Ok(self.root()?.join(worth(dir).folder()))
     }
 }
 
-impl OutputDir {
-    pub(super) const ALL: [Self; 4] = [Self::Own, Self::Copies, Self::Spare, Self::FailedLogs];
-
-    /// Returns the directories that can contain a file. A search in this order also finds a file that is moved to
-    /// `Spare` during the search.
-    pub(super) fn all_for(id: FileId) -> &'static [Self] {
-        if id.kind == FileKind::Log { &[Self::FailedLogs] } else { &[Self::Own, Self::Copies, Self::Spare] }
-    }
-
-    fn worth(self) -> Worth {
-        match self {
-            Self::Own => Worth::Output,
-            Self::Copies => Worth::Copy,
-            Self::Spare => Worth::SpareOutput,
-            Self::FailedLogs => Worth::FailedLog,
-        }
+fn worth(dir: OutputDir) -> Worth {
+    match dir {
+        OutputDir::Own => Worth::Output,
+        OutputDir::Copies => Worth::Copy,
+        OutputDir::Spare => Worth::SpareOutput,
+        OutputDir::FailedLogs => Worth::FailedLog,
     }
 }
 
 impl LocalFile {
+    fn from_entry(entry: &DirEntry, dir: OutputDir) -> Option<Self> {
+        let id = FileId::parse(entry.file_name().to_str()?).filter(|id| OutputDir::all_for(*id).contains(&dir))?;
+        Self::at(entry.path(), dir, id)
+    }
+
     fn at(path: PathBuf, dir: OutputDir, id: FileId) -> Option<Self> {
         let about = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
         Some(Self { id, dir, bytes: about.len(), age: about.modified().ok()?.elapsed().unwrap_or_default(), path })

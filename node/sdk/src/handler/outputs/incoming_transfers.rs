@@ -8,8 +8,8 @@ use std::fs::File;
 use std::io::{self, Write as _};
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileId, FileRef};
 use protocol::NodeId;
+use protocol::files::{FileId, FileRef};
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 

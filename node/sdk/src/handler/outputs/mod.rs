@@ -17,9 +17,10 @@ mod spool;
 mod store;
 mod temporary;
 
-use actors::links::cluster::{FileId, FileRef};
 pub use actors::links::cluster::{StoredAnswer, StoredQuestion, Stream};
-pub use dirs::{LocalFile, OutputDir};
+pub use dirs::LocalFile;
+pub use protocol::files::OutputDir;
+use protocol::files::{FileId, FileRef};
 use protocol::text::{from_hex, hex};
 use protocol::{Attempt, NodeId, TaskId};
 pub(crate) use scratch::ScratchDirectory;

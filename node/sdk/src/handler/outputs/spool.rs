@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
 use std::sync::Arc;
 
-use actors::links::cluster::FileId;
+use protocol::files::FileId;
 use protocol::text::hex;
 use protocol::{Attempt, NodeId};
 use sha2::{Digest as _, Sha256};

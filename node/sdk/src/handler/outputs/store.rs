@@ -4,22 +4,21 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::time::{Duration, Instant, SystemTime};
 
-use actors::links::cluster::{FileId, FileKind, FileRef, Intent};
 use actors::store::spare::{self, Worth};
 use bytes::Bytes;
+use parking_lot::Mutex;
+use protocol::files::{FileId, FileKind, FileRef, Intent};
 use protocol::{Attempt, NodeId};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::Notify;
 
 use super::bounds::{CopyBound, LogBound};
-use super::dirs::{LocalFile, OutputDir, OutputDirs};
+use super::dirs::{LocalFile, OutputDirs};
 use super::incoming_transfers::{IncomingTransfers, invalid};
-use super::{FILE_MAX, Stream, temporary};
+use super::{FILE_MAX, OutputDir, Stream, temporary};
 use crate::handler::task_logs::Part;
-use crate::mutex::lock;
 
 /// The files of a node. The methods wait for the disk. Any file may vanish at any time, because the disk may get short.
 #[derive(Debug)]
@@ -52,13 +51,25 @@ impl OutputStore {
         self.dirs.remove_temporary();
     }
 
-    /// Lists the files. Removes the remains of broken transfers, which no caller could find.
+    /// Lists the files, as far as their directories can be read.
     pub fn list(&self) -> impl Iterator<Item = LocalFile> + Send + use<> {
+        self.remove_broken_transfers();
+        OutputDir::ALL.map(|dir| self.dirs.list(dir)).into_iter().flatten()
+    }
+
+    /// Lists all files, or fails if a directory cannot be read.
+    pub fn list_all(&self) -> io::Result<Vec<LocalFile>> {
+        self.remove_broken_transfers();
+        let listed = OutputDir::ALL.into_iter().map(|dir| self.dirs.list_all(dir));
+        Ok(listed.collect::<io::Result<Vec<_>>>()?.concat())
+    }
+
+    /// Removes the remains of broken transfers, which no listing shows.
+    fn remove_broken_transfers(&self) {
         self.dirs.clear_old_drafts();
-        if let Ok(mut inbox) = self.inbox.try_lock() {
+        if let Some(mut inbox) = self.inbox.try_lock() {
             inbox.expire();
         }
-        OutputDir::ALL.map(|dir| self.dirs.list(dir)).into_iter().flatten()
     }
 
     /// Returns a file, if this node has it.
@@ -79,13 +90,15 @@ impl OutputStore {
         self.dirs.open(id).map(|(_, file)| file)
     }
 
-    /// Reads a whole file, and returns its SHA-256.
-    pub fn hash(&self, id: FileId) -> io::Result<[u8; 32]> {
-        let ((_, mut file), mut hash, mut buffer) = (self.dirs.open(id)?, Sha256::new(), vec![0; 64 << 10]);
+    /// Reads a whole file, and returns its actual length and hash.
+    pub fn hash(&self, id: FileId) -> io::Result<FileRef> {
+        let ((_, mut file), mut buffer) = (self.dirs.open(id)?, vec![0; 64 << 10]);
+        let (mut bytes, mut hash) = (0, Sha256::new());
         while let len @ 1.. = file.read(&mut buffer)? {
             hash.update(&buffer[..len]);
+            bytes += len as u64;
         }
-        Ok(hash.finalize().into())
+        Ok(FileRef { id, bytes, sha256: hash.finalize().into() })
     }
 
     /// Moves an output to another directory. It keeps its age.
@@ -128,7 +141,7 @@ impl OutputStore {
         Ok(file)
     }
 
-    /// Stores a part of another node's file. Returns true if the file is whole, and for [`Intent::Leave`] also durable.
+    /// Stores a part of another node's file. Returns true if the file is whole; it is not synced then.
     /// A repeated part is ignored, and the offset zero starts over. No file is overwritten.
     ///
     /// # Errors
@@ -145,11 +158,7 @@ impl OutputStore {
         part: &[u8],
     ) -> io::Result<bool> {
         let dir = if file.id.kind == FileKind::Log { OutputDir::FailedLogs } else { OutputDir::Copies };
-        let is_whole = self.has(file)? || self.write_part((from, dir), file, age, intent, offset, part)?;
-        if is_whole && intent == Intent::Leave {
-            self.sync(&[file.id])?;
-        }
-        Ok(is_whole)
+        Ok(self.has(file)? || self.write_part((from, dir), file, age, intent, offset, part)?)
     }
 
     /// Returns true if the log lacks its reserve. Outputs never take that space, so the log or another program has.
@@ -159,12 +168,12 @@ impl OutputStore {
 
     /// Returns true if the working directory of a command has recently had no room. It does not wait for the disk.
     pub fn lacks_scratch_space(&self) -> bool {
-        lock(&self.scratch_shortage).is_some_and(|time| time.elapsed() < SCRATCH_SHORTAGE_SHOWN)
+        self.scratch_shortage.lock().is_some_and(|time| time.elapsed() < SCRATCH_SHORTAGE_SHOWN)
     }
 
     /// Notes that the working directory of a command has no room.
     pub(crate) fn note_scratch_shortage(&self) {
-        *lock(&self.scratch_shortage) = Some(Instant::now());
+        *self.scratch_shortage.lock() = Some(Instant::now());
     }
 
     /// Stores a part of a file that this node has fetched for itself, and that may be evicted. Otherwise this is like
@@ -206,7 +215,7 @@ impl OutputStore {
     fn has(&self, file: FileRef) -> io::Result<bool> {
         match self.find(file.id) {
             None => Ok(false),
-            Some(found) if found.bytes == file.bytes && self.hash(file.id)? == file.sha256 => Ok(true),
+            Some(found) if found.bytes == file.bytes && self.hash(file.id)? == file => Ok(true),
             Some(_) => Err(invalid(file.id, "exists with other content")),
         }
     }
@@ -223,7 +232,7 @@ impl OutputStore {
         if file.bytes > FILE_MAX {
             return Err(invalid(file.id, "is longer than any output"));
         }
-        let (asked, mut inbox) = (Instant::now(), lock(&self.inbox));
+        let (asked, mut inbox) = (Instant::now(), self.inbox.lock());
         inbox.await_turn(asked)?;
         let draft = (offset == 0).then(|| self.dirs.draft(dir)).transpose()?;
         self.check_room(file, offset, intent).inspect_err(|_| inbox.abort(from, file.id))?;
@@ -257,11 +266,11 @@ impl OutputStore {
     fn admit(&self, file: FileRef, age: Duration, intent: Intent) -> io::Result<()> {
         let size = spare::disk_size(&self.dirs.root()?).unwrap_or(u64::MAX);
         if file.id.kind == FileKind::Log {
-            let mut logs = lock(&self.logs);
+            let mut logs = self.logs.lock();
             full_unless(intent == Intent::Leave || !logs.is_too_old(age))?;
             logs.add(&self.dirs, file.bytes, FAILED_LOGS_MAX.min(size / 10));
         } else {
-            let mut copies = lock(&self.copies);
+            let mut copies = self.copies.lock();
             full_unless(intent == Intent::Leave || copies.admits(&self.dirs, file.bytes, size / 4))?;
             copies.add(file.bytes);
         }

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::time::Duration;
 
-use actors::links::cluster::{FileKind, Intent};
 use actors::store::spare::DRAFT_PREFIX;
 use bytes::Bytes;
+use protocol::files::{FileKind, Intent};
 use tempfile::TempDir;
 
 use super::bounds::{CopyBound, LogBound};
@@ -101,7 +101,7 @@ fn a_failed_log_is_read_from_any_position() {
     let from = |offset: u64| Part { offset, bytes: log.slice(offset.min(10) as usize..), is_last: true };
     for start in 0..=10 {
         let kept = store.keep_log(Attempt { task: TaskId(7), number: 1 }, &from(start)).unwrap();
-        assert_eq!(store.hash(kept.id).unwrap(), kept.sha256);
+        assert_eq!(store.hash(kept.id).unwrap(), kept);
         for offset in (0..12).chain([u64::MAX]) {
             assert_eq!(log_part(store.read(kept.id, 0, 99).unwrap(), offset), Some(from(start.max(offset))));
         }

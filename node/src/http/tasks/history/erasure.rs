@@ -8,7 +8,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::Chore;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
 use api::tasks::history::HistoryGap;
@@ -16,6 +15,7 @@ use api::types::{EraseTasks, ErasedTasks, UnreachedNode};
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::erasure::Erased;
+use protocol::files::MaintenancePass;
 use protocol::state::{Operation, TaskPart};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -52,7 +52,8 @@ pub(super) async fn erase(state: HttpState, headers: HeaderMap, (): (), body: Bo
     let client = state.client(&headers);
     let mut answer = state.answer(Box::pin(erase_work(&client, ids, key))).await?;
     if let Some((wait_ms, files)) = wait_ms.zip(state.node.files()) {
-        let unreached = files.tend_all(Chore::Erase, Duration::from_millis(wait_ms).min(WAIT_MAX)).await;
+        let unreached =
+            files.run_pass_everywhere(MaintenancePass::Erase, Duration::from_millis(wait_ms).min(WAIT_MAX)).await;
         answer.unreached = unreached.into_iter().map(|(node, reason)| UnreachedNode::new(node, reason)).collect();
     }
     Ok(answer)

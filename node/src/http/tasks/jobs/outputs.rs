@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use actors::links::cluster::FileRef;
 use api::endpoint::{Body, Name};
 use api::types::{DeliverJobTasks, Job, JobOutputs};
 use axum::http::HeaderMap;
 use protocol::NodeId;
+use protocol::files::FileRef;
 use protocol::state::{JobAction, MemberFilter, MemberRange, MemberView, TaskState};
 use sdk::handler::exec;
 use sdk::handler::outputs::OutputFiles;

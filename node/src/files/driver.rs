@@ -1,0 +1,193 @@
+//! The driver of the node's [`FileReplica`]: it gives the machine its inputs, its time and its environment.
+//!
+//! Any thread may step the machine, which takes no longer than a lookup in memory or a pass over the ledger. One task
+//! on the runtime of the files carries out the effects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use actors::KnownMaster;
+use parking_lot::{Mutex, MutexGuard};
+use protocol::effects::Part;
+use protocol::files::{
+    CallId, Effect, Environment, FileId, FileReplica, Input, OutputDir, PeerProcess, Response, StoreStatus,
+};
+use protocol::{Nanos, NodeId};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
+use tokio::task::{JoinError, JoinSet};
+use tokio::time::{Instant, timeout};
+
+use super::peers::Peer;
+use super::{Files, STOPPED};
+
+/// The machine, and the callers that wait for it.
+pub(super) struct Driver {
+    machine: Mutex<FileReplica>,
+    /// The moment that is the machine's time zero.
+    started: Instant,
+    /// The machine has at most one request for each of its jobs, which bounds this queue.
+    effects: mpsc::UnboundedSender<Effect>,
+    callers: Mutex<BTreeMap<CallId, oneshot::Sender<Response>>>,
+    last_call: AtomicU64,
+    /// Notified when the machine's deadline has become earlier.
+    earlier_deadline: Notify,
+    /// Changes with each step.
+    steps: watch::Sender<()>,
+}
+
+pub(super) type EffectReceiver = mpsc::UnboundedReceiver<Effect>;
+
+impl Driver {
+    pub(super) fn new(node: NodeId, zone: Option<String>, log_retention: Duration) -> (Self, EffectReceiver) {
+        let (effects, receiver) = mpsc::unbounded_channel();
+        let driver = Self {
+            machine: Mutex::new(FileReplica::new(node, zone, log_retention, Nanos(0))),
+            started: Instant::now(),
+            effects,
+            callers: Mutex::default(),
+            last_call: AtomicU64::new(0),
+            earlier_deadline: Notify::new(),
+            steps: watch::Sender::default(),
+        };
+        (driver, receiver)
+    }
+
+    pub(super) fn now(&self) -> Nanos {
+        Nanos(0) + self.started.elapsed()
+    }
+}
+
+impl Files {
+    /// Returns the machine, for a question. The guard must be dropped before the next step.
+    pub(super) fn machine(&self) -> MutexGuard<'_, FileReplica> {
+        self.driver.machine.lock()
+    }
+
+    pub(super) fn step(&self, input: Input) {
+        let (driver, mut effects) = (&self.driver, Vec::new());
+        let mut machine = self.machine();
+        let deadline = machine.next_deadline();
+        machine.step(driver.now(), self, input, &mut effects);
+        if machine.next_deadline() < deadline {
+            driver.earlier_deadline.notify_one();
+        }
+        drop(machine);
+        for effect in effects {
+            match effect {
+                // The caller may have given up.
+                Effect::Reply { call, response } => {
+                    drop(driver.callers.lock().remove(&call).map(|it| it.send(response)))
+                }
+                Effect::OutputsHandedOver => self.outputs_handed_over.notify_one(),
+                Effect::PassEnded => {}
+                // This fails only after the node has stopped.
+                Effect::Request(..) | Effect::DeleteCopy(_) => drop(driver.effects.send(effect)),
+            }
+        }
+        driver.steps.send_replace(());
+    }
+
+    /// Gives a call to the machine immediately. The future waits for the reply, and dropping it stops nothing.
+    pub(super) fn call<I: FnOnce(CallId) -> Input>(&self, input: I) -> impl Future<Output = Response> + Send + use<I> {
+        let call = CallId(self.driver.last_call.fetch_add(1, Ordering::Relaxed));
+        let (sender, reply) = oneshot::channel();
+        self.driver.callers.lock().insert(call, sender);
+        self.step(input(call));
+        async move { reply.await.unwrap_or_else(|_| Response::Failed(STOPPED.into())) }
+    }
+
+    /// Waits until the machine meets a condition, at most for this time. Returns true if it does.
+    pub(super) async fn wait_until(&self, limit: Duration, condition: impl Fn(&FileReplica) -> bool) -> bool {
+        let mut steps = self.driver.steps.subscribe();
+        let is_met = || condition(&self.machine());
+        let waiting = async { while !is_met() && steps.changed().await.is_ok() {} };
+        timeout(limit, waiting).await.is_ok()
+    }
+
+    /// Carries out the effects, and tells the machine of deadlines and events, for as long as the node runs.
+    pub(super) async fn drive(self: Arc<Self>, mut effects: EffectReceiver) {
+        let (mut running, mut mastership, mut is_in_log) = (JoinSet::new(), self.mastership.clone(), false);
+        loop {
+            let idle = self.machine().next_deadline().since(self.driver.now());
+            let is_changed =
+                move |known: &KnownMaster| is_in_log != (known.part != Part::Outside && known.leader.is_some());
+            let has_role_changed = async { mastership.wait_for(is_changed).await.is_ok() };
+            tokio::select! {
+                Some(effect) = effects.recv() => drop(running.spawn(self.clone().carry_out(effect))),
+                Some(ended) = running.join_next() => {
+                    if let Err(Ok(panic)) = ended.map_err(JoinError::try_into_panic) {
+                        std::panic::resume_unwind(panic);
+                    }
+                }
+                _ = timeout(idle, self.driver.earlier_deadline.notified()) => self.step(Input::Tick),
+                () = self.outputs.shortage() => self.step(Input::Shortage),
+                true = has_role_changed => {
+                    is_in_log = !is_in_log;
+                    if is_in_log {
+                        self.step(Input::JoinedLog);
+                    }
+                }
+            }
+        }
+    }
+
+    async fn carry_out(self: Arc<Self>, effect: Effect) {
+        match effect {
+            Effect::Request(id, request) => {
+                let response = Box::pin(self.perform(request)).await.unwrap_or_else(Response::Failed);
+                self.step(Input::Response { request: id, response });
+            }
+            Effect::DeleteCopy(id) => self.delete_copy(id).await,
+            Effect::Reply { .. } | Effect::OutputsHandedOver | Effect::PassEnded => {}
+        }
+    }
+
+    async fn delete_copy(&self, id: FileId) {
+        let is_deleted = self.on_disk(move |disk| {
+            disk.find(id).is_some_and(|local| local.dir == OutputDir::Copies) && disk.delete(id).is_ok()
+        });
+        if is_deleted.await {
+            self.step(Input::Deleted(id));
+        }
+    }
+}
+
+impl Environment for Files {
+    fn process(&self, node: NodeId) -> Option<PeerProcess> {
+        self.peers.directory.peer(node).and_then(running_process)
+    }
+
+    fn processes(&self) -> BTreeSet<PeerProcess> {
+        self.peers.directory.others().into_iter().filter_map(running_process).collect()
+    }
+
+    fn has_failed(&self, node: NodeId) -> bool {
+        self.peers.has_failed(node)
+    }
+
+    fn part(&self) -> Part {
+        self.mastership.borrow().part
+    }
+
+    fn is_master(&self) -> bool {
+        self.mastership.borrow().is_master(self.peers.me)
+    }
+
+    fn is_removed(&self) -> bool {
+        self.mastership.borrow().is_removed
+    }
+
+    fn store(&self) -> StoreStatus {
+        match &self.store {
+            None => StoreStatus::Absent,
+            Some(store) if store.fault().is_some() => StoreStatus::Failing,
+            Some(_) => StoreStatus::Working,
+        }
+    }
+}
+
+fn running_process(Peer { node, incarnation, is_up, .. }: Peer) -> Option<PeerProcess> {
+    is_up.then_some(PeerProcess { node, incarnation })
+}

@@ -1,0 +1,71 @@
+//! Orders for a [`MaintenancePass`] on this node or on others. The caller names each order with a random number, the
+//! *round*, and polls it until the pass has ended.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use actors::links::cluster::{FileAnswer, FileQuestion, StoredAnswer, StoredQuestion};
+use protocol::NodeId;
+use protocol::files::{Backlog, Input, MaintenancePass};
+use tokio::time::{Instant, timeout_at};
+
+use super::{CONCURRENT_NODES, Files, join_limited};
+
+impl Files {
+    /// Orders or polls a pass on any node, also on this one. Waits up to a second for its end.
+    pub(crate) async fn poll_pass(&self, node: NodeId, pass: MaintenancePass, round: u64) -> Result<Backlog, String> {
+        if pass == MaintenancePass::HandOver && !self.peers.exchanges_files().await {
+            return Box::pin(self.backlog_before_upgrade(node)).await;
+        }
+        if node == self.peers.me {
+            return Ok(self.poll_own_pass(pass, round).await);
+        }
+        match self.peers.ask(node, &FileQuestion::Tend { chore: pass, round }).await? {
+            FileAnswer::Backlog(backlog) => Ok(backlog),
+            other => Err(self.peers.refusal(node, other)),
+        }
+    }
+
+    /// Lets all members and voters make a pass. Returns the name of each that has not finished in time, and the reason.
+    pub(crate) async fn run_pass_everywhere(&self, pass: MaintenancePass, wait: Duration) -> Vec<(String, String)> {
+        let deadline = Instant::now() + wait;
+        let mut nodes = BTreeSet::from_iter(self.peers.voters().await);
+        nodes.extend(self.peers.directory.others().into_iter().map(|peer| peer.node).chain([self.peers.me]));
+        let rounds = Vec::from_iter(nodes.iter().map(|node| timeout_at(deadline, self.run_pass(*node, pass))));
+        let ends = join_limited(CONCURRENT_NODES, rounds).await;
+        let reasons =
+            ends.into_iter().map(|end| end.map_or_else(|_| Some("it has not finished yet".into()), Result::err));
+        nodes.into_iter().zip(reasons).filter_map(|(node, reason)| Some((self.peers.name_of(node), reason?))).collect()
+    }
+
+    /// Returns the result of a round on this node, or its progress after [`POLL_WAIT`].
+    pub(super) async fn poll_own_pass(&self, pass: MaintenancePass, round: u64) -> Backlog {
+        self.step(Input::OrderPass { pass, round });
+        self.wait_until(POLL_WAIT, |machine| !machine.backlog(pass, round).is_working).await;
+        self.machine().backlog(pass, round)
+    }
+
+    /// Waits until a node has made a fresh pass, and returns its obstacle. The caller limits the time.
+    async fn run_pass(&self, node: NodeId, pass: MaintenancePass) -> Result<(), String> {
+        let round = rand::random();
+        loop {
+            let backlog = self.poll_pass(node, pass, round).await?;
+            if !backlog.is_working {
+                return backlog.obstacle.map_or(Ok(()), Err);
+            }
+        }
+    }
+
+    async fn backlog_before_upgrade(&self, node: NodeId) -> Result<Backlog, String> {
+        match self.answer_stored(node, StoredQuestion::Count).await {
+            StoredAnswer::Count(files) => {
+                let obstacle = "outputs are copied only after the upgrade of all nodes to release 0.9.0 or later";
+                Ok(Backlog { files, obstacle: (files > 0).then(|| obstacle.into()), ..Backlog::default() })
+            }
+            _ => Err(format!("{} does not answer", self.peers.name_of(node))),
+        }
+    }
+}
+
+/// Time for which a request waits for the end of its round.
+const POLL_WAIT: Duration = Duration::from_secs(1);

@@ -1,0 +1,53 @@
+//! The readiness of a new voter. It is ready when it has received its files, so that the next machine may be replaced.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use protocol::effects::Part;
+use protocol::files::{Environment as _, Input, MaintenancePass};
+use sdk::client::polling;
+use tokio::time::timeout;
+
+use super::Files;
+
+impl Files {
+    /// Returns true unless this node is a new voter that is still receiving files.
+    pub(crate) fn is_settled(&self) -> bool {
+        self.part() != Part::Voter || self.is_settled.load(Ordering::Relaxed)
+    }
+
+    /// Returns the reason why this node cannot keep its copy of the archive, if it stores the log.
+    pub(crate) fn archive_failure(&self) -> Option<String> {
+        self.archive.failure().filter(|_| self.part() != Part::Outside)
+    }
+
+    /// Waits for a vote, and then until the history and the archive are here and all nodes have repaired their copies.
+    /// Only a missing archive keeps a voter from being ready for longer than [`SETTLE_MAX`].
+    pub(super) async fn settle(self: Arc<Self>) {
+        let mut mastership = self.mastership.clone();
+        let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();
+        if is_voter && self.peers.exchanges_files().await {
+            // The history is filled only when the erasures are known.
+            self.step(Input::JoinedLog);
+            let history = timeout(SETTLE_MAX, poll_until(|| self.history.is_filled()));
+            let _ = tokio::join!(history, self.run_pass_everywhere(MaintenancePass::Repair, SETTLE_MAX));
+            // This has no time limit, because a large archive takes long, and its results are guaranteed.
+            poll_until(|| self.archive.has_caught_up()).await;
+        }
+        self.is_settled.store(true, Ordering::Relaxed);
+    }
+}
+
+async fn poll_until(condition: impl Fn() -> bool) {
+    let began = Instant::now();
+    while !condition() {
+        polling::pause(began.elapsed(), POLL_MIN).await;
+    }
+}
+
+/// Time after which a new voter is ready without all of its files.
+const SETTLE_MAX: Duration = Duration::from_secs(60);
+
+/// Shortest interval between two checks of the history or the archive.
+const POLL_MIN: Duration = Duration::from_millis(10);

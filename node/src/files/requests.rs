@@ -1,0 +1,185 @@
+//! The requests of the state machine, carried out on the disk, in the store, at other nodes and in the cluster.
+
+use std::time::Duration;
+
+use protocol::client::Consistency;
+use protocol::erasure::{Erasures, TaskSet};
+use protocol::files::{DiskFile, FileId, FileRef, OutputDir, Request, Response};
+use protocol::state::Query;
+use protocol::{Attempt, ClusterTime, TaskId};
+use sdk::client::{Client, ClientInternals as _};
+use sdk::handler::outputs::{LocalFile, OutputStore};
+use tokio::time::{Instant, timeout_at};
+
+use super::store::Store;
+use super::{Files, join_limited, records};
+
+impl Files {
+    /// Performs a request, and returns its response or the reason for its failure.
+    pub(super) async fn perform(&self, request: Request) -> Result<Response, String> {
+        let (client, logs) = (&self.peers.client, || self.logs.clone());
+        Ok(match request {
+            Request::List => Response::Files(self.list_disk().await?.iter().map(describe).collect()),
+            Request::Find(ids) => {
+                Response::Files(self.for_each_file(ids, |disk, id| Some(describe(&disk.find(id)?))).await)
+            }
+            Request::Hash(ids) => Response::Hashes(self.for_each_file(ids, |disk, id| disk.hash(id).ok()).await),
+            Request::Change { moves, deletions } => self.change_disk(moves, deletions).await.into(),
+            Request::Sync(ids) => self
+                .on_disk(move |disk| disk.sync(&ids))
+                .await
+                .map_err(|why| format!("cannot sync files: {why}"))
+                .into(),
+            Request::KeepLog(attempt) => Response::Hashes(Vec::from_iter(self.keep_log(attempt).await)),
+            Request::IsDiskShort => Response::Answer(self.on_disk(OutputStore::is_short).await),
+            Request::HasAnyData => {
+                let logs = logs();
+                Response::Answer(
+                    self.has_files().await || self.on_disk(move |_| !logs.tasks(Duration::ZERO).is_empty()).await,
+                )
+            }
+            Request::ListOldLogs => {
+                let (logs, retention) = (logs(), self.log_retention);
+                let old = self.list_disk().await?.into_iter().filter(|file| file.id.is_log() && file.age > retention);
+                let failed = old.map(|file| file.id).collect();
+                Response::OldLogs { whole: self.on_disk(move |_| logs.tasks(retention)).await, failed }
+            }
+            Request::DeleteWholeLogs(tasks) => {
+                let logs = logs();
+                self.on_disk(move |_| logs.remove(&tasks)).await;
+                Response::Done
+            }
+            Request::Erase { tasks, time, includes_files } => {
+                let erased = self.erase(tasks, time, includes_files).await;
+                erased.inspect_err(|error| tracing::debug!("the files of erased tasks may remain: {error}")).into()
+            }
+            Request::AwaitArchiveErasure => self.archive.await_erasures().await.into(),
+
+            Request::Have { node, files, intent } => Response::Locations(self.have(node, files, intent).await?),
+            Request::Put { node, file, age, intent } => {
+                Response::Locations(vec![self.put(node, file, age, intent).await?])
+            }
+            Request::Probe { nodes, stops_at_first } => Response::Staying(self.probe(nodes, stops_at_first).await),
+            Request::HandOverHistory => self.history.hand_over().await.into(),
+
+            Request::Upload(file) => self.upload(self.configured_store()?, file).await.into(),
+            Request::FindInStore { files, in_any_cluster } => {
+                Response::Hashes(self.find_in_store(self.configured_store()?, files, in_any_cluster).await)
+            }
+            Request::ListObjects { listing, is_first } => {
+                Response::Objects(self.configured_store()?.list_page(self.cluster(), listing, is_first).await?)
+            }
+            Request::DeleteObjects(objects) => self.configured_store()?.delete(self.cluster(), &objects).await.into(),
+
+            Request::ReadVoters(consistency) => {
+                Response::Voters(self.peers.voter_facts(self.client(consistency)).await)
+            }
+            Request::ReadRecords { tasks, uploads } => {
+                Response::Records(records::retention(client, &tasks, &uploads).await.map_err(|it| it.to_string())?)
+            }
+            Request::ReadResults(tasks) => {
+                Response::Results(records::results(client, &tasks).await.map_err(|it| it.to_string())?)
+            }
+            Request::ReadErasures { after, consistency } => {
+                Response::Erasures(self.erasures(after, consistency).await?)
+            }
+            Request::ListCommands { after } => {
+                let page = records::finished_commands(&self.client(Consistency::Stale), after).await;
+                page.map(|(tasks, next)| Response::Commands { tasks, next }).map_err(|it| it.to_string())?
+            }
+            Request::IsInHistory(task) => {
+                Response::Answer(records::past(client, task).await.map_err(|it| it.to_string())?.is_some())
+            }
+        })
+    }
+
+    /// Returns true if this node has an output, the end of a log, or a part of the history.
+    pub(super) async fn has_files(&self) -> bool {
+        self.history.has_files() || self.on_disk(|disk| disk.list().next().is_some()).await
+    }
+
+    async fn list_disk(&self) -> Result<Vec<LocalFile>, String> {
+        let listed = self.on_disk(OutputStore::list_all).await;
+        listed.map_err(|error| format!("cannot list the stored outputs: {error}"))
+    }
+
+    async fn for_each_file<T: Send + 'static>(
+        &self,
+        ids: Vec<FileId>,
+        read: fn(&OutputStore, FileId) -> Option<T>,
+    ) -> Vec<T> {
+        self.on_disk(move |disk| ids.into_iter().filter_map(|id| read(disk, id)).collect()).await
+    }
+
+    /// Makes as many of the changes as it can, and returns the last error.
+    async fn change_disk(&self, moves: Vec<(FileId, OutputDir)>, deletions: Vec<FileId>) -> Result<(), String> {
+        let failure = self.on_disk(move |disk| {
+            let moved = moves.into_iter().map(|(id, dir)| disk.move_to(id, dir).map_err(|why| ("move", id, why)));
+            let deleted = deletions.into_iter().map(|id| disk.delete(id).map_err(|why| ("remove", id, why)));
+            moved.chain(deleted).fold(None, |last, result| result.err().or(last))
+        });
+        failure.await.map_or(Ok(()), |(verb, id, why)| Err(format!("cannot {verb} {id}: {why}")))
+    }
+
+    /// Writes the end of an attempt's log to a file of its own.
+    async fn keep_log(&self, attempt: Attempt) -> Option<FileRef> {
+        let tail = self.logs.tail(attempt).await?;
+        let kept = self.on_disk(move |disk| disk.keep_log(attempt, &tail)).await;
+        kept.inspect_err(|error| tracing::debug!(%attempt, %error, "the end of a log is not kept")).ok()
+    }
+
+    async fn erase(&self, tasks: TaskSet, time: ClusterTime, includes_files: bool) -> Result<(), String> {
+        let history = self.history.obey(tasks.clone(), time).await;
+        if includes_files {
+            let (logs, erased) = (self.logs.clone(), tasks.clone());
+            let is_erased = move |task: &TaskId| erased.contains(*task);
+            self.on_disk(move |_| {
+                logs.remove(&Vec::from_iter(logs.tasks(Duration::ZERO).into_iter().filter(is_erased)))
+            })
+            .await;
+            let files = self.list_disk().await?.into_iter().map(|file| file.id).filter(|id| tasks.contains(id.task()));
+            self.change_disk(Vec::new(), files.collect()).await?;
+        }
+        history
+    }
+
+    async fn erasures(&self, after: u64, consistency: Consistency) -> Result<Erasures, String> {
+        if consistency == Consistency::Stale && !self.peers.exchanges_files().await {
+            return Err("the cluster has no list of erased tasks yet".into());
+        }
+        let answer = self.client(consistency).read(Query::Erasures { after }).await.map_err(|it| it.to_string())?;
+        Erasures::try_from(answer).map_err(|error| sdk::error::Error::from(error).to_string())
+    }
+
+    /// Returns those files that the store shows within [`STORE_TIMEOUT`].
+    async fn find_in_store(&self, store: &Store, files: Vec<FileRef>, in_any_cluster: bool) -> Vec<FileRef> {
+        let (cluster, deadline) = (self.cluster(), Instant::now() + STORE_TIMEOUT);
+        let look_up = |file| async move {
+            let found = async {
+                if in_any_cluster { store.has(cluster, file).await } else { store.keeps(cluster, file).await }
+            };
+            matches!(timeout_at(deadline, Box::pin(found)).await, Ok(Ok(true))).then_some(file)
+        };
+        let lookups = Vec::from_iter(files.into_iter().map(look_up));
+        join_limited(CONCURRENT_LOOKUPS, lookups).await.into_iter().flatten().collect()
+    }
+
+    fn configured_store(&self) -> Result<&Store, String> {
+        self.store.as_ref().ok_or_else(|| "this node has no store".into())
+    }
+
+    fn client(&self, consistency: Consistency) -> Client {
+        let client = self.peers.client.clone();
+        if consistency == Consistency::Stale { client.stale() } else { client }
+    }
+}
+
+fn describe(&LocalFile { id, dir, bytes, age, .. }: &LocalFile) -> DiskFile {
+    DiskFile { id, dir, bytes, age }
+}
+
+/// Time in which the store must show the files of one request. The asking node waits for five seconds.
+const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of files that one request looks up in the store concurrently.
+const CONCURRENT_LOOKUPS: usize = 16;

@@ -1,0 +1,48 @@
+//! The files in the shutdown of a node. The state machine hands them over, and this module limits the time for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use protocol::files::Input;
+use sdk::handler::outputs::OutputStore;
+use tokio::time::timeout;
+
+use super::{Files, delegate};
+
+impl Files {
+    /// Takes no more files, and begins to hand over those that the node has, while its attempts end.
+    pub(crate) fn begin_shutdown(&self) {
+        self.step(Input::BeginShutdown);
+    }
+
+    /// Hands over the rest within about this time, and logs what remains.
+    pub(crate) async fn finish_shutdown(self: &Arc<Self>, time: Duration) {
+        let last_pass = delegate(Arc::downgrade(self), |files| async move { files.last_hand_over().await });
+        let ended = timeout(time.max(SHUTDOWN_MIN), last_pass).await.ok().flatten();
+        let obstacle = ended.unwrap_or_else(|| Some("the time for the shutdown has expired".into()));
+        let outputs = self.machine().outputs_without_partner(self.driver.now());
+        if let Some(obstacle) = obstacle.filter(|_| outputs > 0) {
+            tracing::warn!(outputs, "this node stops with the only copy of some outputs: {obstacle}");
+        }
+    }
+
+    /// Removes the files of an ephemeral node, which no erasure could reach later.
+    pub(crate) async fn remove_temporary(&self) {
+        let _ = timeout(REMOVAL_MAX, self.on_disk(OutputStore::remove_temporary)).await;
+    }
+
+    /// Returns the reason why files remain, if any do.
+    async fn last_hand_over(&self) -> Option<String> {
+        let has_new_files = self.machine().has_new_files();
+        if !(has_new_files || self.has_files().await) || self.peers.directory.others().is_empty() {
+            return None;
+        }
+        self.call(|call| Input::FinishShutdown { call }).await.into_failure()
+    }
+}
+
+/// Minimum time for the files in a shutdown, also if the attempts have used all of it.
+const SHUTDOWN_MIN: Duration = Duration::from_secs(2);
+
+/// Time for which a shutdown waits for the removal of an ephemeral node's files.
+const REMOVAL_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,61 @@
+//! The probes by which each node finds out whether its store works.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::KnownMaster;
+use protocol::{ClusterId, NodeId};
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+
+use super::source::Source;
+use super::{Store, StoreFault, TIMEOUT, within};
+
+impl Store {
+    /// Probes the store for as long as the node runs.
+    pub(crate) async fn probe_regularly(self, me: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
+        let joined = mastership.wait_for(|now| now.cluster != ClusterId::NONE).await.map(|now| now.cluster);
+        let Ok(cluster) = joined else { return };
+        let mut fault = self.fault.subscribe();
+        loop {
+            self.probe(cluster, me).await;
+            self.downloads.close_abandoned();
+            let _ = timeout(PROBE_PAUSE - RETRY_PAUSE, fault.wait_for(Option::is_some)).await;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Writes and deletes an object, and notes the result.
+    pub(super) async fn probe(&self, cluster: ClusterId, me: NodeId) {
+        if self.fault() == Some(StoreFault::Denied) {
+            let backend = Arc::clone(&self.backend);
+            if let Ok(Err(why)) = spawn_blocking(move || backend.reload()).await {
+                tracing::warn!("the old keys of the store stay in use: {why}");
+            }
+        }
+        *self.siblings.lock() = None;
+        let key = format!("{cluster}/{PROBE}{me}");
+        let trial = async {
+            self.backend.put(key.clone(), Source::of(&[0; PROBE_BYTES])).await?;
+            self.backend.delete(vec![key]).await
+        };
+        if let Err(error) = within(TIMEOUT, trial).await {
+            self.fail(&error);
+        } else if self.fault.send_replace(None).is_some() {
+            tracing::info!("the store works again");
+        }
+    }
+}
+
+/// The beginning of the name of a probe.
+pub(super) const PROBE: &str = "probe-";
+
+/// The length of a probe. A full file system may still keep a few bytes in an inode.
+const PROBE_BYTES: usize = 8 << 10;
+
+/// Pause between two probes of a store that works.
+const PROBE_PAUSE: Duration = Duration::from_secs(60);
+
+/// Pause between a failure and the next probe.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
