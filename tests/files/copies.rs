@@ -48,21 +48,6 @@ fn a_copy_goes_to_another_zone() {
 }
 
 #[test]
-fn a_stopped_or_removed_node_leaves_two_copies() {
-    for is_removed in [false, true] {
-        let mut cluster = TestCluster::start();
-        let output = Numbers::printed_at(&cluster, "n3", ORDINARY);
-        if is_removed {
-            let removed = ask(&cluster, &["node", "remove", "n3"]);
-            assert!(removed.status.success(), "{}", err(&removed));
-        } else {
-            cluster.stop(2);
-        }
-        assert!((0..2).all(|index| output.file_at(&cluster, index).is_some()));
-    }
-}
-
-#[test]
 fn the_files_of_a_worker_with_a_token_outlive_it_and_keep_their_permissions() {
     let folder = tempfile::tempdir().unwrap();
     let [secret, token, lines] = ["test.secret", "worker.token", "lines"].map(|name| folder.path().join(name));

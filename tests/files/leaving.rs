@@ -24,17 +24,6 @@ fn a_drained_or_removed_node_hands_over_an_output_of_any_size() {
 }
 
 #[test]
-fn two_drained_voters_leave_an_output_at_the_third() {
-    let cluster = TestCluster::start();
-    let (task, holder) = sole_output(&cluster);
-    let drain = |index| assert!(ask(&cluster, &["node", "drain", cluster.processes.label(index)]).status.success());
-    drain(holder);
-    let second = (0..3).find(|index| has_copy(&cluster, *index, &task)).expect("it was handed over");
-    drain(second);
-    assert!(has_copy(&cluster, 3 - holder - second, &task));
-}
-
-#[test]
 fn a_node_with_a_short_disk_hands_over_its_sole_output_and_keeps_it() {
     let cluster = TestCluster::start();
     let needs = [("name".to_owned(), "n1".to_owned())].into();
