@@ -1,14 +1,18 @@
 //! Tests of the placement of tasks that workers have declined (D54).
 
-use protocol::state::WorkerOffer;
+use protocol::state::{Suspension, WorkerOffer};
 use protocol::version::Build;
 
 use super::*;
 
 fn bench_with(workers: &[(NodeId, u32)]) -> Bench {
-    let mut bench = Bench::with_version(Version::V10);
+    bench_of_version(Version::V10, workers)
+}
+
+fn bench_of_version(version: Version, workers: &[(NodeId, u32)]) -> Bench {
+    let mut bench = Bench::with_version(version);
     for &(node, slots) in workers {
-        let build = Some(Build { speaks: Version::V10, release: "1".into() });
+        let build = Some(Build { speaks: version, release: "1".into() });
         bench.hello_offering(node, WorkerOffer { build, slots, ..offer().into() }.into(), &[]);
     }
     bench.settle();
@@ -66,6 +70,19 @@ fn a_task_that_is_passed_on_prefers_another_worker_but_does_not_wait_for_it() {
     assert_ne!(bench.grant(task).0, first);
     let task = bench.start(echo());
     assert_eq!((bench.end_with(task, declined(true)), bench.grant(task).0), (first, first));
+}
+
+#[test]
+fn a_paused_task_tries_all_workers_in_turn() {
+    let mut bench = bench_of_version(Version::V11, &[(B, 1), (C, 1)]);
+    let task = bench.start(echo());
+    let workers = [1, 2, 4, 8].map(|seconds| {
+        let pause = Suspension::pause("", "the input does not fit");
+        let worker = bench.end_with(task, Outcome::Suspended(pause));
+        bench.live(&[B, C], Duration::from_secs(seconds) + LAN.renewal);
+        worker
+    });
+    assert!(workers[0] != workers[1] && workers[2] != workers[3], "{workers:?}");
 }
 
 #[test]

@@ -30,7 +30,7 @@ impl Bench {
     }
 
     /// Lets time pass while the workers of these nodes renew their sessions.
-    fn live(&mut self, nodes: &[NodeId], span: Duration) {
+    pub(super) fn live(&mut self, nodes: &[NodeId], span: Duration) {
         let end = self.now + span;
         while self.now < end {
             self.wait(LAN.renewal.min(end.since(self.now)));

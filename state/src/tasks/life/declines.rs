@@ -4,6 +4,9 @@
 //! it uses no retry, and even an at-most-once task gets another one. The task fails when no other worker is left to
 //! try.
 //!
+//! An attempt that pauses its task counts as passed on (W10). During a rolling deployment, another worker may have the
+//! code that the task needs.
+//!
 //! # Invariants
 //!
 //! * A task has at most one decline per worker session, and at most [`MAX_DECLINES`] in all.
@@ -16,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::tasks::Tasks;
 use crate::tasks::features::stopping::ProcessStatus;
 use crate::types::{NodeId, SessionId, TaskId};
+use crate::version::Version;
 use crate::{Assigned, HistoryEvent, Options, Outcome, ReleaseCause, State, Step};
 
 /// The record that a worker has declined a task.
@@ -76,11 +80,32 @@ impl Tasks {
         self.records.set_options(id, options.into());
         self.wait(id, grant, step.time + pause, ProcessStatus::Over, step);
     }
+
+    /// Lets a task prefer other workers to the one whose attempt has paused it.
+    pub(in crate::tasks) fn pass_on_after_pause(&mut self, id: TaskId, grant: Assigned) {
+        if self.version < Version::V11 {
+            return;
+        }
+        let mut options = self.records[&id].record().options.unpack();
+        // A task that returns to a worker may have tried them all. It then begins a new round, because a task that
+        // avoids every worker prefers none.
+        let has_returned = options.declines.iter().any(|decline| decline.worker == grant.node);
+        if has_returned || options.declines.len() >= MAX_PAUSED_ON {
+            options.declines.retain(|decline| !decline.could_run && decline.session != grant.session);
+        }
+        if options.declines.len() < MAX_PAUSED_ON {
+            options.declines.push(Decline { worker: grant.node, session: grant.session, could_run: true });
+        }
+        self.records.set_options(id, options.into());
+    }
 }
 
 /// The number of declines at which a task fails, even if further workers exist. A mistyped directory would otherwise
 /// send each line of a job to every node of a large cluster.
 const MAX_DECLINES: usize = 64;
+
+/// The number of declines up to which pauses are recorded. It leaves room for others, so that pauses fail no task.
+const MAX_PAUSED_ON: usize = MAX_DECLINES / 2;
 
 /// The number of declines after which a worker runs a task if it can.
 const MAX_PASSED_ON: usize = 3;

@@ -31,7 +31,10 @@ impl Tasks {
         let not_before = match suspension.bounded() {
             Suspension::Wait(name) => self.begin_sleep(id, &[name], now),
             Suspension::Any(names) => self.begin_sleep(id, &names, now),
-            Suspension::Pause(pause) => self.begin_pause(attempt, pause, false, now),
+            Suspension::Pause(pause) => {
+                self.pass_on_after_pause(id, grant);
+                self.begin_pause(attempt, pause, false, now)
+            }
             Suspension::Hold(pause) => self.begin_pause(attempt, pause, true, now),
             Suspension::Restart(restart) => match self.restart(id, &restart, metadata, step) {
                 Ok(()) => now,
