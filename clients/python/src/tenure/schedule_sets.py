@@ -16,7 +16,7 @@ from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Any, TypeVar
 from weakref import WeakSet
 
-from ._deployment.changes import is_unchanged, with_digest
+from ._deployment.changes import is_unchanged
 from ._deployment.obsolete_runs import ObsoleteRuns
 from ._forms.fields import check_options, span_of
 from ._submission.describe import call_of
@@ -95,7 +95,7 @@ class ScheduleSet:
             # Removals come last, so that a definition which the cluster rejects leaves no work unscheduled.
             for name, new in wanted.items():
                 guard.check()
-                client.schedules._set(name, with_digest(new))
+                client.schedules._set(name, new)
             # If this deployment is interrupted after a removal, the next one cannot find the runs of that schedule.
             cancelled = _cancel_obsolete_runs(client, [*suspects, *plan.removed], wanted)
             for name in plan.removed:
@@ -138,7 +138,7 @@ class ScheduleSet:
             added=tuple(sorted(wanted.keys() - views.keys())),
             replaced=tuple(replaced),
             removed=tuple(name for name, app in owners.items() if app == self.app and name not in wanted),
-            unchanged=tuple(name for name in replaced if is_unchanged(views[name], wanted[name])),
+            unchanged=tuple(name for name in replaced if is_unchanged(client._http, name, wanted[name])),
         )
         # The search for runs reads all unfinished tasks, so it is spared where nothing can be blocked.
         idle = {name for name in plan.unchanged if views[name].get("last_task_state") not in ("pending", "assigned")}

@@ -120,9 +120,10 @@ class ScheduleSets(SharedCluster):
         options = [{"headers": {"h": "1"}}, {"headers": {"h": "2"}}, {"jitter": "quarter"}, {"tz": "Asia/Tokyo"}, many]
         for call, given in [*((call, {}) for call in calls), *((back_up, given) for given in options), (back_up, {})]:
             assert [unchanged(call, **given), unchanged(call, **given)] == [False, True], (call, given)
-        for change in ({"cron": "0 3 1 1 *"}, {"options": {"retries": 9}}):
+        for change in ({"cron": "0 3 1 1 *"}, {"options": {"retries": 9}}, {"payload": "c"}):
             self.client._http.send("POST", "/v1/schedules/a/settings", {"set": change})
             assert [unchanged(back_up), unchanged(back_up)] == [False, True], change
+        assert "headers" not in self.client._http.send("GET", "/v1/schedules/a").json()
 
     def test_an_input_with_a_set_is_unchanged_in_another_process(self):
         program = PROGRAM.format(None).replace("sweep()", "sweep(names=None)")

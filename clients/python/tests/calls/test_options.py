@@ -72,7 +72,7 @@ class Options(unittest.TestCase):
         assert all(sent_fields({name: value}).keys() <= properties("NewTask") for name, value in samples)
 
         dates = {*self.scheduled("kind", every=1), *self.scheduled("kind", cron="@daily", on_failure=tenure.Hook("a"))}
-        assert properties("NewSchedule") - dates == {"app"}, "only a deployment of declared schedules sets it"
+        assert properties("NewSchedule") - dates == {"app", "compare_only"}, "only a deployment sets these"
 
         defaults = SCHEMAS["NewWorker"]["properties"]["defaults"]["additionalProperties"]["$ref"].rpartition("/")[2]
         assert properties(defaults) == tenure.task(name="all", **SHARED)(lambda: 0)._defaults().keys()

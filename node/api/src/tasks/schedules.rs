@@ -85,6 +85,9 @@ pub struct NewSchedule {
     /// The application whose code declares the schedule. Its deployments replace or remove the schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<String>,
+    /// If true, nothing is changed. The response is the existing schedule, with the field `is_unchanged`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub compare_only: Option<bool>,
 }
 
 words! {
@@ -212,6 +215,9 @@ pub struct Schedule {
     /// True if the search for `waiting_tasks` was not completed, so that more tasks may be waiting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub more_may_wait: Option<bool>,
+    /// True if the schedule has exactly the definition in the request. Included only for `compare_only`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_unchanged: Option<bool>,
 }
 
 impl Schedule {

@@ -59,8 +59,19 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSch
     }
     check_repeatable(&schedule.task)?;
     let client = state.client(&headers);
+    if new.compare_only == Some(true) {
+        let found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
+        return Ok(Schedule { is_unchanged: Some(is_stored_as(schedule, &found.schedule)), ..answer(&found, 1) });
+    }
     state.answer(define(&client, name.clone(), schedule)).await?;
     written(&state, &client, &name).await
+}
+
+/// Returns true if a new definition equals a stored one, apart from the fields that the cluster sets.
+fn is_stored_as(mut new: ScheduleDefinition, stored: &ScheduleDefinition) -> bool {
+    new.task.spec.once_key = None;
+    new.task.options.submitter.clone_from(&stored.task.options.submitter);
+    new == *stored
 }
 
 async fn configure(
@@ -257,6 +268,7 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
         skipped_by: view.skips.map(Into::into),
         waiting_tasks: None,
         more_may_wait: None,
+        is_unchanged: None,
         crontab: order.and_then(|order| order.crontab),
     }
 }

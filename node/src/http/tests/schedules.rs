@@ -165,6 +165,22 @@ async fn a_change_keeps_all_that_it_does_not_name() {
     assert_eq!(stored().await, bare);
 }
 
+#[tokio::test]
+async fn a_comparison_sees_the_input_and_changes_nothing() {
+    let fixture = fixture();
+    fixture.toy.upgrade();
+    let put = async |payload: u32, compare_only: bool| {
+        let task = json!({ "kind": "tenure.echo", "payload": payload });
+        let schedule = json!({ "cron": "@daily", "task": task, "compare_only": compare_only });
+        let request = Request::new(Method::PUT, "/v1/schedules/nightly").json(&schedule);
+        fixture.once(request).await.map(|reply| reply.json::<Value>().unwrap()["is_unchanged"].as_bool())
+    };
+    assert_eq!(put(1, true).await.unwrap_err().code, Code::NotFound);
+    assert_eq!(put(1, false).await.unwrap(), None);
+    assert_eq!(put(2, true).await.unwrap(), Some(false));
+    assert_eq!(put(1, true).await.unwrap(), Some(true));
+}
+
 fn hourly(command: &[&str]) -> Schedule {
     let task = TaskSpec::new("exec", json!({ "command": command, "crontab": "imported" }).to_string());
     let timing = Timing::Every(Duration::from_secs(3_600));

@@ -22,9 +22,6 @@ from .remarks import log
 
 HEADER, UNNAMED = "tenure-names", "-"
 
-#: The beginning of the name of a header that identifies the definition of a deployed schedule.
-DEFINITION_PREFIX = "tenure-definition-"
-
 #: The names of arguments by their positions, counted from 0.
 Names = Mapping[int, str]
 
@@ -92,7 +89,7 @@ def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str
 
 def own_headers(headers: Mapping[str, str]) -> dict[str, str]:
     """Return the headers that the application has set."""
-    return {name: value for name, value in headers.items() if name != HEADER and not name.startswith(DEFINITION_PREFIX)}
+    return {name: value for name, value in headers.items() if name != HEADER}
 
 
 def without_names(body: Any) -> Any:
