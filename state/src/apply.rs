@@ -1,5 +1,7 @@
-//! Applies the entries of the log: passes each command to the part of the state that it changes, and lets the other
-//! parts follow, for example when a session ends.
+//! Applies the entries of the log.
+//!
+//! [`State::apply`] passes each command to the part of the state that it changes, and then updates the other parts. For
+//! example, when a client's session ends, its keys are removed and its locks are granted to the next claims.
 
 use std::time::Duration;
 
@@ -79,7 +81,7 @@ impl State {
         self.follow_runs(known, changes);
         self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
         // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
-        // commands, so each does only as much of this work as it has caused, and `Expire` does the rest.
+        // commands, so each command admits only about as many tasks as it has affected, and `Expire` does the rest.
         let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
         let steps = rest + 2 * changes[known..].iter().filter(|change| change.earns_admissions()).count();
         self.tasks.admit(steps, &mut Step { time: self.time, revision: &mut self.revision, changes });
@@ -104,7 +106,7 @@ impl State {
     }
 
     /// Applies the first entry of a new epoch. Renews every session for its full time to live, because sessions could
-    /// not be renewed while there was no leader (F10).
+    /// not be renewed while there was no leader (F10 in `docs/internals/rules.md`).
     pub fn begin_epoch(&mut self, time: ClusterTime, changes: &mut Vec<ClusterChange>) {
         self.time = self.time.max(time);
         let before = (self.revision, self.content_without_roster());
@@ -158,7 +160,8 @@ impl State {
         Ok(Answer::Ok)
     }
 
-    /// Ends the client sessions that lived in older processes of a node. A new process is proof that the older ones are dead (F12).
+    /// Ends the client sessions that lived in older processes of a node. A new process is proof that the older ones are
+    /// dead (F12).
     fn end_hosted(&mut self, new: Host, changes: &mut Vec<ClusterChange>) {
         for (run, session) in self.clients.hosted(new.node) {
             if run < new.incarnation {
@@ -178,7 +181,7 @@ impl State {
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.keys.end_session(session, step);
-        // This comes first, so that the next holder takes these batches for ones that have had a host.
+        // This comes first, so that the next holder of the shard knows that these batches have had a host before.
         self.actors.end_session(session, step);
         self.rights.end_session(session, step);
     }
@@ -209,7 +212,7 @@ impl State {
                 self.tasks.check_ceilings(submission, ceilings)?;
                 self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
             }
-            // The leader tells the date and lists the ticks itself. These requests were sent before the version rose.
+            // The leader reports the date and lists the ticks itself. These requests were sent before the version rose.
             Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
             Operation::Schedule(ScheduleOperation::Tick { .. }) if self.version >= Version::V4 => {
                 Err(Refused::Conflict { current: Revision(0) })
@@ -333,8 +336,8 @@ impl State {
         nodes.into_iter().for_each(|node| self.review_offer(node));
     }
 
-    /// Applies an operator's change of a node's role. The roster is about nodes with the secret of the cluster. A
-    /// worker without it has one role, and can only be removed, with all that it holds.
+    /// Applies an operator's change of a node's role. The roster covers only nodes that have the secret of the cluster.
+    /// A worker that has joined with a token can only be removed, together with everything that it holds.
     fn change_roster(&mut self, change: RosterChange, changes: &mut Vec<ClusterChange>) -> Result<(), Refused> {
         match change {
             RosterChange::Promote(node) | RosterChange::Demote(node) if self.joins.has(node) => Err(Refused::Invalid(
@@ -406,7 +409,7 @@ impl State {
         executed.map(|()| Answer::Ok).map_err(|why| room.explain(why))
     }
 
-    /// Renews those of the sessions that exist, and returns the others.
+    /// Renews the sessions that exist, and returns the others.
     fn renew(&mut self, sessions: &[SessionId], changes: &mut Vec<ClusterChange>) -> Vec<SessionId> {
         let (mut renewed, mut ended) = (Vec::new(), Vec::new());
         for &session in sessions {
@@ -464,7 +467,8 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
-        // The next expiry is reported even if it has not changed. One step ends a limited number, so more may be due already.
+        // The next expiry is reported even if it has not changed. One step ends a limited number, so more may be due
+        // already.
         self.announce(changes);
         Ok(Answer::Ok)
     }
@@ -541,7 +545,8 @@ impl State {
         session: SessionId,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        // With a once key, the submission may have found an older task, for which the master has not chosen this worker.
+        // With an idempotency key, the submission may have found an older task, for which the master has not chosen
+        // this worker.
         let task = match self.clients.answer(ticket.client, ticket.seq) {
             Some(Answer::Submitted(tasks)) => tasks.get(ticket.place as usize).filter(|submitted| submitted.fresh),
             _ => None,
@@ -656,8 +661,8 @@ impl State {
         self.tasks.end_session(session, cause, step);
     }
 
-    /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the master.
-    /// A command that changes the roster also stores a reply, so the roster need not be compared.
+    /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the
+    /// master. A command that changes the roster also stores a reply, so the roster need not be compared.
     fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
         if self.revision == revision && self.content_without_roster() != content {
             self.revision = revision.next();
@@ -702,7 +707,7 @@ fn not_opened(node: NodeId, why: &Refused, changes: &mut Vec<ClusterChange>) {
     changes.push(ClusterChange::NotOpened { node, why: why.clone() });
 }
 
-/// The number of tasks that wait for permits and are handled by any command, beside those that it has caused.
+/// The number of tasks waiting for permits that any command may handle, in addition to the tasks that it has affected.
 const ADMITTED_BY_ANY: usize = 2;
 
 /// The same number for `Expire`, of which the master has one in flight. It takes a few milliseconds.

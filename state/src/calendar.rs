@@ -1,12 +1,14 @@
 //! The date in the replicated state, and the dates of earlier cluster times.
 //!
-//! Cluster time stands still while there is no leader, so it says nothing about the date. The leader therefore begins
-//! each entry with the date by its wall clock ([`Command::Date`](super::Command::Date)). The state stores how far the
-//! date is ahead of cluster time, and since when. So no record needs a date of its own.
+//! Cluster time stands still while there is no leader, so it says nothing about the wall-clock date. The leader
+//! therefore begins each entry with the date by its own clock ([`Command::Date`](super::Command::Date)). The state
+//! stores a list of *spans*: periods in which the date was ahead of cluster time by a constant offset. For example,
+//! after an outage of one hour, a new span begins whose offset is one hour greater. So any cluster time can be
+//! converted to a date, and no record needs to store one.
 //!
 //! # Invariants
 //!
-//! * The present date is the last one that a leader has told, however wrong the earlier ones were.
+//! * The present date is the last one that a leader has reported, however wrong the earlier ones were.
 //! * No lease, session or fence depends on the date.
 //! * There are at most [`SPANS_MAX`] spans.
 
@@ -38,16 +40,16 @@ struct Span {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
     pub(super) time: ClusterTime,
-    /// `None` until a leader has told the date.
+    /// `None` until a leader has reported the date.
     pub(super) date: Option<UnixTime>,
 }
 
 impl Calendar {
-    /// Returns the date of a past or future cluster time. `None` if no leader had told the date by then.
+    /// Returns the date of a past or future cluster time. `None` if no leader had reported the date by then.
     ///
-    /// Cluster time never runs faster than real time, so the date only gets further ahead of it. A span that breaks
-    /// this order had a wrong clock, and the next right one counts instead: a wrong clock mostly begins with a boot, and
-    /// is corrected while the cluster runs.
+    /// Cluster time never runs faster than real time, so the offset only grows. A span that breaks this order had a
+    /// wrong clock, and the next correct span is used instead. That is because a wrong clock usually begins with a
+    /// boot, and is corrected while the cluster runs.
     #[must_use]
     pub fn date_of(&self, time: ClusterTime) -> Option<UnixTime> {
         let present = self.spans.last()?;
@@ -101,7 +103,7 @@ impl Calendar {
         has_moved
     }
 
-    /// Returns true if no leader has told the date.
+    /// Returns true if no leader has reported the date.
     pub(super) fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
@@ -119,7 +121,7 @@ impl Calendar {
         is_sound
     }
 
-    /// Adds a span. Without room, the span that differs least from the one before it is removed.
+    /// Adds a span. If the list is full, the span that differs least from the previous one is removed.
     fn push(&mut self, span: Span) {
         if self.spans.len() == SPANS_MAX {
             let step_ms = |&place: &usize| self.spans[place].ahead_ms.abs_diff(self.spans[place - 1].ahead_ms);
@@ -144,18 +146,19 @@ impl Span {
     }
 }
 
-/// The greatest difference between the date of the state and that of the leader, in milliseconds. Smaller ones come
-/// from reading two clocks one after the other.
+/// The greatest difference between the state's date and the leader's date, in milliseconds. Smaller ones come from
+/// reading two clocks one after the other.
 pub(super) const TOLERANCE_MS: u64 = 10;
 
-/// The jump of the date from which on the cluster was out, in milliseconds. A usual failover is shorter.
+/// A jump of the date by at least this many milliseconds means that the cluster had an outage. A usual failover is
+/// shorter.
 const OUTAGE_MS: u64 = 1_000;
 
-/// The time between two entries from which on the cluster was out, in milliseconds. Nodes renew their sessions twice
-/// as often in the slowest profile.
+/// A gap of at least this many milliseconds between two entries means that the cluster had an outage. Nodes renew their
+/// sessions twice as often, even in the slowest profile.
 const STALL_MS: u64 = 5_000;
 
-/// The difference between the clocks of two leaders from which on one of them was wrong, in milliseconds.
+/// If the clocks of two leaders differ by at least this many milliseconds, one of them was wrong.
 const SKEW_MS: u64 = 60_000;
 
 /// The number of spans. Each change of the leader adds one.

@@ -25,7 +25,7 @@ pub struct MasterView {
     pub waiting: WaitingTasks,
     /// The attempts that have lost their grant and may still run.
     pub stopping: Vec<StoppingAttempt>,
-    /// The resources of those of them that have some.
+    /// The resources of the stopping attempts that have any.
     pub stopping_resources: BTreeMap<Fence, Resources>,
     /// All node sessions.
     pub nodes: Vec<NodeSession>,
@@ -59,7 +59,7 @@ pub struct Assigned {
     pub number: u32,
     /// The fence of the grant.
     pub fence: Fence,
-    /// The node of the worker. The master puts the id of an outside worker here.
+    /// The node of the worker. The master puts the id of an external worker here.
     pub node: NodeId,
     /// The worker's session.
     pub session: SessionId,
@@ -67,7 +67,7 @@ pub struct Assigned {
     pub since: ClusterTime,
 }
 
-/// The live session of a node or of an outside worker.
+/// The live session of a node or of an external worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct NodeSession {
     /// The node.
@@ -137,7 +137,8 @@ pub enum ClusterChange {
         /// The reason.
         why: Refused,
     },
-    /// The master's decision about a task without an id was applied. If the attempt was granted, `Assigned` comes before this.
+    /// The master's decision about a task that had no id yet, and was named by a ticket, was applied. If the attempt
+    /// was granted, `Assigned` comes before this.
     Redeemed {
         /// The ticket that named the task in the decision.
         ticket: Ticket,
@@ -151,12 +152,13 @@ pub enum ClusterChange {
     NodeEnded {
         /// The session.
         session: SessionId,
-        /// The node or the outside worker.
+        /// The node or the external worker.
         node: NodeId,
-        /// The node through which an outside worker has worked.
+        /// The node through which an external worker has worked.
         via: Option<NodeId>,
     },
-    /// A client's session ended, and everything that it owned with it. This is for watching clients, not for the master.
+    /// A client's session ended, and everything that it owned with it. This is for watching clients, not for the
+    /// master.
     ClientEnded {
         /// The session.
         session: SessionId,
@@ -172,7 +174,7 @@ pub enum ClusterChange {
     Key(KeyChange),
     /// The tree changed. This is for the process that follows it, not for the master.
     Tree(TreeChange),
-    /// A right changed. This is for clients that watch the right or wait for a claim, not for the master.
+    /// A primitive changed. This is for clients that watch the primitive or wait for a claim, not for the master.
     Right(Box<RightChange>),
     /// The earliest time at which a session or record expires. Sent when it changes, and after every `Expire`. If the
     /// time has already passed, another `Expire` is needed, because each one ends a limited number.
@@ -183,7 +185,7 @@ pub enum ClusterChange {
     Undone(Box<LiveTask>),
     /// A pending task sleeps, or a limit holds it back. It must not be placed until it is readmitted or due.
     HeldBack(TaskId),
-    /// A task that slept, or that a limit held back after an attempt may be placed again.
+    /// A task that slept, or that a limit held back after an attempt, may be placed again.
     Readmitted(Box<LiveTask>),
     /// An attempt loses its grant and may still run. `Pending` or `Ended` follows.
     Stopping(StoppingAttempt),

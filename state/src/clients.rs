@@ -1,13 +1,13 @@
 //! Client sessions, which make sure that each request is executed once even if it arrives several times.
 //!
-//! A client numbers its requests. With each request it sends the number of the first one that is still without an
-//! answer. Replies from that number on are stored here, and a repeated request gets the stored reply. Refusals are
-//! stored too. Otherwise a late duplicate could execute a request that the client believes to be refused.
+//! A client numbers its requests. With each request, it sends the number of its first request that has no response yet.
+//! Replies from that number on are stored here, and a repeated request gets the stored reply. Refusals are stored too.
+//! Otherwise a late duplicate could execute a request that the client believes to be refused.
 //!
 //! # Invariants
 //!
-//! * Stored replies have numbers in `first_incomplete .. first_incomplete + WINDOW`. They are never removed to
-//!   make room (F9).
+//! * Stored replies have numbers in `first_incomplete .. first_incomplete + WINDOW`. They are never removed to make
+//!   room (F9 in `docs/internals/rules.md`).
 //! * A session that has ended is never created again.
 //! * The session of a worker that has joined with a token belongs to this worker until it ends.
 
@@ -119,7 +119,7 @@ impl Clients {
         if let Some(reply) = window.replies.get(&seq).filter(|_| !is_on(Bug::SkipsDedupe)) {
             return RequestAdmission::Answer(reply.answer.clone());
         }
-        // A request is executed only if there is room for its reply. Room becomes free when clients report the replies
+        // A request is executed only if there is space for its reply. Room becomes free when clients report the replies
         // that they have received, with their next request or renewal.
         if seq.0 - window.first_incomplete.0 >= WINDOW || self.bytes > MAX_REPLY_BYTES {
             return refuse(Refused::Busy);

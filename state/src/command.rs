@@ -48,7 +48,8 @@ pub enum Command {
         /// The operation to execute.
         operation: Operation,
     },
-    /// Renews sessions that showed signs of life. Answered with [`Answer::Renewed`], which names the sessions that do not exist.
+    /// Renews sessions that showed signs of life. Answered with [`Answer::Renewed`], which names the sessions that do
+    /// not exist.
     Renew {
         /// The sessions, of clients and of nodes.
         sessions: Vec<SessionId>,
@@ -85,7 +86,7 @@ pub enum Command {
     /// The date by the leader's wall clock. It is the first command of each entry. Since [`Version::V4`].
     Date(UnixTime),
     /// Decides about dates of schedules that are due. Answered with [`Answer::Count`]: the number of schedules that
-    /// could not go on. Since [`Version::V4`].
+    /// could not continue. Since [`Version::V4`].
     Ticks(Vec<DueDates>),
     /// A decision of the leader about the archive. Answered with [`Answer::Ok`]. Since [`Version::V10`].
     Archive(ArchiveCommand),
@@ -111,7 +112,8 @@ pub enum Operation {
     Transact(Transaction),
     /// Ends the session of this request. Answered with [`Answer::Ok`].
     Close,
-    /// Opens a session with a label, and optionally bound to the process that hosts it. Answered with [`Answer::Registered`].
+    /// Opens a session with a label, and optionally bound to the process that hosts it. Answered with
+    /// [`Answer::Registered`].
     OpenSession(OpenSession),
     /// Ends any client session. Answered with [`Answer::Ok`], or [`Refused::NoSession`].
     EndSession {
@@ -120,11 +122,11 @@ pub enum Operation {
         /// The reason.
         cause: ClientEnd,
     },
-    /// Claims a right, or changes one.
+    /// Claims or changes a coordination primitive, such as a lock.
     Right(RightOperation),
     /// Adds to a counter, or removes it.
     Counter(CounterOperation),
-    /// Changes which nodes shall vote. Answered with [`Answer::Ok`] as soon as the change of the roster is recorded.
+    /// Changes which nodes should vote. Answered with [`Answer::Ok`] as soon as the change of the roster is recorded.
     /// The leader then changes the configuration step by step.
     Roster(RosterChange),
     /// Cancels waiting tasks together, a limited number at a time. Answered with [`Answer::Purged`]. Since
@@ -139,18 +141,18 @@ pub enum Operation {
     Join(Join),
     /// Creates or revokes a token. Since [`Version::V3`].
     Token(TokenOperation),
-    /// Removes the records of those of these tasks that failed or were lost. Answered with [`Answer::Count`]. Since
+    /// Removes the records of the tasks in the list that failed or were lost. Answered with [`Answer::Count`]. Since
     /// [`Version::V3`].
     ForgetTasks(Vec<TaskId>),
-    /// Records tasks like [`Operation::Submit`]. Some of them wait for a time or for other tasks, or have a deadline. Since
-    /// [`Version::V3`].
+    /// Records tasks like [`Operation::Submit`]. Some of them wait for a time or for other tasks, or have a deadline.
+    /// Since [`Version::V3`].
     SubmitPlanned {
         /// The tasks.
         tasks: Vec<TaskSpec>,
         /// The plans, by the places of their tasks, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
     },
-    /// Tells the date. Answered with [`Answer::Ok`]. It has an effect only in [`Version::V3`].
+    /// Reports the wall-clock date. Answered with [`Answer::Ok`]. It has an effect only in [`Version::V3`].
     SetDate(UnixTime),
     /// Changes a schedule, or submits its tasks. Since [`Version::V3`].
     Schedule(ScheduleOperation),
@@ -195,11 +197,11 @@ pub enum Operation {
     Shards(ShardOperation),
     /// Sends messages to an actor, or changes actors for a host or an operator. Since [`Version::V6`].
     Actors(ActorOperation),
-    /// Releases or drops the held ones of these tasks, a limited number at a time. Answered with [`Answer::Purged`]. Since
-    /// [`Version::V8`].
+    /// Releases or drops the held ones of these tasks, a limited number at a time. Answered with [`Answer::Purged`].
+    /// Since [`Version::V8`].
     DecideHeld(HeldVerdict, BTreeSet<TaskId>),
-    /// Lets the records of these ended tasks give way when room is short. Answered with [`Answer::Count`]. Since
-    /// [`Version::V8`].
+    /// Allows the records of these finished tasks to be evicted when memory is short. Answered with [`Answer::Count`].
+    /// Since [`Version::V8`].
     Acknowledge(Vec<TaskId>),
     /// Records a task that runs only if this attempt ends without a result, and then undoes its side effects. Changes
     /// nothing if the attempt has the same record already. Answered with [`Answer::Ok`], or with [`Refused::NotHeld`]
@@ -227,7 +229,7 @@ pub enum Operation {
     },
     /// Replays dead tasks. Answered with [`Answer::Replayed`]. Since [`Version::V9`].
     Replay(Box<Replay>),
-    /// [Erases](crate::erasure) ended tasks, also if their records have expired. Answered with [`Answer::Erased`].
+    /// [Erases](crate::erasure) finished tasks, even if their records have expired. Answered with [`Answer::Erased`].
     /// Since [`Version::V9`].
     Erase(Vec<TaskId>),
     /// Ends the pause of a task. Answered with [`Answer::Ok`]. Since [`Version::V9`].
@@ -239,12 +241,12 @@ pub enum Operation {
     },
     /// Sets or clears the quota of a prefix. Answered with [`Answer::Ok`]. Since [`Version::V9`].
     SetPrefixQuota {
-        /// The beginning of the names that count.
+        /// The prefix of the names that count.
         prefix: String,
         /// The quota in bytes, or `None` to clear it.
         bytes: Option<u64>,
     },
-    /// Removes those of these tasks that are archived, unless a task depends on them. Answered with [`Answer::Count`].
+    /// Removes the tasks in the list that are archived, unless a task depends on them. Answered with [`Answer::Count`].
     /// Since [`Version::V10`].
     RemoveArchived(Vec<TaskId>),
     /// Queues a signal in the unfinished task with a key, and starts that task if there is none. Answered with
@@ -257,7 +259,7 @@ pub enum Operation {
     /// Ends a claim unless it has been granted. Answered with [`Answer::Claim`]: the state of the claim afterwards.
     /// Since [`Version::V11`].
     Withdraw {
-        /// The right.
+        /// The primitive.
         right: crate::RightId,
         /// The session that owns the claim.
         session: SessionId,
@@ -267,7 +269,8 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not included.
+    /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not
+    /// included.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {
@@ -333,8 +336,8 @@ pub enum RosterChange {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MasterCommand {
     /// Opens the session of a node's process. If an older process of the same node has a session, that session ends in
-    /// the same step, because the new process is proof that the older one is dead (F12). If the command is repeated for
-    /// the same process, it only updates the offer and renews the session.
+    /// the same step, because the new process is proof that the older one is dead (F12 in `docs/internals/rules.md`).
+    /// If the command is repeated for the same process, it only updates the offer and renews the session.
     OpenNode {
         /// The node.
         node: NodeId,
@@ -356,16 +359,18 @@ pub enum MasterCommand {
         begun: Begun,
     },
     /// Grants an attempt to a worker. Changes nothing unless the task is pending, this is its next attempt and the
-    /// worker's session exists. A task that was passed over lines up instead if its permits are in use.
+    /// worker's session exists. A task on standby (see `PassOver`) waits for its permits again if they are in use.
     Assign {
         /// The task and the number of the attempt.
         attempt: Attempt,
         /// The worker's session.
         session: SessionId,
     },
-    /// Takes an attempt back. The task is pending again, or ends as `Lost` if it may run only once and may have started.
+    /// Takes an attempt back. The task is pending again, or ends as `Lost` if it may run only once and may have
+    /// started.
     ///
-    /// Changes nothing unless the attempt holds this fence. Evidence of death is not enough to take back an at-most-once task (F8).
+    /// Changes nothing unless the attempt holds this fence. Evidence of death is not enough to take back an
+    /// at-most-once task (F8).
     Release {
         /// The task.
         task: TaskId,
@@ -383,7 +388,8 @@ pub enum MasterCommand {
         /// The outcome.
         outcome: Outcome,
     },
-    /// Grants the first attempt of a task whose submission is in the same log entry, so that the master does not know its id yet.
+    /// Grants the first attempt of a task whose submission is in the same log entry, so that the master does not know
+    /// its id yet.
     ///
     /// Changes nothing unless that submission created the task, the task waits for its first attempt and the worker's
     /// session exists (D8).
@@ -400,8 +406,8 @@ pub enum MasterCommand {
         /// The fence of the attempt.
         fence: Fence,
     },
-    /// Opens the session of an outside worker, or changes and renews it. Changes nothing if the worker has moved again,
-    /// or if it has moved and its session has ended. Since [`Version::V4`].
+    /// Opens the session of an external worker, or changes and renews it. Changes nothing if the worker has moved
+    /// again, or if it has moved and its session has ended. Since [`Version::V4`].
     OpenOutside {
         /// The worker.
         worker: NodeId,
@@ -423,7 +429,8 @@ pub enum MasterCommand {
         /// The GPUs.
         gpus: super::GpuSet,
     },
-    /// Leaves the permits of a task to others, because no worker has room for it (M15). Since [`Version::V9`].
+    /// Puts a task on standby: it leaves its permits to other tasks, because no worker has capacity for it (M15). Since
+    /// [`Version::V9`].
     PassOver {
         /// The task.
         task: TaskId,
@@ -439,7 +446,7 @@ pub enum MasterCommand {
 }
 
 numbered_in_old_form! {
-    /// The offer of a node or of an outside worker to the master. It is encoded as the public [`Offer`].
+    /// The offer of a node or of an external worker to the master. It is encoded as the public [`Offer`].
     ///
     /// A new fact is one more numbered field, of at most 128 bytes when encoded.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -457,11 +464,12 @@ numbered_in_old_form! {
         pub build: Option<Build>,
         /// A kind that fails here. The master records it, so that every node can show it.
         pub failing: Option<Box<Failing>>,
-        /// The kinds that belong to a [share](crate::compat::shares::Share), each with the number and the slots of that share.
+        /// The kinds that belong to a [share](crate::compat::shares::Share), each with the number and the slots of that
+        /// share.
         pub shares: BTreeMap<String, (u32, u32)>,
         /// The amounts that its attempts may take together.
         pub resources: Resources,
-        /// The amounts of its attempts that wait for other tasks. Their processors are lent (M5).
+        /// The resources of its attempts that wait for other tasks. Their CPUs are lent to other attempts (M5).
         pub held_by_parents: Resources,
     } and {
         /// True if the node must get no vote.
@@ -472,13 +480,13 @@ numbered_in_old_form! {
         8 => pub nesting: Option<super::Nesting>,
         /// The number of attempts that may wait at its node for a slot (D43).
         9 => pub prefetch: u32,
-        /// The bounds on further parents, while waiting ones keep resources there.
+        /// The limits on further resource holders, while waiting parents keep resources there.
         14 => pub keeper_room: Option<super::KeeperRoom>,
         /// Its GPUs, if grants may name them.
         40 => pub gpus: Option<Box<super::GpuOffer>>,
         /// The tasks and the GPUs to which `failing` is confined. The master records it from cluster version 9 on.
         41 => pub failing_scope: Option<Box<FailingScope>>,
-        /// The submitter to whose tasks `failing` is confined, unless it is confined to a job. It may be cut.
+        /// The submitter to whose tasks `failing` is confined, unless it is confined to a job. It may be truncated.
         50 => pub failing_submitter: Option<Box<str>>,
     }
 }
@@ -530,7 +538,7 @@ pub struct Failing {
     pub kind: String,
     /// The time of the first failure since the last success.
     pub since: ClusterTime,
-    /// The message of one failure. It may be cut.
+    /// The message of one failure. It may be truncated.
     pub why: String,
 }
 
@@ -539,7 +547,7 @@ pub struct Failing {
 pub struct FailingScope {
     /// The job of the tasks.
     pub job: Option<JobId>,
-    /// The name of that job, or else of their tenant. It may be cut.
+    /// The name of that job, or else of their tenant. It may be truncated.
     pub name: String,
     /// The GPUs. Empty for the whole worker.
     pub gpus: super::GpuSet,

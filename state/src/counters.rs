@@ -1,9 +1,9 @@
 //! Counters: numbers that clients and tasks add to.
 //!
-//! An addition can have a mark, which is the once key that the client chose. A second addition to the same counter with
-//! the same mark changes nothing and returns the result of the first one, for [`MARK_KEEP`]. Marks are never removed to
-//! make room. If there is no room for a new one, the addition is refused (F9). Marks have a share of the quota, so they
-//! leave room for other data (`Shares` in `bounds`).
+//! An addition can have an idempotency key, which is stored as a *mark*. For [`MARK_KEEP`], a second addition to the
+//! same counter with the same key changes nothing, and returns the result of the first one. Marks are never evicted. If
+//! a new mark does not fit, the addition is refused (F9 in `docs/internals/rules.md`). Marks may take only a share of
+//! the quota, so they leave space for other data (`QuotaShares` in `bounds`).
 //!
 //! # Invariants
 //!
@@ -33,10 +33,11 @@ pub const MARK_KEEP: Duration = Duration::from_secs(3600);
 pub struct Add {
     /// The counter's name.
     pub counter: Arc<str>,
-    /// The number to add, which may be negative. The addition is refused if the sum leaves the range of 64-bit integers.
+    /// The number to add, which may be negative. The addition is refused if the sum leaves the range of 64-bit
+    /// integers.
     pub by: i64,
-    /// The mark. If an addition to the same counter with the same mark was made within [`MARK_KEEP`], this one changes
-    /// nothing.
+    /// The idempotency key. If an addition to the same counter with the same key was made within [`MARK_KEEP`], this
+    /// one changes nothing.
     pub once: Option<Arc<str>>,
 }
 
@@ -114,7 +115,8 @@ impl Counters {
         later.take_while(|(name, _)| name.starts_with(prefix)).map(|(name, value)| (name.to_string(), *value)).collect()
     }
 
-    /// Executes a client's operation. `room` is the number of bytes that may be added, and `share` is that of marks.
+    /// Executes a client's operation. `room` is the number of bytes that may be added, and `share` is the part of the
+    /// quota that marks may take.
     pub(super) fn execute(
         &mut self,
         operation: &CounterOperation,

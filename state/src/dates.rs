@@ -9,13 +9,13 @@ use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, UnixTime};
 
 impl State {
-    /// Returns the date of the last entry, if a leader has told the date.
+    /// Returns the date of the last entry, if a leader has reported the date.
     #[must_use]
     pub fn date(&self) -> Option<UnixTime> {
         self.now().date
     }
 
-    /// Answers [`Query::Tokens`](super::Query::Tokens) for a reader that knows that this date has come.
+    /// Answers [`Query::Tokens`](super::Query::Tokens) as of `date`, which the reader knows to have passed.
     #[must_use]
     pub fn tokens_at(&self, with: Option<&TokenHash>, date: UnixTime) -> Answer {
         let now = self.now();
@@ -34,8 +34,8 @@ impl State {
         self.schedules.due(LeaderClock { now, cron, version: self.version })
     }
 
-    /// Looks at some schedules after this name, and lists those that a wrong clock has moved into the future. Also
-    /// returns the name to continue with.
+    /// Checks a limited number of schedules after this name, and lists those that a wrong clock has moved into the
+    /// future. Also returns the name to continue with.
     #[must_use]
     pub fn dates_ahead(&self, after: Option<&str>, now: UnixTime, cron: NextDate) -> (Vec<DueDates>, Option<Arc<str>>) {
         self.schedules.ahead(after, LeaderClock { now, cron, version: self.version })
@@ -61,7 +61,7 @@ impl State {
         }
     }
 
-    /// Decides about dates of schedules. Returns the number of schedules that could not go on.
+    /// Decides about the due dates of schedules. Returns the number of schedules that could not continue.
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
         self.review_due_runs(due, changes);
         let room = self.quota.left(self.bytes());

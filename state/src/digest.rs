@@ -65,9 +65,9 @@ pub enum Tag {
     Roster,
     /// The description of a client session.
     About,
-    /// A right as a whole.
+    /// A primitive as a whole.
     Right,
-    /// A claim to a right.
+    /// A claim to a primitive.
     Claim,
     /// An item of a queue.
     Item,
@@ -121,15 +121,15 @@ pub enum Tag {
     Tally,
     /// An attempt that has lost its grant and may still run.
     Stopping,
-    /// The place of a task in the lines of its limits.
+    /// The position of a task in the lines of its limits.
     Seat,
     /// The tasks that a dead task still waited for.
     Unmet,
     /// The choice of the admissions that let an old task move up. This is not content.
     Aging,
-    /// The node and the process of an outside worker.
+    /// The node and the process of an external worker.
     Outside,
-    /// The outside worker of an attempt.
+    /// The external worker of an attempt.
     Runner,
     /// The options of a task.
     Options,
@@ -157,7 +157,7 @@ pub enum Tag {
     ScheduleRecord,
     /// An acknowledged task.
     Acknowledged,
-    /// The once key of a record that has given way.
+    /// The idempotency key of an evicted record.
     SpentKey,
     /// The notes of a task.
     Notes,
@@ -177,7 +177,7 @@ pub enum Tag {
     MessageNote,
     /// The wait of an actor for an answer.
     ActorWait,
-    /// A turn that goes on after the release of its shard.
+    /// A turn that continues after the release of its shard.
     Holdover,
     /// The failed start of a singleton.
     FailedStart,
@@ -193,7 +193,7 @@ pub enum Tag {
     ChildKey,
     /// The method that has given a reply.
     ActorMethod,
-    /// The task that has taken up the work of an ended one.
+    /// The task that has taken up the work of a finished one.
     Successor,
     /// The task that keeps its next permit of a limit.
     PermitClaim,
@@ -239,7 +239,8 @@ pub fn fingerprint<T: Serialize>(tag: Tag, value: &T) -> u64 {
     hasher.finish()
 }
 
-/// Hashes a stream of bytes to 64 bits, eight bytes at a time. The result does not depend on how the stream is split into writes.
+/// Hashes a stream of bytes to 64 bits, eight bytes at a time. The result does not depend on how the stream is split
+/// into writes.
 struct Hasher {
     state: u64,
     /// Bytes that do not fill a word yet, lowest first.

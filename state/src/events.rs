@@ -1,9 +1,10 @@
 //! Events: the notable changes of a cluster, in their causal order.
 //!
 //! Most events follow from an entry of the log. Every replica derives the same ones, with the same ids, so a reader can
-//! continue at another node. Observations, such as a suspicion, come only from the replica that answers.
+//! continue at another node. *Observations*, such as the suspicion that a node has failed, are known only to the
+//! replica that answers.
 //!
-//! The texts are made by the replica. So a reader of an earlier release understands the events of a later one.
+//! The replica writes the sentences. So a client of an earlier release can show the events of a later one.
 
 use std::fmt;
 use std::str::FromStr;
@@ -43,7 +44,7 @@ pub struct ClusterEvent {
     pub name: String,
     /// The cluster time of the event.
     pub time: ClusterTime,
-    /// The time since the event, as far as the replica knows that answers.
+    /// The time since the event, as far as the answering replica knows.
     pub age: Duration,
     /// The node that the event is about, or on which it happened.
     pub node: Option<NodeId>,
@@ -53,7 +54,7 @@ pub struct ClusterEvent {
     pub predicate: String,
 }
 
-/// A question for events.
+/// A request for the events after a position.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct EventsAfter {
     /// Only events after this one.
@@ -69,7 +70,7 @@ pub struct EventsAfter {
 pub struct EventPage {
     /// The events.
     pub events: Vec<ClusterEvent>,
-    /// The value of `after` for the next question.
+    /// The value of `after` for the next request.
     pub next: EventId,
     /// True if there are further events already.
     pub has_more: bool,

@@ -1,7 +1,9 @@
 //! The dates at which tokens expire.
 //!
-//! The record of a token has its end in cluster time, which stands still while the cluster is stopped. The date covers
-//! that time, and cluster time covers a wall clock that is behind. A token is valid only while neither has passed.
+//! The record of a token stores its expiry in cluster time, which stands still while the cluster is stopped. A token
+//! for one day must not still be valid after the cluster was off for a week, so its expiry is also stored as a
+//! wall-clock date. Cluster time, in turn, protects against a wall clock that is behind. A token is valid only while
+//! neither has passed.
 //!
 //! # Invariants
 //!

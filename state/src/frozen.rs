@@ -1,4 +1,5 @@
-//! Descriptions of a frozen state, which a client reads chunk by chunk while the live state changes.
+//! Describes a *frozen* state: a consistent copy of the state, which a client reads chunk by chunk while the live state
+//! changes, for example to make a backup.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,8 +38,8 @@ pub struct Contents {
     pub summary: Summary,
     /// The number of counters.
     pub counters: u64,
-    /// The hash of all keys, tasks, counters and actors. A cluster that is restored from a backup begins with the same one,
-    /// although its sessions, voters and revisions differ.
+    /// The hash of all keys, tasks, counters and actors. A cluster that is restored from a backup begins with the same
+    /// one, although its sessions, voters and revisions differ.
     pub digest: u64,
 }
 

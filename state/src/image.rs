@@ -6,10 +6,10 @@
 //! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, the quotas
 //!    of prefixes, and the calendar unless it is empty;
 //! 3. client sessions, each with the worker to which it belongs, if there is one, and its stored replies;
-//! 4. sessions of nodes and outside workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records, unmet needs,
-//!    runners, reports, in-doubt marks and acknowledgements of tasks, spent keys, erased tasks, pins, the archive,
-//!    limits, the tasks that name limits, the date of the tree, and keys;
-//! 5. rights, each with its items and claims, and then the sets of shards and their revocations;
+//! 4. sessions of nodes and external workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records,
+//!    unmet needs, runners, reports, in-doubt marks and acknowledgements of tasks, spent keys, erased tasks, pins, the
+//!    archive, limits, the tasks that name limits, the date of the tree, and keys;
+//! 5. primitives, each with its items and claims, and then the sets of shards and their revocations;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
 //! 8. tokens of clients, and their dates;
@@ -25,7 +25,8 @@
 //!
 //! # Invariants
 //!
-//! * Equal states have equal images, chunk by chunk. An image restores exactly the state that it was made from, or fails.
+//! * Equal states have equal images, chunk by chunk. An image restores exactly the state that it was made from, or
+//!   fails.
 //! * An image is made from a cheap copy of the state, with no more additional memory than one chunk.
 //! * Arbitrary input bytes never cause a panic, and never use more memory than a state may have (`bounds`).
 
@@ -132,7 +133,7 @@ pub struct ImageRestorer {
     client: Option<SessionId>,
     /// The input of the next task.
     payload: Option<Bytes>,
-    /// The right that the next items and claims belong to.
+    /// The primitive that the next items and claims belong to.
     right: Option<RightId>,
 }
 
@@ -190,7 +191,7 @@ pub enum Item {
     Task(Arc<Record>),
     /// A key.
     Key(Arc<str>, Value),
-    /// A right. Its items and claims follow.
+    /// A primitive. Its items and claims follow.
     Right(RightId, RightHead),
     /// An item of the preceding queue.
     Queued(ItemKey, Bytes),
@@ -246,11 +247,11 @@ pub enum Item {
     Tally(Arc<str>, Tally),
     /// An attempt that has lost its grant and may still run. The tasks come before, and their plans after.
     Stopping(StoppingAttempt),
-    /// Like [`Item::LimitedTask`], for a task with a seat.
+    /// Like [`Item::LimitedTask`], for a task that has a position in the lines of its limits.
     SeatedTask(TaskId, LimitedTask, PermitSeat),
     /// The tasks that a dead task still waited for. The tasks come before.
     Unmet(TaskId, Unmet),
-    /// The session of an outside worker.
+    /// The session of an external worker.
     Outside {
         id: SessionId,
         ttl: Duration,
@@ -260,7 +261,7 @@ pub enum Item {
         offer: Box<WorkerOffer>,
         outside: Outside,
     },
-    /// The outside worker of an attempt. The tasks come before.
+    /// The external worker of an attempt. The tasks come before.
     Runner(Attempt, Runner),
     /// Like [`Item::Task`], for a task with options.
     TaskWith(Arc<Record>, PackedOptions),
@@ -278,9 +279,9 @@ pub enum Item {
     Doubt(TaskId, InDoubtMark),
     /// A schedule, by its name.
     ScheduleRecord(Arc<str>, Arc<ScheduleRecord>),
-    /// An ended task whose record gives way when room is short.
+    /// A finished task whose record can be evicted when memory is short.
     Acknowledged(TaskId),
-    /// The once key of a record that has given way, and the time at which it expires.
+    /// The idempotency key of an evicted record, and the time at which it expires.
     SpentKey(TaskId, Arc<str>, ClusterTime),
     /// The notes of a task. The tasks come before.
     Notes(TaskId, Notes),
@@ -288,7 +289,7 @@ pub enum Item {
     Revocations(SetId, Revocations),
     /// An undo record of a task, with its number. The tasks, and the undo tasks of this one, come before.
     UndoRecord(TaskId, u32, Arc<TaskDefinition>),
-    /// A stand-in, and the former voters of its seat. The roster comes before.
+    /// A voter that has replaced others, and these former voters. The roster comes before.
     FormerVoters(NodeId, Vec<NodeId>),
     /// A node that an operator has promoted.
     PromotedVoter(NodeId),
@@ -300,7 +301,7 @@ pub enum Item {
     Pin(TaskId, TaskId),
     /// A step of a task, or another row of a workflow. The tasks and their stopping attempts come before.
     Workflow(WorkflowItem),
-    /// An ended task, and the one that has taken up its work. The tasks come before.
+    /// A finished task, and the one that has taken up its work. The tasks come before.
     Successor(TaskId, Successor),
     /// A task that keeps its next permits until it starts. Its limits come before.
     PermitClaim(TaskId),
@@ -322,11 +323,12 @@ pub enum Item {
     IdempotencyFloor(Option<Arc<str>>, Revision),
 }
 
-/// A record on its way into an image.
+/// A record that is about to be written to an image.
 pub(super) enum ImageEntry {
     /// A record that is encoded now.
     Item(Item),
-    /// An [`Item::Task`] whose record is stored encoded. There can be a million of them, so they are copied as they are.
+    /// An [`Item::Task`] whose record is stored encoded. There can be a million of them, so they are copied as they
+    /// are.
     PackedTask(PackedTask),
 }
 
@@ -594,6 +596,6 @@ const CONTENT_MAX: u64 = 4 * *QUOTAS.end();
 /// could overflow later.
 const COUNTER_MAX: u64 = 1 << 62;
 
-/// The largest size of a chunk, in bytes. A single record that is larger gets a chunk of its own. With the headers that
-/// the store and the link add, a chunk fits into 256 KiB: one page of the store, and half a bulk window.
+/// The largest size of a chunk, in bytes. A single record that is larger gets its own chunk. With the headers that the
+/// store and the link add, a chunk fits into 256 KiB: one page of the store, and half a bulk window.
 pub const CHUNK_BYTES: usize = 252 * 1024;

@@ -1,7 +1,8 @@
-//! The insides of the state, for the tests in `tests/` and for the golden bytes. Nothing else uses this module.
+//! Access to the internals of the state, for the tests in `tests/` and for the golden bytes. Nothing else uses this
+//! module.
 //!
-//! The tests are a program of their own, so that the state is not compiled a second time for them. The checks here and
-//! the ones that they call are `#[inline]`, so that only a test's program contains their code. A unit test that calls
+//! The tests are their own program, so that the state is not compiled a second time for them. The checks here and the
+//! ones that they call are `#[inline]`, so that only a test's program contains their code. A unit test that calls
 //! `State::apply` would compile nearly all of this crate again, so such a test belongs in `tests/`.
 
 pub use crate::digest::{Tag, fingerprint};

@@ -1,18 +1,29 @@
-//! The replicated state: sessions, tasks, keys, rights, counters and actors, and the commands that change them.
+//! The replicated state: sessions, tasks, keys, coordination primitives, counters and actors, and the commands that
+//! change them.
 //!
 //! Every replica applies the same commands in the same order and reaches the same state. The state holds everything
 //! that is needed to judge a command, for example whether a fence is current and whether a request was executed before.
 //! Time is the cluster time of the log. The master works on a copy of a part of the state, and updates it from the
 //! changes that each command emits.
 //!
+//! Start at [`State::apply`] for commands, and at [`State::query`] for reads. Comments use a few short terms:
+//!
+//! * A *fence* is a fencing token, and a *kind* is a task type or an actor type.
+//! * A *step* of the state is the application of one command (`Step`). The steps of workflows are unrelated.
+//! * An *image* is the state as it is written to a snapshot.
+//! * The *weight* of a record is the size that it counts for in the quota, and `room` is the unused part of a quota.
+//! * [`Command::Expire`] is proposed whenever a timer is due. It also continues all work that is too large for one
+//!   command.
+//!
 //! This crate has no clock, socket, file or thread, and knows nothing of the machines in `protocol` that replicate it.
 //!
 //! # Invariants
 //!
-//! * State, answers and changes depend only on the commands and their times (I12).
+//! * State, answers and changes depend only on the commands and their times (I12 in `docs/internals/rules.md`).
 //! * A command that changes the content takes at least one revision. A command that takes none has changed nothing.
-//!   Every grant has a revision of its own (F5).
-//! * Equal content has an equal digest. Each part stores its hash, counts and indexes beside its records and updates them together.
+//!   Every grant has its own revision (F5).
+//! * Equal content has an equal digest. Each part stores its hash, counts and indexes beside its records and updates
+//!   them together.
 //! * `bounds` has a bound for everything that clients and nodes can make grow.
 
 pub mod access;
@@ -240,7 +251,8 @@ impl State {
         }
     }
 
-    /// Answers a query from memory; see [`Self::archive_read`] for archived tasks. Queries that wait for a change are answered at once too: the caller does the waiting.
+    /// Answers a query from memory; see [`Self::archive_read`] for archived tasks. Queries that wait for a change are
+    /// also answered immediately, because the caller does the waiting.
     #[must_use]
     pub fn query(&self, query: &Query) -> Answer {
         match query {
@@ -362,7 +374,7 @@ impl State {
         }
     }
 
-    /// Returns the roster: the nodes that shall vote, and those that shall not.
+    /// Returns the roster: the nodes that should vote, and those that should not.
     #[must_use]
     pub fn roster(&self) -> &Roster {
         &self.roster
@@ -380,7 +392,8 @@ impl State {
         self.joins.has(node)
     }
 
-    /// Returns the tasks that wait for their first attempt, and the orders to start none. The copy is cheap.
+    /// Returns the tasks that wait for their first attempt, with the paused kinds and drained workers. The copy is
+    /// cheap.
     #[must_use]
     pub fn waiting_tasks(&self) -> WaitingTasks {
         self.tasks.waiting().with(self.pauses.clone().with_halted(self.halted_prefixes()))
@@ -434,7 +447,7 @@ impl State {
         &self.calendar
     }
 
-    /// Returns true if the backlog of tasks has no room for this operation. It is then refused with [`Refused::Busy`],
+    /// Returns true if the backlog of tasks has no space for this operation. It is then refused with [`Refused::Busy`],
     /// and the client can retry it later.
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
@@ -446,7 +459,7 @@ impl State {
             || (is_on(Bug::FullForAll) && !has_place())
     }
 
-    /// Returns true if these tasks fit only after finished ones have moved to the archive, which is under way.
+    /// Returns true if these tasks fit only after finished tasks have moved to the archive, and that is in progress.
     fn waits_for_archive(&self, submission: Submission<'_>) -> bool {
         let room = || self.quota.left(self.bytes()).min(self.share_of_tasks().left());
         let pressure = self.pressure();
@@ -501,7 +514,7 @@ impl State {
         self.next_expiry.unwrap_or(ClusterTime::NEVER)
     }
 
-    /// Returns true if a grant of a right is live.
+    /// Returns true if a grant of a primitive is live.
     #[must_use]
     pub fn is_held(&self, right: &RightId, fence: Fence) -> bool {
         self.rights.is_held(right, fence)
@@ -525,13 +538,14 @@ impl State {
         self.quota
     }
 
-    /// Returns the approximate size of all tasks, schedules, keys, rights, counters and actors in memory, in bytes.
+    /// Returns the approximate size of all tasks, schedules, keys, coordination primitives, counters and actors in
+    /// memory, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.tasks.bytes() + self.bytes_beside_tasks()
     }
 
-    /// Returns the bytes that keys, rights, counters and actors may add.
+    /// Returns the bytes that keys, coordination primitives, counters and actors may add.
     #[must_use]
     pub fn room_beside_tasks(&self) -> u64 {
         self.quota.left(self.charged_bytes())
@@ -544,7 +558,7 @@ impl State {
         self.quota.left(self.charged_bytes().saturating_sub(reserve))
     }
 
-    /// Returns the size of all data as it counts against keys, rights, counters and actors, in bytes.
+    /// Returns the size of all data as it counts against keys, coordination primitives, counters and actors, in bytes.
     fn charged_bytes(&self) -> u64 {
         let others = self.bytes_beside_tasks();
         self.quota.charge(self.version, self.tasks.bytes(), others) + others
@@ -566,13 +580,14 @@ impl State {
         self.schedules.bytes() + self.keys.bytes() + self.rights.bytes() + self.counters.bytes() + self.actors.bytes()
     }
 
-    /// Returns the approximate size of a snapshot image of them, in bytes.
+    /// Returns the approximate size of this data in a snapshot image, in bytes.
     #[must_use]
     pub fn image_bytes(&self) -> u64 {
         self.tasks.image_bytes() + (self.bytes_beside_tasks() + self.idempotency_keys.bytes()) / 2
     }
 
-    /// Returns the hash of the whole state, which is equal on all replicas that applied the same entries. Takes constant time.
+    /// Returns the hash of the whole state, which is equal on all replicas that applied the same entries. Takes
+    /// constant time.
     #[must_use]
     pub fn digest(&self) -> u64 {
         fingerprint(Tag::Head, &(self.time, self.revision, self.tasks.head(), self.content()))
@@ -637,7 +652,8 @@ impl State {
     }
 }
 
-/// The distance between the numbers of a lost cluster and those of its successor, if the wall clock cannot give them.
+/// The distance between the numbers of a lost cluster and the numbers of its successor, if the wall clock cannot give
+/// them.
 ///
 /// The lost cluster may have continued after the last known number. At 100,000 revisions per second without a pause,
 /// half a leap lasts for a year and a half. The value is a power of ten, so that people can read the numbers.

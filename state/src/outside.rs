@@ -1,12 +1,15 @@
-//! Outside workers: programs that run attempts and reach the cluster through a node.
+//! External workers: programs that are not nodes, and that fetch and run tasks through a node. Released and stored
+//! names call them "outside" workers, as in [`Outside`].
 //!
-//! An outside worker has an id and a session like the worker of a node. In place of an incarnation, the session has the
-//! number of the worker's moves from one node to another.
+//! Suppose that a Python worker polls node A for tasks. It has its own id and its own session, like the worker of a
+//! node. If A fails, the worker *moves*: it continues at node B with the same session, and keeps its attempts. Its
+//! session counts these moves in the field that holds the incarnation of a node.
 //!
 //! # Invariants
 //!
-//! * A move keeps the session, and so all attempts. It opens none: a worker whose session has ended needs a new id.
-//! * The number of moves never falls (D18).
+//! * A move keeps the session, and therefore all attempts. A move never opens a session, so a worker whose session has
+//!   ended needs a new id.
+//! * The number of moves never falls (D18 in `docs/internals/rules.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,21 +25,21 @@ use crate::sorting::CollectTree as _;
 use crate::types::{Attempt, Fence, Incarnation, NodeId, SessionId};
 use crate::version::Version;
 
-/// The process of an outside worker, as it has described itself.
+/// The process of an external worker, as it has described itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Program {
     /// The name of its machine. It may be empty.
     pub host: String,
-    /// Its process id, if it has told it.
+    /// Its process id, if it has reported one.
     pub pid: Option<u32>,
-    /// Its lease: the time for which it may run attempts after a sign of life that was answered. By its own clock, it
-    /// has only the [shortened](crate::profile::shortened) time.
+    /// Its lease: the time for which it may run attempts after a heartbeat that got a response. By its own clock, it
+    /// may use only the [shortened](crate::profile::shortened) time.
     pub ttl: Duration,
-    /// True if it goes on at another node when its own one is lost. Otherwise its attempts are lost with that node.
+    /// True if it continues at another node when its node is lost. Otherwise its attempts are lost with that node.
     pub can_move: bool,
 }
 
-/// The facts that only the session of an outside worker has.
+/// The facts that only the session of an external worker has.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Outside {
     /// The node through which the worker reaches the cluster.
@@ -45,7 +48,7 @@ pub struct Outside {
     pub program: Program,
 }
 
-/// An outside worker, as users see it.
+/// An external worker, as users see it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutsideView {
     /// Its id, session, offer and load. The label of the offer is its name.
@@ -56,7 +59,7 @@ pub struct OutsideView {
     pub is_drained: bool,
 }
 
-/// Some outside workers, in the order of their ids.
+/// Some external workers, in the order of their ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutsidePage {
     /// The workers.
@@ -65,7 +68,7 @@ pub struct OutsidePage {
     pub next: Option<NodeId>,
 }
 
-/// The session of an outside worker, and the attempts that may run under it.
+/// The session of an external worker, and the attempts that may run under it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct OutsideAttempts {
     /// The session.
@@ -76,14 +79,15 @@ pub struct OutsideAttempts {
 
 impl Program {
     /// Returns the time to live of its session. That covers a whole lease, and a margin in which leases are renewed
-    /// without a master. A long lease outlasts a failover by itself, so it needs less of that.
+    /// without a master. A long lease already outlasts a failover, so it needs a smaller margin.
     #[must_use]
     pub fn session_ttl(&self, profile: &Profile) -> Duration {
         let margin = profile.session.saturating_sub(self.ttl / 2).max(profile.session / 2);
         self.ttl.saturating_add(margin)
     }
 
-    /// Returns true if a drain of its node drains it, too. Its attempts would otherwise be lost when the node stops.
+    /// Returns true if draining its node also drains this worker. Its attempts would otherwise be lost when the node
+    /// stops.
     #[doc(hidden)]
     #[must_use]
     pub fn is_drained_with_node(&self, version: Version) -> bool {
@@ -97,7 +101,7 @@ impl Program {
 }
 
 impl State {
-    /// Opens, changes or moves the session of an outside worker.
+    /// Opens, changes or moves the session of an external worker.
     pub(super) fn open_outside(
         &mut self,
         run: NodeRun,
@@ -105,7 +109,7 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         self.nodes.check(&run, ttl, self.most_offered())?;
-        // Its offer names the build of its node, which must be able to read its grants (V3).
+        // Its offer names the build of its node, which must be able to decode its grants (V3).
         if self.version >= Version::V8 {
             self.check_build(&run.offer)?;
         }
@@ -125,7 +129,8 @@ impl State {
         Ok(self.announce_session(worker, session, changes))
     }
 
-    /// Ends the sessions of all outside workers for their programs. They stay in the state until they expire.
+    /// Prevents all external workers from resuming their sessions, after a restore or a recovery. The sessions stay in
+    /// the state until they expire.
     pub(super) fn abandon_outside(&mut self) {
         let outside = self.nodes.sessions().iter().filter(|(_, session)| session.holder.outside.is_some());
         for (id, Session { ttl, holder, .. }) in outside.map(|(id, it)| (id, it.clone())).collect::<Vec<_>>() {
@@ -133,8 +138,9 @@ impl State {
         }
     }
 
-    /// Returns true if every outside worker can get grants in this version. Its session may outlast that of its node,
-    /// and its offer names the build that the node had. A worker of a lost cluster gets no grants.
+    /// Returns true if the node of every external worker can decode grants of this cluster version. A worker's session
+    /// may outlast the session of its node, so the build in the worker's offer counts, too. Workers from a lost cluster
+    /// are ignored, because they get no grants.
     #[doc(hidden)]
     pub fn outside_workers_speak(&self, version: Version) -> bool {
         let runs = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
@@ -147,11 +153,11 @@ impl State {
         self.pauses.drains(run.node, run.outside.as_ref(), self.version)
     }
 
-    /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its outside workers.
+    /// Returns the sessions of the nodes. Each includes the slots, kinds and attempts of its external workers.
     pub(super) fn node_views(&self) -> Vec<WorkerView> {
         let mut nodes = self.bare_node_views();
         let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
-        // The answer must fit into a message, so the kinds of very many different workers are left out.
+        // The answer must fit into a message, so kinds are left out if the workers have too many different ones.
         let mut room = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
@@ -174,9 +180,10 @@ impl State {
         nodes
     }
 
-    /// Answers [`Query::Offering`](super::Query::Offering).
+    /// Answers [`Query::Offering`](super::Query::Offering): returns one worker that offers this kind, or else a few
+    /// workers with different other kinds.
     pub(super) fn offering(&self, kind: &str) -> Vec<WorkerView> {
-        /// So many of the largest offers fit into a message.
+        /// This many offers of the largest size fit into a message.
         const OTHERS_MAX: usize = 20;
 
         let sessions = self.nodes.sessions();
@@ -198,7 +205,7 @@ impl State {
         nodes.map(|(id, session)| session.view(id, self.tasks.held_by(id))).collect()
     }
 
-    /// Returns at most `limit` outside workers with greater ids than `after`.
+    /// Returns at most `limit` external workers with greater ids than `after`.
     pub(super) fn outside_page(&self, after: NodeId, limit: u32) -> OutsidePage {
         let (mut page, mut bytes) = (OutsidePage::default(), 0);
         for (id, session) in self.nodes.after(after) {
@@ -214,7 +221,7 @@ impl State {
         page
     }
 
-    /// Returns the attempts of an outside worker, if it has a session.
+    /// Returns the attempts of an external worker, if it has a session.
     pub(super) fn outside_attempts(&self, worker: NodeId) -> Option<OutsideAttempts> {
         let (session, _) = self.nodes.of_node(worker).filter(|&(_, moves)| moves != LAST_MOVE)?;
         self.nodes.sessions().get(session)?.holder.outside.as_ref()?;
@@ -222,5 +229,5 @@ impl State {
     }
 }
 
-/// The number of moves that no other move can follow.
+/// The highest possible number of moves. It marks a session that its worker can never resume.
 const LAST_MOVE: Incarnation = Incarnation(u64::MAX);

@@ -1,7 +1,8 @@
 //! Descriptions of client sessions: the data given when a session is opened, and the view that users see.
 //!
-//! Every client session can own keys and rights, which end with it. A session can also have a label, and it can name
-//! the node process that hosts it. The end of that process is then proof that the session has ended too.
+//! Every client session can own keys and coordination primitives, which end with it. A session can also have a label,
+//! and it can name the node process that hosts it. The end of that process is then proof that the session has ended
+//! too.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub struct About {
     /// The session's display name.
     pub label: String,
     /// The node process that contains the client, if the client runs inside a node. A newer process of the same node is
-    /// proof that this one is dead (F12).
+    /// proof that this one is dead (F12 in `docs/internals/rules.md`).
     pub host: Option<Host>,
     /// True if evidence that its host is dead is enough to end the session. This is faster than proof, but a refused
     /// connection can be a false sign.
@@ -55,7 +56,7 @@ pub struct SessionView {
     pub about: About,
     /// Number of keys that it owns.
     pub keys: u32,
-    /// Number of its claims on rights, granted or waiting.
+    /// Number of its claims on primitives, granted or waiting.
     pub claims: u32,
 }
 

@@ -1,4 +1,4 @@
-//! Queries of the replicated state. A query changes nothing, and is no entry of the log.
+//! Queries of the replicated state. A query changes nothing, and is not written to the log.
 
 use std::sync::Arc;
 
@@ -21,7 +21,8 @@ use crate::{
 pub enum Query {
     /// One task. Answered with [`Answer::Task`].
     Task(TaskId),
-    /// One task, after it has ended. Answered with [`Answer::Task`]. The state answers at once; the replica does the waiting.
+    /// One task, after it has ended. Answered with [`Answer::Task`]. The state answers immediately; the replica does
+    /// the waiting.
     Await(TaskId),
     /// Tasks in the order of their ids. Answered with [`Answer::Tasks`]. A page is shorter than `limit` if results are
     /// large, and empty only at the end.
@@ -49,32 +50,32 @@ pub enum Query {
     },
     /// Counts, revision and hash. Answered with [`Answer::Summary`].
     Summary,
-    /// One right and its holders. Answered with [`Answer::Right`].
+    /// One primitive and its holders. Answered with [`Answer::Right`].
     Right {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// Only holders with greater fences than this are shown.
         after: Fence,
     },
-    /// One right, as soon as its revision differs from `after`; zero waits until the right is in use. Intermediate
-    /// states may be skipped. Answered with [`Answer::Right`], with the first page of holders. The state answers at
-    /// once; the replica does the waiting.
+    /// One primitive, as soon as its revision differs from `after`; zero waits until the primitive is in use.
+    /// Intermediate states may be skipped. Answered with [`Answer::Right`], with the first page of holders. The state
+    /// answers immediately; the replica does the waiting.
     AwaitRight {
-        /// The right.
+        /// The primitive.
         right: RightId,
-        /// The revision of the right that the client has seen.
+        /// The revision of the primitive that the client has seen.
         after: Revision,
     },
     /// The state of a claim, as soon as the claim no longer waits. Answered with [`Answer::Claim`]. The state answers
-    /// at once; the replica does the waiting.
+    /// immediately; the replica does the waiting.
     AwaitClaim {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The claim.
         claim: ClaimId,
     },
-    /// The ended ones of these claims of a session, as soon as at least one has ended. Answered with [`Answer::Ended`].
-    /// The state answers at once; the replica does the waiting.
+    /// The claims in this list that have ended, as soon as at least one has. Answered with [`Answer::Ended`]. The state
+    /// answers immediately; the replica does the waiting.
     AwaitEnd {
         /// The session that owns the claims.
         session: SessionId,
@@ -85,15 +86,16 @@ pub enum Query {
     Counter(Arc<str>),
     /// The roster, and how far the configuration has followed it. Answered with [`Answer::Roster`].
     Roster,
-    /// Rights that are in use, ordered by kind and name. Answered with [`Answer::Rights`], which is empty only at the end.
+    /// Primitives that are in use, ordered by kind and name. Answered with [`Answer::Rights`], which is empty only at
+    /// the end.
     Rights {
-        /// Only rights after this one.
+        /// Only primitives after this one.
         after: Option<RightId>,
-        /// The greatest number of rights in the answer.
+        /// The greatest number of primitives in the answer.
         limit: u32,
     },
     /// The node sessions, as soon as their [sum](WorkerView::sum) differs from `known`. Intermediate states may be
-    /// skipped. Answered with [`Answer::Nodes`]. The state answers at once; the replica does the waiting.
+    /// skipped. Answered with [`Answer::Nodes`]. The state answers immediately; the replica does the waiting.
     AwaitNodes {
         /// The sum of the sessions that the client has seen.
         known: u64,
@@ -107,7 +109,7 @@ pub enum Query {
     },
     /// The state of a claim. Answered with [`Answer::Claim`].
     Claim {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The claim.
         claim: ClaimId,
@@ -136,7 +138,7 @@ pub enum Query {
     FrozenChunk {
         /// The frozen state.
         of: FrozenId,
-        /// The number of the chunk, counted from zero. It is that of the chunk that was read last, or the next one.
+        /// The number of the chunk, counted from zero. It must be the chunk that was read last, or the next one.
         place: u32,
     },
     /// The workers that have joined with a token. Answered with [`Answer::Workers`]. Since [`Version::V3`].
@@ -150,13 +152,13 @@ pub enum Query {
     Describe {
         /// The tasks.
         tasks: Vec<TaskId>,
-        /// True if the descriptions shall contain the inputs of the tasks.
+        /// True if the descriptions should contain the inputs of the tasks.
         with_input: bool,
     },
     /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::V3`].
     Plan(TaskId),
-    /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end. Since
-    /// [`Version::V3`].
+    /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end.
+    /// Since [`Version::V3`].
     Schedules {
         /// Only schedules after this name.
         after: Option<String>,
@@ -191,10 +193,10 @@ pub enum Query {
     /// The kinds of task and the workers for which no attempts start. Answered with [`Answer::Pauses`]. Since
     /// [`Version::V3`].
     Pauses,
-    /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it does
-    /// not store past changes. Since [`Version::V3`].
+    /// The last events of the cluster. A replica answers with [`Answer::Events`]. The state cannot answer, because it
+    /// does not store past changes. Since [`Version::V3`].
     Events(EventsAfter),
-    /// The first claims that wait for a right, in their order. Answered with [`Answer::Waiters`]. Since
+    /// The first claims that wait for a primitive, in their order. Answered with [`Answer::Waiters`]. Since
     /// [`Version::V3`].
     Waiters(RightId),
     /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::TREE`].
@@ -209,16 +211,16 @@ pub enum Query {
     /// The attempt of a task that has lost its grant and may still run. Answered with [`Answer::Stopping`]. Since
     /// [`Version::V4`].
     Stopping(TaskId),
-    /// The outside workers that have got attempts of a task. Answered with [`Answer::Runners`]. Since [`Version::V4`].
+    /// The external workers that have got attempts of a task. Answered with [`Answer::Runners`]. Since [`Version::V4`].
     Runners(TaskId),
-    /// Outside workers. Answered with [`Answer::OutsideWorkers`]. Since [`Version::V4`].
+    /// External workers. Answered with [`Answer::OutsideWorkers`]. Since [`Version::V4`].
     OutsideWorkers {
         /// Only workers with greater ids than this.
         after: NodeId,
         /// The greatest number of workers in the answer.
         limit: u32,
     },
-    /// The attempts of an outside worker. Answered with [`Answer::OutsideAttempts`]. Since [`Version::V4`].
+    /// The attempts of an external worker. Answered with [`Answer::OutsideAttempts`]. Since [`Version::V4`].
     OutsideAttempts(NodeId),
     /// The last checkpoint of a task. Answered with [`Answer::Value`]. Since [`Version::V4`].
     Checkpoint(TaskId),
@@ -244,12 +246,12 @@ pub enum Query {
         /// Only kinds and schedules whose names begin with this.
         prefix: String,
     },
-    /// The tasks that wait for an operator after a restoration or a recovery. Since [`Version::V8`].
+    /// The tasks that wait for an operator after a restore or a recovery. Since [`Version::V8`].
     Held(HeldQuery),
     /// The bounds at which work is refused. Answered with [`Answer::Capacities`]. Since [`Version::V8`].
     Capacities,
-    /// The nodes without the slots, kinds and attempts of their outside workers. Answered with [`Answer::Nodes`]. Since
-    /// [`Version::V8`].
+    /// The nodes without the slots, kinds and attempts of their external workers. Answered with [`Answer::Nodes`].
+    /// Since [`Version::V8`].
     BareNodes,
     /// Deadlocks, and shards that are not released. Answered with [`Answer::Stalls`]. Since [`Version::V8`].
     Stalls {
@@ -262,7 +264,7 @@ pub enum Query {
     ScheduleDetails(ScheduleRange),
     /// The voters that have a session, without their attempts. Answered with [`Answer::Nodes`]. Since [`Version::V8`].
     VoterNodes,
-    /// One node or outside worker that offers this kind. If there is none, a few with different other kinds. Answered
+    /// One node or external worker that offers this kind. If there is none, a few with different other kinds. Answered
     /// with [`Answer::Nodes`], without attempts. Since [`Version::V8`].
     Offering(String),
     /// The last successes and failures of schedules. Answered with [`Answer::ScheduleRuns`]. Since [`Version::V8`].
@@ -274,7 +276,8 @@ pub enum Query {
     Jobs(JobQuery),
     /// Ended tasks, from the files of the asked node. Answered with [`Answer::TaskHistory`]. Since [`Version::V8`].
     TaskHistory(Box<HistorySearch>),
-    /// The task with this once key, if its record exists. Answered with [`Answer::Found`]. Since [`Version::V8`].
+    /// The task with this idempotency key, if its record exists. Answered with [`Answer::Found`]. Since
+    /// [`Version::V8`].
     TaskWithKey(String),
     /// The resources that attempts hold. Answered with [`Answer::UsedResources`]. Since [`Version::V8`].
     UsedResources {
@@ -290,10 +293,10 @@ pub enum Query {
     Steps(StepQuery),
     /// The [summary](Self::Summary) with further counts. Answered with [`Answer::Totals`]. Since [`Version::V8`].
     Totals,
-    /// The last task of the newest work that was submitted with this once key, also after a replay. Answered with
-    /// [`Answer::Found`], which names a task without a record as `next`. Since [`Version::V9`].
+    /// The last task of the newest work that was submitted with this idempotency key, also after a replay. Answered
+    /// with [`Answer::Found`], which names a task without a record as `next`. Since [`Version::V9`].
     NewestWithKey(String),
-    /// The task about which a hook tells. Answered with [`Answer::Details`]. Since [`Version::V9`].
+    /// The failed task that a hook reports. Answered with [`Answer::Details`]. Since [`Version::V9`].
     FailedTask {
         /// The task of the hook.
         hook: TaskId,
@@ -302,11 +305,12 @@ pub enum Query {
     },
     /// The hooks of tasks that have failed themselves. Answered with [`Answer::FailedHooks`]. Since [`Version::V9`].
     FailedHooks {
-        /// The beginning of their kinds.
+        /// The prefix of their kinds.
         prefix: String,
     },
-    /// The reasons why these tasks wait, for at most [`MAX_TASKS`](crate::waits::TaskWait::MAX_TASKS) of them. The master
-    /// answers with [`Answer::Waits`]. A stale read at another node judges only the offers. Since [`Version::V9`].
+    /// The reasons why these tasks wait, for at most [`MAX_TASKS`](crate::waits::TaskWait::MAX_TASKS) of them. The
+    /// master answers with [`Answer::Waits`]. A stale read at another node judges only the offers. Since
+    /// [`Version::V9`].
     Waits(Vec<TaskId>),
     /// The needs of the tasks that are not due. Answered with [`Answer::LaterDemands`]. Since [`Version::V9`].
     LaterDemands {

@@ -3,11 +3,11 @@
 //! Clients and nodes use the same kind of session with different contents (`clients`, `nodes`). Deadlines are in
 //! cluster time. A session is never ended by a local clock, but only by a log entry that carries the time.
 //!
-//! This module does not know what belongs to a session. `State::end_client` also ends the keys and rights of a client,
-//! and `State::end_node` takes back the attempts of a node.
+//! This module does not know what belongs to a session. `State::end_client` also ends the keys and coordination
+//! primitives of a client, and `State::end_node` takes back the attempts of a node.
 //!
 //! All maps of the state are persistent data structures: a copy is cheap and shares the unchanged parts. Therefore a
-//! snapshot can be written from a copy while the state continues to change (F28).
+//! snapshot can be written from a copy while the state continues to change (F28 in `docs/internals/rules.md`).
 //!
 //! # Invariants
 //!

@@ -1,18 +1,23 @@
-//! Succession: the state of a lost cluster becomes the first state of a new one, in a recovery or a restoration.
+//! Succession: the state of a lost cluster becomes the initial state of a new cluster, its *successor*, in a recovery
+//! or a restore.
 //!
-//! The state lacks the last writes of the lost cluster. So a client may believe in a lock that the state does not know,
-//! and must not be allowed to continue with its session. The opposite happens, too: a client that the state knows as a
-//! holder may still work, until its session has ended by its own clock. Therefore each session gets a new id, which no
-//! client knows, and expires under that id.
+//! That state lacks the last writes of the lost cluster, which causes two problems with locks:
+//!
+//! * A client may have acquired a lock after the backup. The state does not know of the lock, so the client must not be
+//!   allowed to continue with its session.
+//! * A client that holds a lock in the backup may still be working, until its session ends by its own clock. So the
+//!   lock must not be granted to another client immediately.
+//!
+//! Therefore each session gets a new id that no client knows, and keeps its locks until it expires under that id.
 //!
 //! # Invariants
 //!
 //! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in
 //!   `docs/internals/rules.md`).
-//! * No outside worker can resume its session. Its attempts keep their permits until that has expired.
-//! * A right that was held stays held, under its fence, for the time to live of its session. It satisfies no condition
-//!   of a transaction.
-//! * Work that may run at most once, and that the lost cluster may have done, waits for an operator (F34).
+//! * No external worker can resume its session. Its attempts keep their permits until the session has expired.
+//! * A lock or other primitive that was held stays held, with the same fencing token, for the time to live of its
+//!   session. It satisfies no condition of a transaction.
+//! * At-most-once work that the lost cluster may have done waits for an operator (F34).
 //! * So do the undo tasks and the at-most-once children of its workflows (W15).
 
 use std::collections::BTreeMap;
@@ -23,11 +28,11 @@ use super::{OpenSession, Roster, SessionView, State};
 use crate::types::{NodeId, Revision, SessionId, TaskId};
 use crate::version::Version;
 
-/// The amounts of work that may run at most once, and that a cluster may have done after one of its states.
+/// The amounts of at-most-once work that a cluster may have done after a given state, such as a backup.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct InDoubt {
-    /// Pending tasks, also those that undo steps. A successor holds them.
+    /// Pending tasks, including those that undo steps. A successor holds them.
     pub waiting: u64,
     /// Assigned tasks. They end as lost.
     pub running: u64,
@@ -35,12 +40,12 @@ pub struct InDoubt {
     pub undo_records: u64,
     /// Dead tasks without a replay. Their replays are held.
     pub dead: u64,
-    /// Schedules. The tasks of their missed dates are held.
+    /// Schedules. The tasks for their missed scheduled times are held.
     pub schedules: u64,
 }
 
 impl State {
-    /// Counts the work that a successor of this state does not start by itself. Visits all tasks.
+    /// Counts the work that a successor of this state would not start automatically. Visits all tasks.
     #[must_use]
     pub fn in_doubt(&self) -> InDoubt {
         let mut found = InDoubt { schedules: self.schedules.at_most_once().count() as u64, ..InDoubt::default() };
@@ -56,13 +61,14 @@ impl State {
         found
     }
 
-    /// Counts the unfinished workflows that have begun, by kind. Returns `None` if no task can come to further steps.
+    /// Counts the unfinished workflows that have begun, by kind. Returns `None` if no task can run further steps.
     #[must_use]
     pub fn workflows_in_doubt(&self) -> Option<BTreeMap<String, u64>> {
         self.tasks.may_take_steps().then(|| self.tasks.open_workflows())
     }
 
-    /// Returns the version with which a successor begins. An older build would start the work that is in doubt.
+    /// Returns the cluster version with which a successor begins. It may be higher than the present one, because an
+    /// older build would start the work that is in doubt.
     #[must_use]
     pub fn successor_version(&self) -> Version {
         if self.tasks.may_take_steps() {
@@ -112,7 +118,7 @@ impl State {
         }
         for (task, mark) in self.tasks.in_doubt_marks_of_successor().collect::<Vec<_>>() {
             if self.tasks.mark_in_doubt(task, mark) && mark == InDoubtMark::Start {
-                // No date waits for a held task.
+                // A schedule must not wait for a held task.
                 self.schedules.on_end(task);
             }
         }
@@ -125,7 +131,7 @@ impl State {
         self.clients.page(SessionId(0), 1, self.time, |_| (0, 0)).pop()
     }
 
-    /// Ends a session for its client. Its keys and grants pass to a new session that has no client.
+    /// Ends a session from its client's point of view. Its keys and grants pass to a new session that has no client.
     fn abandon(&mut self, SessionView { id, ttl, about, .. }: SessionView) {
         self.clients.close(id);
         self.passwords.remove(id);

@@ -1,10 +1,10 @@
-//! The task history: short records of ended tasks, which each node with the log keeps outside the replicated state.
+//! The task history: short records of finished tasks, which each node with the log keeps outside the replicated state.
 //!
 //! # Invariants
 //!
-//! * Each end has a serial number, which is the same on all nodes and one greater than that of the end before. Only a
-//!   recovery or a restoration leaves numbers out (D28 in `docs/internals/rules.md`). So a node knows which ends it has
-//!   stored and which it has missed, and a search can continue at another node.
+//! * Each finished task has a serial number, which is the same on all nodes and one greater than the number of the task
+//!   that finished before it. Only a recovery or a restore skips numbers (D28 in `docs/internals/rules.md`). So a node
+//!   knows which tasks it has stored and which it has missed, and a search can continue at another node.
 
 #![allow(clippy::too_many_arguments, reason = "the facts that all tasks have are cheaper as required fields")]
 
@@ -53,7 +53,7 @@ numbered! {
         4, V8 => pub message: String,
         /// The last 1,024 bytes of its error: of stderr, of a traceback, or of a long message.
         5, V8 => pub error: String,
-        /// The once key with which its work was submitted, unless a client has drawn it at random.
+        /// The idempotency key of the original submission, unless a client has generated it at random.
         6, V9 => pub key: Option<String>,
         /// The node that has the log of its last attempt.
         7, V9 => pub node: Option<NodeId>,
@@ -95,7 +95,7 @@ numbered! {
         8, V8 => pub since: Option<UnixTime>,
         /// Only tasks that ended before this date.
         9, V8 => pub until: Option<UnixTime>,
-        /// Only tasks that were submitted with this once key, and their replays.
+        /// Only tasks that were submitted with this idempotency key, and their replays.
         10, V9 => pub key: Option<String>,
         /// Only tasks whose [`PastTask::input`] contains this text.
         11, V9 => pub command: Option<String>,
@@ -201,7 +201,8 @@ impl From<&PastTask> for Mark {
 }
 
 impl EndedTask {
-    /// Cuts the input and the texts to the lengths that the history keeps. The texts lose their escape sequences first.
+    /// Truncates the input and the messages to the lengths that the history keeps. Escape sequences are removed from
+    /// the messages first.
     pub fn abridge(&mut self) -> &PastTask {
         let Self { task, output } = self;
         let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(END_MAX))..].to_owned();
@@ -257,7 +258,7 @@ impl HistorySearch {
             && self.sources.first().is_none_or(|oldest| *oldest < last)
     }
 
-    /// Returns the names in the conditions, without the once key.
+    /// Returns the names in the conditions, without the idempotency key.
     #[doc(hidden)]
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.job.iter().chain(&self.schedule).chain(&self.kind).chain([&self.prefix])

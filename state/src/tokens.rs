@@ -1,4 +1,4 @@
-//! Tokens of clients. A token is a secret text, and the state holds only its hash.
+//! The tokens of HTTP clients. A token is a secret string, and the state stores only its hash.
 //!
 //! # Invariants
 //!
@@ -86,7 +86,7 @@ impl Token {
         self.expires.is_some_and(|expires| expires <= time)
     }
 
-    /// Refuses an empty name, and texts that are too long.
+    /// Refuses an empty name, and strings that are too long.
     fn check(&self) -> Result<(), Refused> {
         if self.name.is_empty() {
             return Err(Refused::Invalid("a token needs a name".into()));

@@ -1,4 +1,4 @@
-//! The version of the cluster, as a part of the replicated state.
+//! Reads and raises the cluster version. A node *speaks* a version if its build supports it.
 
 use super::State;
 use super::digest::{Tag, fingerprint};
@@ -51,7 +51,8 @@ impl State {
         Ok(Answer::Ok)
     }
 
-    /// Returns true if a worker takes tasks. From version 8 on, one that is ending may still take children (D42).
+    /// Returns true if a worker accepts tasks. From version 8 on, a worker that is shutting down may still accept
+    /// children (D42).
     pub(super) fn has_slots(&self, offer: &WorkerOffer) -> bool {
         if self.version >= Version::V8 { offer.capacity() > 0 } else { offer.slots > 0 }
     }

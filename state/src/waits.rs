@@ -1,9 +1,10 @@
 //! The reasons why tasks wait: the answer to [`Query::Waits`](crate::Query::Waits).
 //!
-//! A **hold** concerns a task at every worker. Apart from that, each worker would take the task or is **unfit** for it.
-//! The state knows most holds, and the master asks its filter about each worker. Nothing here is stored.
+//! A **hold** keeps a task from starting on any worker, for example because its kind is paused. Independently of that,
+//! each worker would either take the task or is **unfit** for it, for example because it lacks a label. The state knows
+//! most holds, and the master checks each worker with its placement filter. Nothing here is stored.
 //!
-//! The codes are no enums, because a client must decode those of later releases.
+//! The codes are not enums, because a client must be able to decode the codes of later releases.
 
 use std::collections::BTreeMap;
 
@@ -28,7 +29,7 @@ numbered! {
         2, V9 => pub workers: Vec<WorkerGroup>,
         /// True if the master has answered. Otherwise, only [`Unfit::check_without_master`] was applied.
         3, V9 => pub is_from_master: bool,
-        /// The workers that keep resources for this task.
+        /// The workers that have reserved resources for this task.
         4, V9 => pub earmarked: Vec<NodeId>,
     }
 }
@@ -70,7 +71,7 @@ numbered! {
     /// One worker of a group.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     pub struct WorkerExample {
-        /// The node, or the id of an outside worker.
+        /// The node, or the id of an external worker.
         pub worker: NodeId,
         /// Its display name.
         pub name: String,
@@ -84,7 +85,8 @@ numbered! {
 }
 
 numbered! {
-    /// The events that end a reason. It is empty if an operator must act, or if only the details of the task have them.
+    /// The events that will end a reason for waiting. It is empty if an operator must act, or if only the task's
+    /// details show them.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct WaitEnd {} and {
         /// The time at which the reason lapses.
@@ -135,7 +137,7 @@ impl HoldCode {
     pub const NOT_DUE: Self = Self(9);
     /// Its grant is in flight through the log.
     pub const STARTING: Self = Self(10);
-    /// Workers have died under it, so it waits for one on which nothing else begins.
+    /// Workers have died while they ran it, so it waits for a worker on which nothing else starts.
     pub const SUSPECT: Self = Self(11);
     /// Its job keeps its remaining places for larger members.
     pub const JOB_KEPT: Self = Self(12);
@@ -165,7 +167,7 @@ impl Unfit {
     pub const HANDED_BACK: Self = Self(102);
     /// Its slots for this kind are taken.
     pub const SLOTS_TAKEN: Self = Self(103);
-    /// It is kept for the trial of a task under which workers have died.
+    /// It is kept free to test a task that was running when other workers died.
     pub const ISOLATION: Self = Self(104);
     /// It keeps losing contact with the master, so it gets only tasks that no other worker can run.
     pub const FLAPPING: Self = Self(105);
@@ -177,10 +179,11 @@ impl Unfit {
 
     /// Attempts hold the resources.
     pub const IN_USE: Self = Self(120);
-    /// The resources are free, but earmarked for another task.
+    /// The resources are free, but reserved for another task.
     pub const EARMARKED: Self = Self(121);
-    /// The same, but the task would start with a time limit that ends in time. The end of the reason has the latest
-    /// start of the other task. If that is unknown, any limit will do.
+    /// Like `EARMARKED`, but the task could start if it had a time limit that ends before the other task needs the
+    /// resources. The end of the reason has the latest start of the other task. If that is unknown, any limit is
+    /// enough.
     pub const NO_TIME_LIMIT: Self = Self(122);
 
     /// This task has failed there, and waits for another worker or GPU.
@@ -280,7 +283,7 @@ impl TaskWait {
         &mut self.workers[index]
     }
 
-    /// Only counts the tasks in the way whose kinds are not visible.
+    /// Removes the blocking tasks whose kinds the client may not see, and only counts them.
     pub(crate) fn hide_blockers(&mut self, is_visible: impl Fn(&str) -> bool) {
         let examples = self.workers.iter_mut().flat_map(|group| &mut group.examples);
         for end in examples.map(|it| &mut it.end).chain(self.holds.iter_mut().map(|it| &mut it.end)) {

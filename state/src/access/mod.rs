@@ -21,8 +21,8 @@ pub use self::visible::HIDDEN;
 pub struct Access {
     /// The role.
     pub role: ClientRole,
-    /// The beginning of all names that the client may use: of keys, kinds of task, once keys, limits, rights, sets of
-    /// shards, jobs, kinds of actor and counters. If it is empty, the client may use all names.
+    /// The prefix of all names that the client may use: of keys, kinds of task, idempotency keys, limits, coordination
+    /// primitives, sets of shards, jobs, kinds of actor and counters. If it is empty, the client may use all names.
     pub prefix: String,
 }
 
@@ -40,5 +40,5 @@ impl Access {
     }
 }
 
-/// The kind of tasks that run any command with the rights of the node.
+/// The kind of the tasks that run any command with the permissions of the node's process.
 pub const EXEC: &str = "exec";

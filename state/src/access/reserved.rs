@@ -1,11 +1,12 @@
-//! Names that Tenure builds for the objects of all clients. A prefix such as `t` or `schedule/` is their beginning by
-//! chance, and must not give access to them.
+//! Protects the keys that Tenure generates for the objects of all clients, such as `tenure.progress/t42`. A token's
+//! prefix, such as `t` or `schedule/`, may match them by chance, and must not give access to them.
 
 use super::Access;
 use crate::compat::{FOLDERS, attached_to, schedule_of};
 
 impl Access {
-    /// Returns true if the client may use this key. Tenure's own keys need a prefix that names their folder in full.
+    /// Returns true if the client may use this key. Tenure's own keys need a prefix that includes their whole
+    /// directory.
     #[doc(hidden)]
     #[must_use]
     pub fn covers_key(&self, key: &str) -> bool {
@@ -13,7 +14,7 @@ impl Access {
         self.covers(key) && (self.prefix.is_empty() || !FOLDERS.iter().any(is_foreign))
     }
 
-    /// Returns true if a once key has no name of another client.
+    /// Returns true if an idempotency key contains no name that belongs to another client.
     pub(super) fn may_see_once_key(&self, key: &str) -> bool {
         attached_to(key).is_some() || self.covers(schedule_of(key).unwrap_or(key))
     }

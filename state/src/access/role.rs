@@ -12,9 +12,9 @@ use serde::{Deserialize, Serialize};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ClientRole {
-    /// Reads tasks, keys, rights and counters, and sees the state of the cluster.
+    /// Reads tasks, keys, coordination primitives and counters, and sees the state of the cluster.
     Observer,
-    /// Submits, signals and cancels tasks, runs jobs, and changes keys, sessions, rights and counters.
+    /// Submits, signals and cancels tasks, runs jobs, and changes keys, sessions, primitives and counters.
     Submitter,
     /// Runs commands on the nodes (tasks of kind `exec`), and changes the voters, the master and the quota.
     Operator,

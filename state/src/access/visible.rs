@@ -1,8 +1,11 @@
-//! The part of an answer that a client with a prefix may see.
+//! Filters an answer for a client whose token is restricted to a prefix.
+//!
+//! For example, a client with the prefix `photos/` that lists tasks sees only the kinds that begin with `photos/`.
 //!
 //! # Invariants
 //!
-//! * For its names, every answer is matched without a wildcard. So a new one does not compile before they are considered.
+//! * The match that filters names has no wildcard arm. So a new variant of an answer does not compile until its names
+//!   are considered.
 //! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
 //! * An observer sees no inputs in tasks, schedules, jobs and the task history, with or without a prefix.
 

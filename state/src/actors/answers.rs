@@ -1,9 +1,13 @@
-//! Answers: the result of a task or the reply of an actor, delivered to the actor that has asked for it.
+//! Answers: the result of a task or the reply of an actor, delivered to the actor that has requested it.
+//!
+//! Suppose that an `order` actor submits a `charge` task in one turn. A turn cannot block, so the actor registers a
+//! *wait*, with a message for itself. When the task finishes, the state appends that message to the actor's mailbox,
+//! together with the task's outcome.
 //!
 //! # Invariants
 //!
-//! * The step that ends the task or the message replaces each wait for it by a letter. So an answer arrives once, also
-//!   if the mailbox or the cluster is full (H13 in `docs/internals/rules.md`).
+//! * The step that finishes the task or the message turns each wait for it into a message in the mailbox. So an answer
+//!   arrives exactly once, even if the mailbox or the cluster is full (H13 in `docs/internals/rules.md`).
 //! * Only the removal of its actor by an operator ends a wait without an answer.
 
 use bytes::Bytes;
@@ -34,9 +38,9 @@ pub enum AwaitedOutcome {
     TaskCancelled(String),
     /// The task is lost.
     TaskLost,
-    /// The task is done, but its result has so many bytes that it is no message.
+    /// The task is done, but its result has this many bytes, which is too large for a message.
     TooLarge(u64),
-    /// The task is done, but the cluster has no room for a copy of its result.
+    /// The task is done, but the cluster has no space for a copy of its result.
     NoRoom,
     /// The task has ended, and its record is removed.
     Expired,
@@ -52,10 +56,10 @@ pub(crate) enum Awaited {
 /// The source of an answer, or the answer itself if there is nothing to wait for.
 pub(super) type AnswerSource = Result<Awaited, AwaitedOutcome>;
 
-/// The source, and the revision at which a wait began. Several actors may await a task with a once key.
+/// The source, and the revision at which a wait began. Several actors may await a task with an idempotency key.
 pub(super) type WaitId = (Awaited, Revision);
 
-/// An actor that awaits an answer, and the message with which it gets it.
+/// An actor that waits for an answer, and the message with which the answer is delivered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Wait {
     pub(super) actor: ActorId,
@@ -70,7 +74,8 @@ pub(super) struct ActorWaits {
 }
 
 impl State {
-    /// Tells actors of the tasks that a command has ended. Its changes begin at the index `first`.
+    /// Delivers the outcomes of the tasks that the current command has ended. The command's changes begin at the index
+    /// `first`.
     pub(crate) fn answer_actors(&mut self, first: usize, changes: &mut Vec<ClusterChange>) {
         for index in first..changes.len() {
             if let ClusterChange::Ended { task, .. } = changes[index] {
@@ -79,8 +84,8 @@ impl State {
         }
     }
 
-    /// Returns the source of the answer to a submitted task, or a failure if its once key belongs to another kind. The
-    /// failure does not name that kind, which the token of the host may not see.
+    /// Returns the source of the answer to a submitted task, or a failure if its idempotency key belongs to another
+    /// kind. The failure does not name that kind, which the token of the host may not see.
     pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> AnswerSource {
         let is_other = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
         match &spec.once_key {
@@ -125,7 +130,7 @@ impl Actors {
         }
     }
 
-    /// Replaces the waits for a source by letters.
+    /// Delivers an outcome to all actors that wait for this source, and removes their waits.
     pub(super) fn deliver(&mut self, source: Awaited, answered: &AwaitedOutcome, step: &mut Step<'_>) {
         for id in self.waits.ids(source).collect::<Vec<_>>() {
             let wait = self.waits.take(id);

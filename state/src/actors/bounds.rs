@@ -16,7 +16,8 @@ pub const MAX_BATCH_MESSAGES: usize = 256;
 pub const MAX_TURN_EFFECTS: usize = 2_048;
 /// The greatest total size of the effects of one turn, in bytes.
 pub const MAX_TURN_BYTES: usize = 768 * 1024;
-/// The greatest number of turns and effects, or of ids, in one operation. A longer step would delay heartbeats (F28).
+/// The greatest number of turns and effects, or of ids, in one operation. A longer step would delay heartbeats (F28 in
+/// `docs/internals/rules.md`).
 pub const MAX_ACTOR_STEPS: usize = 4_096;
 /// The greatest number of timers of one actor.
 pub const MAX_TIMERS: usize = 1_024;
@@ -24,12 +25,13 @@ pub const MAX_TIMERS: usize = 1_024;
 pub const MAX_TIMER_DELAY: Duration = Duration::from_secs(100 * 366 * 24 * 3600);
 /// The number of failures after which a message without a caller becomes a dead letter, by default.
 pub const MAX_TRIES: u32 = 5;
-/// The number of hosts that may take over the first message of a mailbox. If all of them end, the message fails.
+/// The number of hosts that may take over the first message of a mailbox from an earlier host. If all of them die, the
+/// message fails.
 pub const MAX_TAKEOVERS: u32 = 3;
 
 /// The number of waits for one task at which further ones are refused. All get their answers in one step.
 pub(super) const MAX_TASK_WAITS: usize = 1_024;
-/// The greatest length of the text of a failure, in bytes. Longer texts are cut.
+/// The greatest length of the text of a failure, in bytes. Longer messages are truncated.
 pub(super) const MAX_FAILURE: usize = 4_096;
 
 /// Returns as much of the text of a failure as is stored.

@@ -1,9 +1,10 @@
-//! Dead letters: messages that have failed for good, and had no caller to tell.
+//! Dead letters: messages to actors that have failed permanently, and whose sender does not wait for a reply. They are
+//! kept for an operator, who can replay or remove them.
 //!
 //! # Invariants
 //!
-//! * A dead letter keeps its id, its origin and its once key until an operator removes it, and also through a replay.
-//!   So a repetition under that key tells what has become of the message (H12 in `docs/internals/rules.md`).
+//! * A dead letter keeps its id, its origin and its idempotency key until an operator removes it, even through a
+//!   replay. So a client that repeats the key learns what has become of the message (H12 in `docs/internals/rules.md`).
 //! * Before cluster version 8, a replay is a new message.
 
 use super::bounds::MAX_MAILBOX_FOR_ACTORS;
@@ -15,7 +16,8 @@ use crate::types::{ClusterTime, MessageId};
 use crate::{ClusterChange, SetId, Step};
 
 impl Actors {
-    /// Takes the first letter out of its mailbox. The failure is its reply, and it is set aside if none is expected.
+    /// Removes the first message from a mailbox after its final failure. The failure is its reply. If no caller or
+    /// actor waits for that reply, the message becomes a dead letter.
     pub(super) fn give_up_first(&mut self, actor: &ActorId, failure: ActorFailure, step: &mut Step<'_>) {
         let Some((place, letter)) = self.letters_of(actor).next() else { return };
         let NewMessage { body, is_call, once, keep } = letter.message.clone();
@@ -54,7 +56,7 @@ impl Actors {
         true
     }
 
-    /// Removes a dead letter, and lets its once key expire. Returns false if there is no such letter.
+    /// Removes a dead letter, and lets its idempotency key expire. Returns false if there is no such letter.
     pub(super) fn remove_dead(&mut self, kind: &SetId, id: MessageId, now: ClusterTime) -> bool {
         let is_removed = self.take_dead(kind, id).is_some();
         if is_removed && let Some(keep) = self.notes.take(id).keep {
@@ -65,7 +67,7 @@ impl Actors {
 }
 
 impl DeadLetter {
-    /// Returns the line for the log of the master.
+    /// Returns a description for the master's log output.
     #[doc(hidden)]
     pub fn in_words(&self, kind: &SetId) -> String {
         let (Self { id, key, .. }, kind, why) = (self, &kind.name, self.failure.to_string());

@@ -22,7 +22,7 @@ pub enum ActorFailure {
     /// The cluster did not record the turn, because it exceeds a limit.
     #[error("the turn was not recorded: {0}")]
     Refused(String),
-    /// Several hosts in a row ended while they handled the message.
+    /// Several hosts in a row died while they handled the message.
     #[error("several hosts in a row ended while they handled the message")]
     KillsHosts,
     /// An operator removed the actor while the message waited.
@@ -36,8 +36,8 @@ pub enum ActorFailure {
         /// The reason as JSON, in the type of the application.
         reason: Bytes,
     },
-    /// A sharded actor or a singleton has received the call, and then failed, dropped the call or sent too large a reply.
-    /// Unlike a durable actor, it keeps the effects that its handler has had.
+    /// A sharded actor or a singleton has received the call, and then failed, dropped the call or sent too large a
+    /// reply. Unlike a durable actor, it keeps the effects that its handler has had.
     #[error("{0}")]
     #[serde(skip)] // The caller makes this variant, so it is neither sent nor stored.
     Unanswered(String),
@@ -54,7 +54,7 @@ impl ActorFailure {
         }
     }
 
-    /// Returns the failure with a text that is short enough to be stored.
+    /// Returns the failure with a message that is short enough to be stored.
     #[doc(hidden)]
     pub fn shortened(mut self) -> Self {
         if let Self::Failed(text)

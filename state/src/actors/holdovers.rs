@@ -1,12 +1,20 @@
-//! Holdovers: turns that go on at their host after it has released their shard.
+//! Holdovers: turns of durable actors that continue on their host after it has released their shard.
 //!
-//! So the other actors of a shard move at once, and a long turn neither delays them nor runs again.
+//! Suppose that a shard must move from host A to host B while one of its actors is in a turn that takes a minute. If A
+//! waited for that turn, all other actors of the shard would wait, too. If A aborted it, B would have to run it again.
+//! Instead, A releases the shard immediately, and names the actors that are still busy. Each of them gets a
+//! **holdover**: A may still report its turn, and B gets no messages for that actor until then.
+//!
+//! A *batch* consists of the first messages of a mailbox, which a host fetches together. Its *stamp* is the revision at
+//! which the mailbox became ready, and identifies the batch in the host's report.
 //!
 //! # Invariants
 //!
 //! * No host gets a batch of an actor that has a holdover (H11 in `docs/internals/rules.md`).
-//! * A holdover begins with the release, in one step. It ends with the report of its batch, or with its session.
-//! * A host that releases a shard is alive, so its takeovers there do not count against their messages (H7).
+//! * A holdover begins in the same step as the release. It ends when the former host reports the batch, or when that
+//!   host's session ends.
+//! * A message fails after several hosts have taken it over and died. A host that releases a shard is alive, so its
+//!   takeover is not counted (H7).
 
 use std::sync::Arc;
 
@@ -29,7 +37,7 @@ pub(crate) struct Holdovers {
     by_session: OrdSet<(SessionId, Option<ActorId>)>,
 }
 
-/// The batch that a former holder still runs.
+/// A batch that is still running on the former holder of its actor's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holdover {
     pub(super) session: SessionId,
@@ -42,7 +50,8 @@ pub(crate) struct Holdover {
 }
 
 impl State {
-    /// Ends the live grant of `host` for the shard of `actor`, and makes holdovers of its running batches.
+    /// Releases the shard of `actor`, and records a holdover for each `running` batch, given by its actor's key and its
+    /// stamp. `host` describes the releasing host and its grant. Returns false if the release is refused.
     pub(super) fn release_shard(
         &mut self,
         actor: &ActorId,
@@ -63,20 +72,22 @@ impl State {
 }
 
 impl Actors {
-    /// Gives the actors that an ended session has held over to the holders of their shards.
+    /// Ends the holdovers of a session that has ended, so that the present holders of the shards get their messages.
     pub(crate) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
         while let Some((actor, _)) = self.holdovers.take_one_of(session) {
             self.offer_again(&actor, step);
         }
     }
 
-    /// Gives a ready mailbox a new stamp, because the new holder has passed the old one.
+    /// Gives a ready mailbox a new stamp. A host fetches only batches with newer stamps than those that it has seen, so
+    /// the new holder of the shard would never fetch the mailbox under its old stamp.
     pub(super) fn offer_again(&mut self, actor: &ActorId, step: &mut Step<'_>) {
         if let Some(&mailbox @ Mailbox { phase: MailboxPhase::Ready(_), .. }) = self.mailboxes.get(actor) {
             self.set_mailbox(actor, Mailbox { phase: stamp(actor, step), ..mailbox });
         }
     }
 
+    /// Stops counting the takeover of an actor's first message by the host with this fencing token.
     fn forget_takeover(&mut self, actor: &ActorId, fence: Fence) {
         if let Some(&mailbox @ Mailbox { takeovers: (count @ 1.., last), .. }) = self.mailboxes.get(actor)
             && last == fence
@@ -107,6 +118,7 @@ impl Holdovers {
         }
     }
 
+    /// Removes and returns any one holdover of a session.
     fn take_one_of(&mut self, session: SessionId) -> Option<(ActorId, Holdover)> {
         // `None` sorts before all actors.
         let actor = self.by_session.get_next(&(session, None)).filter(|(of, _)| *of == session)?.1.clone()?;

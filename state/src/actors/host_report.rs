@@ -1,4 +1,5 @@
-//! The report in which a host tells the cluster of its work. `reports` judges it.
+//! The report in which the host of an actor tells the cluster about the turns that it has run. The module `reports`
+//! checks and applies it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +20,7 @@ pub struct HostReport {
     pub key: Arc<str>,
     /// The fence of the host's grant.
     pub fence: Fence,
-    /// The stamp of the batch.
+    /// The stamp of the batch: the revision at which its mailbox became ready.
     pub stamp: Revision,
     /// The content.
     pub work: HostWork,
@@ -28,25 +29,28 @@ pub struct HostReport {
 /// The content of a [`HostReport`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HostWork {
-    /// The host is about to run a batch that a former host may have run. So a message that kills its hosts is found.
+    /// The host is about to run a batch that a former host may have run. Counting these reports detects a message that
+    /// crashes its hosts.
     Begin,
     /// The host has run the first messages of the batch of a durable actor.
     Turns(Turns),
-    /// The host of a singleton takes the messages up to this one out of the mailbox, before it passes them on.
+    /// The host of a singleton removes the messages up to this one from the mailbox, before it passes them to the
+    /// singleton.
     Take(MessageId),
     /// A singleton has answered a call that its host has taken. The stamp is not used.
     Reply(MessageId, TurnResult),
-    /// The same as [`Self::Turns`], for a kind with a policy of its own.
+    /// The same as [`Self::Turns`], for a kind with its own policy.
     TurnsUnder(ActorRetry, Turns),
-    /// The host releases the shard, and completes the batches with these keys and stamps. The stamp is not used.
+    /// The host releases the shard, but still finishes the running batches with these keys and stamps. The report's own
+    /// stamp is not used.
     Release(Vec<(Arc<str>, Revision)>),
 }
 
 /// Consecutive turns of one durable actor. They are recorded together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Turns {
-    /// The results of the first messages of the batch, at least one. Only the last one may be a failure that is
-    /// no reply.
+    /// The results of the first messages of the batch, at least one. Only the last result may be a failure that is not
+    /// a reply to a caller.
     pub results: Vec<TurnResult>,
     /// The state after the last successful turn.
     pub state: StateChange,

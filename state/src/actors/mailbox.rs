@@ -1,4 +1,8 @@
-//! The way of a message into a mailbox and out of it, and the timers that send messages.
+//! Adds messages to mailboxes and removes them, and fires the timers that send messages.
+//!
+//! A message in a mailbox is called a *letter*, and its *place* is its sort key there. The *stamp* of a mailbox is the
+//! revision at which its first letters became ready to run. A host repeats the stamp when it reports its turns, so the
+//! state can recognise an outdated report.
 //!
 //! # Invariants
 //!
@@ -45,7 +49,7 @@ impl Actors {
         self.set_mailbox(actor, Mailbox { len: mailbox.len + 1, ..mailbox });
     }
 
-    /// Takes one of the first letters out of a mailbox for each of `contents`, which becomes its reply.
+    /// Removes one letter from the front of a mailbox for each item of `contents`, which becomes the letter's reply.
     pub(super) fn complete(
         &mut self,
         actor: &ActorId,
@@ -68,7 +72,7 @@ impl Actors {
         }
         let phase = if len > 0 { stamp(actor, step) } else { phase };
         self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
-        // These come last, because the actor may have asked itself.
+        // The answers are delivered last, because the actor may have called itself.
         answers.iter().for_each(|(id, answered)| self.deliver(Awaited::Message(*id), answered, step));
     }
 

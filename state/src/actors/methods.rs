@@ -1,13 +1,16 @@
-//! The method to which a once key belongs.
+//! Ties the idempotency key of a message to the actor's method that the message calls.
+//!
+//! Suppose that a client calls `withdraw` with the key `k1`, and later `balance` with the same key. The second call
+//! must not get the stored reply of the first.
 //!
 //! A message names its method as `"balance"` or `{"withdraw": …}`, which is also the JSON of an enum. The state reads
 //! the name from the body, so the rule holds for the clients of all languages and releases.
 //!
 //! # Invariants
 //!
-//! * A message is refused if its once key belongs to another method (H9 in `docs/internals/rules.md`). To handle it
-//!   would repeat the effect of a method that was renamed.
-//! * Only a reply with a once key has a stored method, and only since cluster version 9.
+//! * A message is refused if its idempotency key belongs to another method (H9 in `docs/internals/rules.md`). Handling
+//!   it as a new message would repeat the effect of a method that was merely renamed.
+//! * Only a reply with an idempotency key has a stored method, and only since cluster version 9.
 
 use std::sync::Arc;
 
@@ -25,7 +28,7 @@ use crate::{Refusal, RefusalCode, Refused};
 pub(crate) struct Method(Arc<str>);
 
 impl Actors {
-    /// Refuses a message whose once key belongs to another method.
+    /// Refuses a message whose idempotency key belongs to another method.
     pub(super) fn check_method(&self, actor: &ActorId, message: &NewMessage) -> Result<(), Refused> {
         let earlier = self.earlier(actor, message).filter(|_| self.has_methods);
         match earlier.and_then(|id| self.method_of(actor, id)) {
@@ -36,7 +39,7 @@ impl Actors {
         }
     }
 
-    /// Stores the method of a message whose once key passes to its reply.
+    /// Stores the method of a message whose idempotency key passes to its reply.
     pub(super) fn keep_method(&mut self, id: MessageId, body: &[u8]) {
         if self.has_methods
             && let Some(name) = method_in(body)

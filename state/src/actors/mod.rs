@@ -3,14 +3,17 @@
 //! A call takes two entries of the log:
 //!
 //! 1. The caller appends its message to the mailbox of the actor. Its session makes sure that this happens once.
-//! 2. The holder of the actor's shard, its *host*, reads the state and the first messages as a batch, and runs the handler.
-//! 3. The host reports the turns. In one step, the messages leave the mailbox, and state, replies and effects are stored.
+//! 2. The holder of the actor's shard, its *host*, reads the state and the first messages as a batch, and runs the
+//!    handler.
+//! 3. The host reports the turns. In one step, the messages leave the mailbox, and state, replies and effects are
+//!    stored.
 //! 4. The caller, which has waited in a query, gets the reply.
 //!
-//! A host keeps nothing between two batches. So the next one continues where the log ends, and no call is sent again.
+//! A host keeps nothing between two batches. So after a failover, the next host continues from the state in the log,
+//! and no call has to be sent again.
 //!
-//! A singleton has no stored state, so a message cannot run again. Its host takes messages out of the mailbox first, and
-//! passes them on afterwards.
+//! A singleton has no stored state, so a message cannot run again. Its host takes messages out of the mailbox first,
+//! and passes them on afterwards.
 //!
 //! # Invariants
 //!
@@ -94,7 +97,8 @@ impl State {
         }
     }
 
-    /// Appends the messages of a client. A repeated once key is answered also without a host and without room.
+    /// Appends the messages of a client. A duplicate with a known idempotency key is answered even if the actor has no
+    /// host or the cluster is full.
     fn send(
         &mut self,
         actor: &ActorId,
@@ -107,7 +111,7 @@ impl State {
         messages.iter().try_for_each(|message| self.actors.check_method(actor, message))?;
         let fresh: Vec<_> = messages.iter().filter(|message| self.actors.earlier(actor, message).is_none()).collect();
         if !fresh.is_empty() {
-            // The node of a singleton that does not start is no member between its tries.
+            // If a singleton fails to start, its node leaves the set of hosts between its tries.
             if !self.rights.shards.sets().contains_key(&actor.kind)
                 && !self.actors.failed_starts.contains_key(&actor.kind)
             {
@@ -163,7 +167,7 @@ impl State {
         (self.quota.0 + self.quota.0 / 8).saturating_sub(self.charged_bytes())
     }
 
-    /// Returns the part of that room that the hosts of one kind may use.
+    /// Returns the part of that space that the hosts of one kind may use.
     pub(super) fn room_for_hosts(&self, kind: &SetId) -> NameRoom {
         self.room_for_name(&kind.name, Growth::Accepted, self.room_for_all_hosts())
     }
@@ -177,7 +181,7 @@ impl Actors {
         self.frees_keys = version >= Version::V9;
     }
 
-    /// Returns the id of the earlier message with the once key of this one.
+    /// Returns the id of the earlier message with the idempotency key of this one.
     fn earlier(&self, actor: &ActorId, message: &NewMessage) -> Option<MessageId> {
         self.once.get(&(actor.clone(), message.once.clone()?)).copied().filter(|_| !is_on(Bug::IgnoresOnceOfCalls))
     }
@@ -188,8 +192,8 @@ impl Actors {
         }
     }
 
-    /// Returns true if a reply has a once key that stays when the caller confirms it (H9). A failed singleton may have
-    /// had effects, and a dead letter may be replayed.
+    /// Returns true if a reply has an idempotency key that stays when the caller confirms it (H9). A failed singleton
+    /// may have had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
         let may_repeat = self.frees_keys
             && matches!(content, LetterContent::Done(Err(failure)) if failure.is_transient())

@@ -1,6 +1,8 @@
-//! The facts about a message that its letter has no field for, such as its origin.
+//! Notes: additional facts about a message in a mailbox (a *letter*), such as its origin. The encoding of a letter
+//! cannot change, so they are stored separately.
 //!
-//! A letter is stored under its *place* in the mailbox. That is its id, unless it is a replayed dead letter.
+//! A letter is stored under its *place*, its sort key in the mailbox. That is usually its id. But a replayed dead
+//! letter keeps its old id and goes to the end of the mailbox, so its note records its new place.
 //!
 //! # Invariants
 //!
@@ -24,7 +26,7 @@ pub enum MessageOrigin {
     Client,
     /// An actor or a timer has sent it.
     Actor,
-    /// It brings an answer that its actor has awaited.
+    /// It carries an answer that its actor has waited for.
     Answer(Box<AwaitedOutcome>),
 }
 
@@ -42,9 +44,9 @@ pub(crate) struct Note {
     pub(super) origin: MessageOrigin,
     /// The place of a replayed letter.
     pub(super) place: Option<MessageId>,
-    /// The time for which the once key of a dead letter stays after its replay or removal.
+    /// The time for which the idempotency key of a dead letter stays after its replay or removal.
     pub(super) keep: Option<Duration>,
-    /// The limit that its last try has exceeded. The host does not learn that.
+    /// The limit that its last try has exceeded. The host is not told the reason, so it is stored here.
     pub(super) refusal: Option<String>,
 }
 

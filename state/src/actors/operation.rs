@@ -41,11 +41,12 @@ pub enum ActorAction {
         key: Arc<str>,
         /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
         messages: Vec<NewMessage>,
-        /// Earlier calls to this kind whose replies the caller has. They are deleted, but one with a once key only if
-        /// it is a failure that may pass (H9 in `docs/internals/rules.md`).
+        /// Earlier calls to this kind whose replies the caller has received. These replies are deleted. A reply with an
+        /// idempotency key is deleted only if it is a transient failure (H9 in `docs/internals/rules.md`).
         received: Vec<MessageId>,
     },
-    /// Reports the work of a host. Each report is judged by itself. Answered with [`ActorAnswer::Judged`].
+    /// Reports the work of a host. Each report is accepted or refused separately. Answered with
+    /// [`ActorAnswer::Judged`].
     Report {
         /// The session of the host.
         session: SessionId,
@@ -55,11 +56,12 @@ pub enum ActorAction {
     /// Removes the state, the timers and the waiting messages of the actor with this key. Answered with [`Answer::Ok`],
     /// or [`Refused::NotFound`].
     Remove(Arc<str>),
-    /// Appends these dead letters to their mailboxes again, if there is room. Answered with [`Answer::Count`].
+    /// Appends these dead letters to their mailboxes again, if there is space. Answered with [`Answer::Count`].
     RetryDead(Vec<MessageId>),
     /// Removes these dead letters. Answered with [`Answer::Count`].
     RemoveDead(Vec<MessageId>),
-    /// Appends messages to the actors with these keys, each by itself. Answered with [`ActorAnswer::SentEach`].
+    /// Appends messages to the actors with these keys. Each is accepted or refused separately. Answered with
+    /// [`ActorAnswer::SentEach`].
     SendEach {
         /// The messages, at most [`MAX_BATCH_MESSAGES`](super::bounds::MAX_BATCH_MESSAGES).
         messages: Vec<(Arc<str>, NewMessage)>,
@@ -69,7 +71,7 @@ pub enum ActorAction {
     /// Tells operators about the start of a singleton, or since [`Version::V11`] about a sharded actor that makes no
     /// progress. Answered with [`Answer::Ok`].
     NoteStart {
-        /// The trouble, in words. `None` if it has ended.
+        /// A description of the problem, or `None` if it has ended.
         failure: Option<String>,
     },
 }
@@ -81,10 +83,10 @@ pub struct NewMessage {
     pub body: Bytes,
     /// True if the sender waits for a reply. The last failure is then its reply.
     pub is_call: bool,
-    /// A message with the once key of an earlier one to the same actor is not appended, and gets the id of that one.
-    /// It is refused if the two name different methods.
+    /// The idempotency key. A message with the key of an earlier message to the same actor is not appended, and gets
+    /// the id of that message. It is refused if the two name different methods.
     pub once: Option<Arc<str>>,
-    /// The time for which the reply and the once key are stored after the turn. At most 30 days.
+    /// The time for which the reply and the idempotency key are stored after the turn. At most 30 days.
     pub keep: Duration,
 }
 

@@ -19,19 +19,20 @@ pub enum ActorQuery {
     Reply(ActorId, MessageId),
     /// The work of a host. The replica waits until there is some. Answered with [`ActorAnswer::Mail`].
     Mail(Fetch),
-    /// One actor. Answered with [`ActorAnswer::Actor`], also if nothing is stored for it.
+    /// One actor. Answered with [`ActorAnswer::Actor`], even if nothing is stored for it.
     Actor(ActorId),
     /// The actors of a kind that have a state, messages or timers, in the order of their keys. Answered with
     /// [`ActorAnswer::Actors`].
     Actors {
-        /// The kind, and the key after which the page begins.
+        /// The kind, and the key after which the list begins.
         after: ActorId,
         /// The greatest number of actors, at most 1,000.
         limit: u32,
     },
     /// The kinds or singletons that have hosts or stored data. Answered with [`ActorAnswer::Kinds`].
     Kinds(SetRange),
-    /// The dead letters of a kind, oldest first. Answered with [`ActorAnswer::DeadLetters`], which is empty only at the end.
+    /// The dead letters of a kind, oldest first. Answered with [`ActorAnswer::DeadLetters`], which is empty only at the
+    /// end.
     DeadLetters {
         /// The kind.
         kind: SetId,
@@ -49,7 +50,7 @@ pub struct Fetch {
     pub kind: SetId,
     /// The session of the host.
     pub session: SessionId,
-    /// The revision of the holding that the host has seen.
+    /// The revision of the host's grants that it has last seen.
     pub known: Revision,
     /// The stamp of the newest batch that the host has got under each grant.
     pub after: BTreeMap<Fence, Revision>,
@@ -87,7 +88,7 @@ pub enum ActorAnswer {
 pub enum Sent {
     /// The messages have these ids.
     Accepted(Vec<MessageId>),
-    /// No message was appended, because the mailbox has no room.
+    /// No message was appended, because the mailbox has no space.
     MailboxFull,
     /// No message was appended, because the kind has no host.
     NoHost,
@@ -122,7 +123,7 @@ pub struct MessageBatch {
     pub fence: Fence,
     /// The revision at which the mailbox became ready. The state and the first messages stay while it has this stamp.
     pub stamp: Revision,
-    /// True if two hosts have ended while the first message waited. A host runs one such batch at a time.
+    /// True if two hosts have died while the first message waited. A host runs one such batch at a time.
     pub is_suspect: bool,
     /// The stored state.
     pub state: Option<ActorState>,
@@ -212,7 +213,7 @@ pub struct ActorCounts {
     pub dead: u64,
 }
 
-/// A message that was set aside, because it failed for good and had no caller to tell.
+/// A message that was set aside, because it failed permanently and had no caller to tell.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeadLetter {

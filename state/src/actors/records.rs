@@ -1,4 +1,8 @@
-//! The records of actors, and the indexes that follow from them. Only the file of a record changes either.
+//! The stored records of actors, and their indexes. Only the module that is responsible for a record changes it or its
+//! indexes.
+//!
+//! An actor has a state, a [`Mailbox`] with its waiting messages ([`Letter`]), timers, and the stored [`Reply`] to each
+//! message that a caller may still ask for.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,15 +40,15 @@ pub struct Actors {
     pub(super) failed_starts: Table<FailedStart>,
     /// True if the version of the cluster has notes.
     pub(super) has_notes: bool,
-    /// True if the version of the cluster ties once keys to methods.
+    /// True if the version of the cluster ties idempotency keys to methods.
     pub(super) has_methods: bool,
-    /// True if the version of the cluster lets a caller free the once key of a failure.
+    /// True if the version of the cluster lets a caller free the idempotency key of a failure.
     pub(super) frees_keys: bool,
     /// The mailboxes whose first letters have failed more often than the default policy allows.
     pub(super) failing: OrdSet<ActorId>,
     /// The keys of the mailboxes that are ready, by kind, shard and stamp.
     pub(super) ready: OrdMap<(SetId, u32, Revision), Arc<str>>,
-    /// The letters and replies that have a once key.
+    /// The letters and replies that have an idempotency key.
     pub(super) once: OrdMap<(ActorId, Arc<str>), MessageId>,
     pub(super) deadlines: OrdSet<(ClusterTime, DueRecord)>,
     pub(super) counts: OrdMap<SetId, ActorCounts>,
@@ -73,7 +77,7 @@ pub(crate) struct Mailbox {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum MailboxPhase {
-    /// The host may run the first letters under this stamp.
+    /// The host may run the first letters. The revision is the mailbox's *stamp*, which the host repeats in its report.
     Ready(Revision),
     /// The first letter has failed, and is tried again at this time.
     Paused(ClusterTime),
@@ -303,7 +307,7 @@ impl Letter {
     }
 }
 
-/// Returns the size that a record of this actor counts for, if its content has so many bytes.
+/// Returns the size that a record of this actor counts for, if its content has this many bytes.
 pub(super) fn weight(actor: &ActorId, content: usize) -> u64 {
     RECORD_BYTES + (actor.size() + content) as u64
 }

@@ -1,4 +1,8 @@
-//! The reports of hosts: which of them count, and what they change.
+//! Checks and applies the reports in which hosts record the turns of their actors.
+//!
+//! Suppose that a host freezes during a turn, loses its shard, and reports the turn after another host has run the same
+//! message. That report must change nothing. So each report names the fencing token of the host's grant, and the
+//! *stamp* of the mailbox, which changes whenever its first message or the actor's state may have changed.
 //!
 //! # Invariants
 //!
@@ -53,7 +57,8 @@ impl State {
         }
     }
 
-    /// Returns the version of the host if it may report on this actor. The turns of a holdover end it.
+    /// Returns the version of the host's code if the host may report on this actor. If the report has the turns of a
+    /// holdover, this also ends the holdover.
     fn admit_report(
         &mut self,
         actor: &ActorId,
@@ -82,7 +87,8 @@ impl State {
 }
 
 impl Actors {
-    /// Counts a host that takes over the first letter. Returns false if too many have done so, and fails the letter (H7).
+    /// Counts a host that takes over the first message from an earlier host. If too many hosts have done so, it fails
+    /// the message and returns false (H7).
     fn begin(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
         match mailbox.takeovers {
             (_, last) if last == fence => {}
@@ -99,7 +105,8 @@ impl Actors {
         true
     }
 
-    /// Stores the reply of a singleton. Returns false unless the instance with this fence owes it.
+    /// Stores the reply of a singleton. Returns false unless the instance with this fencing token has taken the call
+    /// and has not replied yet.
     fn reply(&mut self, id: MessageId, fence: Fence, result: &TurnResult, room: u64, step: &mut Step<'_>) -> bool {
         if self.replies.get(&id).is_none_or(|reply| reply.content != LetterContent::Owed(fence)) {
             return false;

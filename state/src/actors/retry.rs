@@ -36,7 +36,7 @@ impl ActorRetry {
         Self { first_pause: first, longest_pause: longest, ..self }
     }
 
-    /// Gives a call only one try, so that its caller gets the failure at once.
+    /// Gives a call only one try, so that its caller gets the failure immediately.
     #[must_use]
     pub const fn except_calls(self) -> Self {
         Self { retries_calls: false, ..self }
@@ -57,7 +57,7 @@ impl ActorRetry {
 
     /// Returns the pause after a failure that follows so many others, or `None` if it is final.
     pub(super) fn pause(self, is_call: bool, failure: &ActorFailure, earlier: u32) -> Option<Duration> {
-        // A client's typing error must not hold up a mailbox for as long as an outage may.
+        // A client's malformed message must not block a mailbox for as long as an outage may.
         if matches!(failure, ActorFailure::UnreadableMessage(_)) && self != Self::DEFAULT {
             return Self::DEFAULT.pause(is_call, failure, earlier);
         }

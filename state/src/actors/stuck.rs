@@ -65,7 +65,8 @@ impl State {
         Ok(())
     }
 
-    /// Returns an item for each singleton and kind with this prefix that needs a look: a stuck actor, if it has one.
+    /// Returns one item for each singleton and kind with this prefix that is checked: a stuck actor, or `None` if it
+    /// has none.
     pub(crate) fn stuck_actors(&self, prefix: &str) -> impl Iterator<Item = Option<StuckActor>> {
         let reports = move |purpose, cause: fn(String) -> StuckCause| {
             let later = self.actors.failed_starts.range(SetId::new(purpose, prefix)..);
@@ -94,7 +95,8 @@ impl State {
         Some(StuckActor { actor: actor.clone(), cause: StuckCause::HeldOver(held.session) })
     }
 
-    /// Looks only at the oldest ready mailboxes of each shard, because all others get new stamps sooner or later.
+    /// Returns an actor of this kind whose state is too new for all hosts. It checks only the oldest ready mailboxes of
+    /// each shard, because mailboxes that are handled get new stamps.
     fn waiting_for_code(&self, kind: &SetId) -> Option<StuckActor> {
         let set = self.rights.shards.sets().get(kind)?;
         let hosted = set.members.iter().map(|member| member.version).max()?;

@@ -1,9 +1,11 @@
-//! The turns of a durable actor: their checks, and the changes that they make.
+//! Checks the turns that the host of a durable actor reports, and applies them: the new state, the replies, and effects
+//! such as messages, tasks and timers.
 //!
 //! # Invariants
 //!
 //! * Turns are checked as a whole before anything changes (H6 in `docs/internals/rules.md`).
-//! * Turns that count always end the stamp, also if they are refused. So their host gets the next batch.
+//! * A valid report always gives the mailbox a new stamp, even if its turns are refused. So its host gets the next
+//!   batch.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +49,7 @@ impl State {
         match accepted {
             Ok(tasks) => {
                 self.actors.apply_turns(actor, code, turns, &sources, step);
-                // A once key may have led to a task that has ended.
+                // An idempotency key may have matched a task that has already finished.
                 tasks.iter().filter(|it| !it.fresh).for_each(|it| self.deliver_result(it.task, changes));
                 true
             }
@@ -184,7 +186,7 @@ impl Actors {
         self.apply_effects(actor, &turns.effects, tasks, step);
     }
 
-    /// Applies effects, whose tasks are submitted already.
+    /// Applies the effects of turns. Their tasks were submitted before.
     fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[AnswerSource], step: &mut Step<'_>) {
         let (mut tasks, mut source) = (tasks.iter(), None);
         for effect in effects {

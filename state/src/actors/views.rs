@@ -17,7 +17,7 @@ use crate::types::{Fence, MessageId, Revision, SessionId};
 use crate::{SetId, SetRange, State};
 
 impl State {
-    /// Answers a query at once.
+    /// Answers a query immediately.
     pub(crate) fn query_actors(&self, query: &ActorQuery) -> ActorAnswer {
         match query {
             ActorQuery::Reply(actor, id) => ActorAnswer::Reply(self.reply_state(actor, *id)),
@@ -173,5 +173,5 @@ fn within<T>(bytes: usize, items: impl Iterator<Item = T>, size: impl Fn(&T) -> 
     items.take_while(fits).collect()
 }
 
-/// The size of the batches in one answer, in bytes. It leaves room for entries of the log in the window of a link.
+/// The size of the batches in one answer, in bytes. It leaves space for entries of the log in the window of a link.
 const MAIL_BYTES: usize = 192 * 1024;

@@ -1,4 +1,4 @@
-//! The content of answers: a caller names the type that it expects, instead of matching the variants of [`Answer`].
+//! Converts an [`Answer`] to the type that the caller expects, so that the caller does not have to match its variants.
 
 use bytes::Bytes;
 

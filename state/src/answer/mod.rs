@@ -44,7 +44,8 @@ pub enum Answer {
     },
     /// Some client sessions.
     Sessions(Vec<SessionView>),
-    /// The submitted tasks, in the order of the submission. `fresh` is false if a once key led to an earlier task.
+    /// The submitted tasks, in the order of the submission. `fresh` is false if an idempotency key led to an earlier
+    /// task.
     Submitted(Vec<Submitted>),
     /// One task.
     Task(Box<TaskView>),
@@ -76,21 +77,21 @@ pub enum Answer {
     Nodes(Vec<WorkerView>),
     /// Counts, revision and hash.
     Summary(Summary),
-    /// A right was claimed.
+    /// A lock or another coordination primitive was claimed.
     Claimed(Claimed),
     /// The state of a claim.
     Claim(ClaimState),
     /// The claims of the query that have ended.
     Ended(Vec<ClaimId>),
-    /// A right.
+    /// A primitive.
     Right(Box<RightView>),
     /// A counter.
     Counted(Counted),
     /// The operation was refused and certainly not executed.
     Refused(Refused),
-    /// The roster, and how far the configuration has followed it.
+    /// The roster, and how far the configuration of the log has followed it.
     Roster(Box<RosterView>),
-    /// Some rights.
+    /// Some primitives.
     Rights(Vec<RightLine>),
     /// A number of records.
     Count(u64),
@@ -132,7 +133,7 @@ pub enum Answer {
     Plan(Option<PlanView>),
     /// Some schedules.
     Schedules(Vec<ScheduleView>),
-    /// The work of the node that tells the date and proposes ticks.
+    /// The work for the node that reports the date and proposes ticks.
     Agenda(Agenda),
     /// Some limits.
     Limits(Vec<LimitView>),
@@ -158,11 +159,11 @@ pub enum Answer {
     Skips(Vec<Skips>),
     /// The stopping attempt of a task, if it has one.
     Stopping(Option<StoppingAttempt>),
-    /// The outside workers of a task, by the numbers of their attempts.
+    /// The external workers of a task, by the numbers of their attempts.
     Runners(Vec<(u32, Runner)>),
-    /// Some outside workers.
+    /// Some external workers.
     OutsideWorkers(OutsidePage),
-    /// The attempts of an outside worker. `None` if it has no session.
+    /// The attempts of an external worker. `None` if it has no session.
     OutsideAttempts(Option<OutsideAttempts>),
     /// The live attempts of some tasks that have reported their progress.
     Progress(Vec<(Attempt, Progress)>),
@@ -180,8 +181,8 @@ pub enum Answer {
     Capacities(Vec<Capacity>),
     /// The work that has stopped although its processes live.
     Stalls(Box<Stalls>),
-    /// The first tasks of the query, in its order: fewer than all if they are large, but at least one. `None` means that
-    /// the task has no record.
+    /// The first tasks of the query, in its order: fewer than all if they are large, but at least one. `None` means
+    /// that the task has no record.
     Details(Vec<Option<TaskDetails>>),
     /// Some schedules, in the order of their names.
     ScheduleDetails(Vec<ScheduleDetails>),
@@ -202,7 +203,7 @@ pub enum Answer {
     Steps(StepPage),
     /// Counts over the whole state, at one revision.
     Totals {
-        /// The counts of all releases.
+        /// The counts that all releases have.
         summary: Summary,
         /// Attempts that were suspended. [`Summary::attempts`] includes them.
         suspensions: u64,
@@ -238,7 +239,7 @@ pub enum Answer {
 /// The quota, and how much of it is taken. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Room {
-    /// The greatest total size of tasks, keys, rights and counters.
+    /// The greatest total size of tasks, keys, coordination primitives and counters.
     pub quota: Quota,
     /// Their present size.
     pub taken: u64,
@@ -248,7 +249,7 @@ pub struct Room {
     pub backlog_limit: u64,
 }
 
-/// The session of a node or of an outside worker.
+/// The session of a node or of an external worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename = "NodeView")]
 pub struct WorkerView {
@@ -269,9 +270,10 @@ pub struct WorkerView {
 /// The roster, as users see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RosterView {
-    /// The nodes that shall vote, and those that shall not.
+    /// The nodes that should vote, and those that should not.
     pub roster: Roster,
-    /// The leader's view of all voters, learners and other nodes that could become voters. Empty if another node answers.
+    /// The leader's view of all voters, learners and other nodes that could become voters. Empty if another node
+    /// answers.
     pub seats: Vec<PeerView>,
     /// The reason why the next step towards the roster has not happened yet. `None` if there is no such step.
     pub waits_for: Option<String>,
@@ -314,7 +316,7 @@ pub struct Summary {
     pub attempts: u64,
     /// Keys.
     pub keys: u64,
-    /// Rights that are in use.
+    /// Primitives that are in use.
     pub rights: u64,
     /// Client sessions.
     pub sessions: u64,
@@ -322,7 +324,7 @@ pub struct Summary {
 
 /// The reason why an operation was refused. A refused operation was certainly not executed.
 ///
-/// The texts never change. The state stores them as the failure of a task, so all releases must write the same ones.
+/// The messages never change. The state stores them as the failure of a task, so all releases must write the same ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub enum Refused {
     /// The task, key or other object does not exist.
@@ -334,16 +336,19 @@ pub enum Refused {
         /// The current revision of the key, or the fence of the task's grant. Zero if there is none.
         current: Revision,
     },
-    /// The session has ended or never existed. The cluster does not know whether an earlier try of the same request was executed.
+    /// The session has ended or never existed. The cluster does not know whether an earlier try of the same request was
+    /// executed.
     #[error("the session has expired")]
     SessionExpired,
-    /// The session that should own the object, or that should end, does not exist. The session of the request itself does.
+    /// The session that should own the object, or that should end, does not exist. The session of the request itself
+    /// does.
     #[error("there is no session {0}")]
     NoSession(SessionId),
     /// The client has reported that it already has the answer to this request.
     #[error("request {0} is older than the first incomplete one")]
     Stale(Seq),
-    /// Too many requests are in flight, or there is no room for the reply or for more tasks. The client can retry the request.
+    /// Too many requests are in flight, or there is no space for the reply or for more tasks. The client can retry the
+    /// request.
     #[error("too many requests are in flight")]
     Busy,
     /// The request or a part of it is too large.
@@ -354,7 +359,8 @@ pub enum Refused {
         /// The greatest allowed size or count.
         limit: u64,
     },
-    /// The changes after the requested revision are no longer all stored. The client must read the current state and watch from there.
+    /// The changes after the requested revision are no longer all stored. The client must read the current state and
+    /// watch from there.
     #[error("changes up to revision {oldest} are forgotten")]
     Compacted {
         /// The oldest revision after which a watch can begin.
@@ -363,22 +369,22 @@ pub enum Refused {
     /// The request is invalid, for this reason.
     #[error("{0}")]
     Invalid(String),
-    /// The cluster has no room for this, for the given reason.
+    /// The cluster has no space for this, for the given reason.
     #[error("{0}")]
     Quota(String),
     /// The task has already ended.
     #[error("the task has ended already")]
     Ended,
-    /// The right is not free, or other claims already wait for it.
+    /// The primitive is not free, or other claims already wait for it.
     #[error("the right is not free: its newest fence is {fence}")]
     Held {
-        /// The fence of the newest live grant; zero if the right has no holder.
+        /// The fence of the newest live grant; zero if the primitive has no holder.
         fence: Fence,
     },
-    /// The claim does not hold the right: it still waits, has ended, or belongs to another session.
+    /// The claim does not hold the primitive: it still waits, has ended, or belongs to another session.
     #[error("the right is not held: its newest fence is {current}")]
     NotHeld {
-        /// The fence of the newest live grant; zero if the right has no holder.
+        /// The fence of the newest live grant; zero if the primitive has no holder.
         current: Fence,
     },
     /// The once is settled. Its outcome is known and final.

@@ -1,4 +1,4 @@
-//! Refusals as codes with values. The client puts them into words, so the words can change in any release.
+//! Refusals as codes with values. The client turns them into messages, so the wording can change in any release.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +29,7 @@ numbered! {
     }
 }
 
-/// The reason for a refusal. It is no enum, because a client must decode the codes of later releases.
+/// The reason for a refusal. It is not an enum, because a client must be able to decode the codes of later releases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RefusalCode(u16);
 
@@ -48,7 +48,7 @@ impl RefusalCode {
     pub const LONG_OUTAGE: Self = Self(6);
     /// The task of a schedule survives outages, but must not overlap with the next one.
     pub const SERIAL_SURVIVOR: Self = Self(7);
-    /// A hook has a once key, a start, a deadline, dependencies or a session.
+    /// A hook has an idempotency key, a start, a deadline, dependencies or a session.
     pub const PLANNED_HOOK: Self = Self(8);
     /// The job was removed, and another one has its name.
     pub const JOB_REPLACED: Self = Self(20);
@@ -66,12 +66,12 @@ impl RefusalCode {
     pub const JOB_QUOTA: Self = Self(26);
     /// The cluster is still cancelling or removing members. The client can send a new request after a pause.
     pub const JOB_BUSY: Self = Self(27);
-    /// A limit of a job is zero, or the job shall be kept for more than 30 days.
+    /// A limit of a job is zero, or the job would be kept for more than 30 days.
     pub const JOB_SETTING: Self = Self(28);
     /// The name of a job is empty, or has a control character.
     pub const JOB_NAME: Self = Self(29);
-    /// The member with this [`Refusal::number`] has a once key, dependencies, a session or a schedule, or is a replay.
-    /// With the number zero, the options of a task name a job.
+    /// The member with this [`Refusal::number`] has an idempotency key, dependencies, a session or a schedule, or is a
+    /// replay. With the number zero, the options of a task name a job.
     pub const JOB_TASK: Self = Self(30);
     /// A job would have more than 16 task kinds, or a retry does not name all of them.
     pub const JOB_KINDS: Self = Self(31);
@@ -79,9 +79,9 @@ impl RefusalCode {
     pub const JOB_RETRY: Self = Self(32);
     /// A step of the task with this [`Refusal::number`] owns the job, so no client can change it.
     pub const JOB_OWNED: Self = Self(33);
-    /// A new job shall wait for this [`Refusal::job`], which does not exist.
+    /// A new job would wait for this [`Refusal::job`], which does not exist.
     pub const UNKNOWN_JOB_DEPENDENCY: Self = Self(34);
-    /// A new job shall wait for this [`Refusal::job`], which has ended without success. Without a name, a retried job
+    /// A new job would wait for this [`Refusal::job`], which has ended without success. Without a name, a retried job
     /// waits for such a job.
     pub const FAILED_JOB_DEPENDENCY: Self = Self(35);
     /// A job would wait for more than 64 jobs, or more than 1,024 jobs would wait for one.
@@ -142,7 +142,7 @@ impl RefusalCode {
     pub const REPLAYED_UNDONE: Self = Self(187);
     /// The task with this [`Refusal::number`] has no record, or cannot be replayed.
     pub const NOT_DEAD: Self = Self(188);
-    /// The once key of a message belongs to this other [`Refusal::method`].
+    /// The idempotency key of a message belongs to this other [`Refusal::method`].
     pub const KEY_OF_OTHER_METHOD: Self = Self(200);
     /// The task with this [`Refusal::number`] has a name outside the prefix of the client that replays it.
     pub const REPLAYED_FOREIGN: Self = Self(210);
@@ -154,7 +154,7 @@ impl RefusalCode {
     pub const STEP_SOURCES: Self = Self(240);
     /// The queue of the task has all the signals or bytes that it may have.
     pub const MANY_SIGNALS: Self = Self(241);
-    /// The task of a remedy does not pause.
+    /// The task for which a remedy was sent is not paused.
     pub const NOT_PAUSED: Self = Self(242);
     /// The remedy does not fit its step, or would give a command another input.
     pub const UNFIT_REMEDY: Self = Self(243);
@@ -164,7 +164,7 @@ impl RefusalCode {
     pub const REPLAYED_UNKEPT: Self = Self(245);
     /// The task with this [`Refusal::number`] has the key of the task to replay, and has not finished.
     pub const REPLAYED_RIVAL: Self = Self(246);
-    /// The task that a signal would start has no once key, or waits for other tasks.
+    /// The task that a signal would start has no idempotency key, or waits for other tasks.
     pub const UNSTARTABLE: Self = Self(247);
     /// The task with this [`Refusal::number`] has the key of a signal-with-start, but another kind.
     pub const KEY_OF_OTHER_KIND: Self = Self(248);

@@ -25,7 +25,7 @@ pub struct SnapMeta {
     /// The cluster time of that entry. Later entries never have an earlier time. This bound is needed when the entry
     /// itself is no longer held.
     pub time: ClusterTime,
-    /// The configuration at that entry (C1, S1).
+    /// The configuration at that entry (C1, S1 in `docs/internals/rules.md`).
     pub conf: ConfState,
 }
 

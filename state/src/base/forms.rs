@@ -1,8 +1,8 @@
 //! Golden bytes: tests that fail when the encoding of a message or of stored data changes.
 //!
-//! Nodes of different releases exchange messages, and a node reads the data folder of another release. So encodings may
-//! grow, but they never change. Every crate with an encoding has a file `forms.txt` with samples, and a test that makes
-//! the same samples again with [`Forms`].
+//! Nodes of different releases exchange messages, and a node reads the data directory of another release. So encodings
+//! may grow, but they never change. Every crate with an encoding has a file `forms.txt` with samples, and a test that
+//! makes the same samples again with [`Forms`].
 //!
 //! No sample is written by hand. `Sampler` makes up the values: each field gets another number, and each enum takes the
 //! variant in the name of the sample. For example, `Body::Consensus::Vote` is a `Body` that contains a `Consensus`
@@ -74,7 +74,7 @@ impl Forms {
         }
     }
 
-    /// Adds a sample that has an encoding of its own.
+    /// Adds a sample that has its own encoding.
     pub fn add(&mut self, name: &str, bytes: &[u8]) {
         self.found.insert(format!("{name}  {}", crate::text::hex(bytes)));
     }
@@ -99,8 +99,8 @@ impl Forms {
     }
 }
 
-/// Returns a value for every variant of every enum in a type, each with the name of its variant. So a test can go through
-/// all kinds of messages.
+/// Returns a value for every variant of every enum in a type, each with the name of its variant. So a test can go
+/// through all kinds of messages.
 ///
 /// # Panics
 ///
@@ -201,7 +201,7 @@ impl Sampler<'_> {
     }
 }
 
-/// Implements methods for numbers. Each type has a range of its own, so that the encoding shows the type.
+/// Implements methods for numbers. Each type has its own range, so that the encoding shows the type.
 macro_rules! numbers {
     ($($number:ident $deserialize:ident $visit:ident $from:expr,)+) => {
         $(fn $deserialize<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -5,10 +5,11 @@
 //!
 //! # Invariants
 //!
-//! * The bugs can be switched on only with the cargo feature `mutants`. In other builds, `is_on` always returns `false`.
+//! * The bugs can be switched on only with the cargo feature `mutants`. In other builds, `is_on` always returns
+//!   `false`.
 
-/// Defines a list of deliberate bugs, and the functions that switch one of them on for a thread. They can be switched on
-/// only in builds with the given configuration.
+/// Defines a list of deliberate bugs, and the functions that switch one of them on for a thread. They can be switched
+/// on only in builds with the given configuration.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! deliberate_bugs {
@@ -58,7 +59,8 @@ deliberate_bugs! {
 
     /// Executes a repeated client request again instead of returning the stored reply.
     SkipsDedupe,
-    /// Takes back at-most-once tasks on mere evidence of their worker's death, so that they may run twice (F8).
+    /// Takes back at-most-once tasks on mere evidence of their worker's death, so that they may run twice (F8 in
+    /// `docs/internals/rules.md`).
     EvidenceMovesAll,
     /// Accepts a task result without comparing its fence with the current grant (F13).
     JudgesWithoutFence,
@@ -78,9 +80,9 @@ deliberate_bugs! {
     TransactionReadsOld,
     /// Leaves one ephemeral key when its session ends (I6).
     EphemeralOutlivesSession,
-    /// Gives two grants of a right the same fence (F5).
+    /// Gives two grants of a primitive the same fence (F5).
     FencesRepeat,
-    /// Grants a right to the last claim in line instead of the first.
+    /// Grants a primitive to the last claim in line instead of the first.
     BargesQueue,
     /// Grants a shared lock while a writer holds it.
     ReadsBesideWriter,
@@ -92,7 +94,7 @@ deliberate_bugs! {
     EffectsOfTheFenced,
     /// Lets a session release the claim of another session.
     ReleasesForAnybody,
-    /// Accepts a transaction under a right whenever the right is in use, with any fence (F5).
+    /// Accepts a transaction's condition on a lock whenever the lock is in use, with any fencing token (F5).
     HeldByAnybody,
     /// Treats all attempts of a leaving worker as started, also those that never began (F8).
     GoodbyeLosesAll,
@@ -102,13 +104,14 @@ deliberate_bugs! {
     ForgetsVersion,
     /// Leaves the quota out of a snapshot image.
     ForgetsQuota,
-    /// Weighs the tasks of a snapshot image by the rules of the newest version, and not by those of the cluster's.
+    /// Weighs the tasks of a snapshot image by the rules of the newest version, and not by the rules of the cluster's
+    /// version.
     WeighsByBuild,
     /// Leaves the waiting tasks that have had an attempt out of the view of a new master.
     ForgetsReturned,
     /// Removes also tasks that a worker has, when waiting tasks are purged.
     PurgesAssigned,
-    /// Refuses every operation while the backlog has no room for more tasks.
+    /// Refuses every operation while the backlog has no space for more tasks.
     FullForAll,
     /// Releases tasks before the start that their plan names.
     StartsEarly,
@@ -124,7 +127,7 @@ deliberate_bugs! {
     ScheduleOverlaps,
     /// Skips a hook as soon as the quota is full (N2).
     HookNeedsRoom,
-    /// Takes the failure of a hook for that of a run (N3).
+    /// Takes the failure of a hook for the failure of a run (N3).
     HookStartsHook,
     /// Releases a task that needs the result of another one when that one has failed (D10).
     FailureReleases,
@@ -168,7 +171,7 @@ deliberate_bugs! {
     EvidenceFreesPermits,
     /// Counts even the first lost attempt of a task as a failure (D47).
     CountsEveryLoss,
-    /// Counts no lost attempt as a failure, so that a task can end programs for ever (D47).
+    /// Counts no lost attempt as a failure, so that a task can end programs forever (D47).
     ForgivesEveryLoss,
     /// Lets an at-most-once attempt wait at the node for a slot (D44).
     PrefetchesAtMostOnce,
@@ -204,13 +207,13 @@ deliberate_bugs! {
     DeliversCancelledTimers,
     /// Stores no reply with a turn (H9).
     ForgetsActorReplies,
-    /// Appends a message although an earlier one has its once key (H9).
+    /// Appends a message although an earlier one has its idempotency key (H9).
     IgnoresOnceOfCalls,
     /// Counts a host that has released its shard in order against the message that it ran (H7).
     BlamesOrderlyHosts,
     /// Gives the next holder of a shard the batch of an actor whose turn still runs at the former one (H11).
     IgnoresHoldovers,
-    /// Replays a dead letter with a new id, and without its once key (H12).
+    /// Replays a dead letter with a new id, and without its idempotency key (H12).
     ReplaysAsNew,
     /// Tells a waiting actor of no failure (H13).
     AnswersOnlySuccess,
@@ -254,7 +257,7 @@ deliberate_bugs! {
     JoinsAtOnce,
     /// Undoes the first step first (W7).
     UndoesStepsForwards,
-    /// Lets the children of an ended task go on (W8).
+    /// Lets the children of a finished task continue (W8).
     SparesChildren,
     /// Undoes the steps of a parent while its children may run (W8).
     UndoesBesideChildren,
@@ -262,15 +265,15 @@ deliberate_bugs! {
     ClosesWithoutKey,
     /// Lets a replay take over steps that were undone (W9).
     ReplaysUndoneSteps,
-    /// Gives a child of a replay the once key of one whose steps were undone (W12).
+    /// Gives a child of a replay the idempotency key of one whose steps were undone (W12).
     ReusesUndoneKeys,
-    /// Gives all children of a replay new once keys (W12).
+    /// Gives all children of a replay new idempotency keys (W12).
     RenewsChildKeys,
     /// Lets the next run of a schedule begin while one sleeps (W13).
     RunsBesideSleepingRun,
     /// Lets a replay forget an error or a timeout on which later steps were built (W9).
     ReplaysDecisions,
-    /// Gives a new task the step keys of an undone one with the same once key (W14).
+    /// Gives a new task the step keys of an undone one with the same idempotency key (W14).
     ForgetsUndoneKeys,
     /// Takes a replayed task for dead again when the record of its replay goes (D45).
     ForgetsSuccessors,
@@ -284,6 +287,6 @@ deliberate_bugs! {
     RestartDropsSignals,
     /// Starts no further task for the queued signals of one that has returned its result (W24).
     EndDropsSignals,
-    /// Gives a child the once key of one from before a restart (W19).
+    /// Gives a child the idempotency key of one from before a restart (W19).
     RestartKeepsKeys,
 }

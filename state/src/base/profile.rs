@@ -3,8 +3,9 @@
 //! # Invariants
 //!
 //! * `2H <= P <= E`: the promise lasts for at least two heartbeats and at most one election timeout.
-//! * `session / (1 + rho) - grace - renewal >= 4E + 2H`: a slow failover does not cancel the work of healthy workers.
-//!   They stop their work one grace period before their session ends.
+//! * `session / (1 + rho) - grace - renewal >= 4E + 2H`, where `rho` is the largest difference between clock rates: a
+//!   slow failover does not cancel the work of healthy workers. They stop their work one grace period before their
+//!   session ends.
 
 use std::time::Duration;
 
@@ -112,8 +113,8 @@ pub fn shortened(span: Duration) -> Duration {
 
 /// Returns the factor for the sessions of nodes and for their renewals, in a cluster of this many nodes.
 ///
-/// It grows with the square root, so the master's load and the wait for a silent node share the growth. There are few
-/// steps, because each one records all sessions again.
+/// It grows with the square root of the number of nodes, so that the master's load and the time to detect a dead node
+/// grow equally. It has few steps, because each step records all sessions again.
 pub fn stretch(nodes: usize) -> u32 {
     match nodes {
         0..=64 => 1,

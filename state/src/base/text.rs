@@ -1,4 +1,5 @@
-//! Texts made from data: short quotations of a client's input for errors, plain text, and hexadecimal digits.
+//! String helpers: short quotations of a client's input for errors, the removal of terminal escape sequences, and
+//! hexadecimal digits.
 
 use std::borrow::Cow;
 
@@ -21,10 +22,10 @@ pub fn abridged(text: &str, limit: usize) -> Cow<'_, str> {
     Cow::Owned([&text[..head], MARK, &text[tail..]].concat())
 }
 
-/// Returns a text that was written for a terminal without its escape sequences, such as those for colours and links.
+/// Returns a string that was written for a terminal without its escape sequences, such as those for colours and links.
 ///
 /// Of a line with carriage returns, only the last part remains that is not empty. All lines remain, and so do other
-/// control characters. Call this before a text is cut, because the end of a sequence looks like text.
+/// control characters. Call this before a string is cut, because the end of a sequence looks like text.
 #[must_use]
 pub fn plain(text: &str) -> Cow<'_, str> {
     if !text.contains([ESCAPE, '\r']) {
@@ -39,7 +40,7 @@ fn without_sequences(line: &str) -> String {
     parts.next().into_iter().chain(parts.map(after_sequence)).collect()
 }
 
-/// Skips the sequence at the beginning of a text that follows [`ESCAPE`] and has no further one.
+/// Skips the sequence at the beginning of a string that follows [`ESCAPE`] and has no further one.
 fn after_sequence(text: &str) -> &str {
     // A control string, such as a title, ends with a bell or with the next sequence.
     if text.starts_with([']', 'P', 'X', '^', '_']) {

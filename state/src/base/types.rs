@@ -1,9 +1,9 @@
-//! Identities, counters and times of the protocol. Each has a type of its own, so that the compiler finds a mix-up.
+//! Identities, counters and times of the protocol. Each has its own type, so that the compiler finds a mix-up.
 //!
 //! # Invariants
 //!
-//! * Counters only grow: no epoch, revision or incarnation is assigned twice. The leaders of two epochs can use the same
-//!   index, but at most one of the two entries is ever committed.
+//! * Counters only grow: no epoch, revision or incarnation is assigned twice. The leaders of two epochs can use the
+//!   same index, but at most one of the two entries is ever committed.
 //! * [`Nanos`] is the boot clock of one node. A point in time on this clock is never compared with another node's
 //!   clock.
 //! * [`ClusterTime`] is the replicated clock. It is never read from a wall clock. Only [`UnixTime`] is.
@@ -50,8 +50,8 @@ macro_rules! display {
 }
 
 newtype! {
-    /// The identity of a node or of an outside client. It is random, never zero and never reused. It lives as long as
-    /// the data folder: a node that lost its disk comes back with another identity.
+    /// The identity of a node or of an external client. It is random, never zero and never reused. It lives as long as
+    /// the data directory: a node that lost its disk comes back with another identity.
     NodeId
 }
 
@@ -62,7 +62,8 @@ impl fmt::Display for NodeId {
 }
 
 newtype! {
-    /// The number of one process of a node. It is greater than that of every earlier process with the same data folder.
+    /// The number of one process of a node. It is greater than the number of every earlier process with the same data
+    /// directory.
     Incarnation
 }
 display!(Incarnation, "");
@@ -82,14 +83,14 @@ display!(Index, "");
 
 newtype! {
     /// The replicated counter of changes. Every command that changes the state takes the next value, and every grant in
-    /// the command takes a value of its own.
+    /// the command takes its own value.
     Revision
 }
 display!(Revision, "");
 
 newtype! {
-    /// A fencing token: the revision at which a right was granted (mastership, attempt, lock, session). Every later
-    /// grant in the cluster has a greater one.
+    /// A fencing token: the revision at which something was granted, such as mastership, an attempt, a lock or a
+    /// session. Every later grant in the cluster has a greater one.
     Fence
 }
 display!(Fence, "");
@@ -107,7 +108,7 @@ newtype! {
 display!(SessionId, "s");
 
 newtype! {
-    /// The identity of a client's request for a right, from the time when it waits in line until it ends. It is the
+    /// The identity of a client's request for a primitive, from the time when it waits in line until it ends. It is the
     /// revision of the command that created it.
     ClaimId
 }
@@ -144,8 +145,8 @@ newtype! {
 display!(ClusterTime, "");
 
 newtype! {
-    /// A date, in milliseconds since 1970 (UTC). It comes from the wall clock of a node or from a user, and no guarantee of
-    /// the protocol depends on it.
+    /// A date, in milliseconds since 1970 (UTC). It comes from the wall clock of a node or from a user, and no
+    /// guarantee of the protocol depends on it.
     UnixTime
 }
 display!(UnixTime, "");

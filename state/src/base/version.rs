@@ -1,8 +1,8 @@
 //! Cluster versions: which forms of commands, log entries and snapshots a cluster uses.
 //!
 //! The nodes of a cluster may run different builds while they are upgraded one by one. The replicated state holds the
-//! version of the cluster. It rises by one when every node speaks the next one. Until then, each node writes and sends
-//! only forms that the oldest build understands.
+//! version of the cluster. It rises by one when every node *speaks* the next version, which means that its build
+//! supports it. Until then, each node writes and sends only encodings that the oldest build understands.
 //!
 //! # Invariants
 //!
@@ -28,7 +28,7 @@ impl Version {
     /// remove waiting tasks together, replay and remove dead ones, make backups, create tokens for clients, and admit
     /// workers with join tokens. Tasks can wait for a time, for other tasks or for a limit, and schedules submit them.
     /// Attempts have undo records. Kinds of task can be paused, and workers drained. Tasks have tenants, which take
-    /// turns. Ended tasks and the once keys of counters leave room for other data.
+    /// turns. Ended tasks and the idempotency keys of counters leave space for other data.
     pub const V3: Self = Self(3);
 
     /// The first version in which keys form a tree.
@@ -36,11 +36,11 @@ impl Version {
 
     /// The first version in which each entry has the date, and the state decides about the dates of schedules. Permits
     /// wait until an attempt has stopped, tenants take turns under a limit, and checkpoints are checked by their fence.
-    /// Outside workers have sessions of their own, and tasks have typed options.
+    /// External workers have sessions of their own, and tasks have typed options.
     pub const V4: Self = Self(4);
 
-    /// The first version in which the tree takes large transactions, values and sessions.
-    /// Tasks keep the state of their trace, and all nodes know the home folders of commands.
+    /// The first version in which the tree takes large transactions, values and sessions. Tasks keep the state of their
+    /// trace, and all nodes know the home directories of commands.
     pub const V5: Self = Self(5);
 
     /// The first version with shards, singletons and durable actors.
@@ -55,7 +55,7 @@ impl Version {
     pub const V8: Self = Self(8);
 
     /// The first version in which a replay keeps the decisions of its original, undone work retires its keys, and a
-    /// restore holds back the irreversible parts of workflows. Workflows have several waits at once, queued signals,
+    /// restore holds back the irreversible parts of workflows. Workflows have several concurrent waits, queued signals,
     /// restarts and remedies.
     pub const V9: Self = Self(9);
 

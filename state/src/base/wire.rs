@@ -132,7 +132,7 @@ const CLAIM_MAX: usize = 8 * MAX_ENCODED;
 /// The largest value or payload that a client may store, in bytes.
 pub const MAX_VALUE: usize = 1024 * 1024;
 
-/// The largest single command, in bytes. It has room for a thousand tasks with their kinds and keys, if their payloads
+/// The largest single command, in bytes. It has space for a thousand tasks with their kinds and keys, if their payloads
 /// together have the size of the largest value.
 pub const MAX_COMMAND: usize = MAX_VALUE + 512 * 1024;
 

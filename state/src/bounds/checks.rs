@@ -126,8 +126,8 @@ pub fn storable(refused: Refused) -> Refused {
 
 /// Returns the unit of the numbers in a [`Refused::TooLarge`] with this limit, for example `labels`.
 ///
-/// The refusal has only numbers. So a new limit needs a value of its own, or a code. Released limits that share a
-/// value are named together.
+/// The refusal has only numbers. So a new limit needs its own value, or a code. Released limits that share a value are
+/// named together.
 #[must_use]
 pub fn unit_of(limit: u64) -> &'static str {
     const _: () = assert!(MAX_FORGOTTEN == MAX_KINDS && MAX_RENEWED == MAX_KINDS && crate::Hook::MAX_SIZE == MAX_BATCH);

@@ -1,6 +1,7 @@
 //! The cost of a command: an estimate of the number of records that it changes.
 //!
-//! The cost decides only which thread applies an entry. So it may be wrong, and may differ between releases.
+//! A node applies an expensive entry on a separate thread, so that its heartbeats continue. The cost decides only that.
+//! So it may be wrong, and may differ between releases.
 
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
@@ -134,10 +135,10 @@ fn total(costs: impl Iterator<Item = usize>) -> usize {
 /// The cost at which counting ends. It must not be below the replica's `HEAVY_COST`.
 const COUNTED_MAX: usize = 16_384;
 
-/// The number of members of a set of shards whose visit counts as the change of one record.
+/// Visiting this many members of a set of shards costs as much as changing one record.
 const MEMBERS: usize = 16;
 
-/// The size of the steps whose copy counts as the change of one record, in bytes.
+/// Copying this many bytes of steps costs as much as changing one record.
 const RECORD_BYTES: usize = 512;
 
 /// The cost of a command that works through one page of records, such as a purge.

@@ -45,36 +45,37 @@ pub const MAX_RENEWED: usize = 1_024;
 pub const MAX_NODES: usize = 4_096;
 /// The greatest number of join tokens that are valid at the same time.
 pub const MAX_JOIN_TOKENS: usize = 16_384;
-/// The greatest number of workers that have joined with a token. Absent ones are forgotten if there is no room.
-/// Their list fits into one message, also with the longest names.
+/// The greatest number of workers that have joined with a token. Absent ones are forgotten if there is no space. Their
+/// list fits into one message, also with the longest names.
 pub const MAX_WORKERS: usize = 7_000;
 /// The greatest total size of what all nodes offer since cluster version [`Version::V8`], in bytes. The list of all
 /// nodes must fit into one message.
 pub const MAX_OFFERED: usize = 8 * 1024 * 1024;
-/// The greatest number of outside workers.
+/// The greatest number of external workers.
 pub const MAX_OUTSIDE: usize = 4_096;
-/// The greatest total size of what all outside workers offer, in bytes.
+/// The greatest total size of what all external workers offer, in bytes.
 pub const MAX_OFFERED_OUTSIDE: usize = 32 * 1024 * 1024;
 /// The greatest number of labels that a node can have or a task can require.
 pub const MAX_LABELS: usize = 64;
 /// The greatest number of task kinds that a node can have handlers for.
 pub const MAX_KINDS: usize = 1_024;
-/// The greatest total size of tasks, keys, rights and counters, in bytes, unless an operator sets another [`Quota`].
-/// Above it, operations that add data are refused.
+/// The greatest total size of tasks, keys, coordination primitives and counters, in bytes, unless an operator sets
+/// another [`Quota`]. Above it, operations that add data are refused.
 pub const MAX_BYTES: u64 = 512 * 1024 * 1024;
 /// The greatest total size of the backlog before cluster version [`Version::V3`], in bytes. From then on,
 /// [`Quota::for_backlog`] is the limit.
 ///
-/// The backlog consists of the tasks that have not ended, and of ended tasks that are stored only for [`MIN_KEEP`]. A
-/// submission that finds no room must wait until some tasks have ended or their records have expired.
+/// The backlog consists of the tasks that have not ended, and of finished tasks that are stored only for [`MIN_KEEP`].
+/// A submission that finds no space must wait until some tasks have ended or their records have expired.
 pub const MAX_BACKLOG: u64 = 26 * 1024 * 1024;
 /// The smallest and the greatest quota, in bytes.
 pub const QUOTAS: std::ops::RangeInclusive<u64> = 64 * 1024 * 1024..=1024 * 1024 * 1024 * 1024;
-/// The greatest number of prefixes with a quota of their own.
+/// The greatest number of prefixes with their own quota.
 pub const MAX_PREFIX_QUOTAS: usize = 256;
 /// The greatest length of the name of a task kind, in bytes. It also applies to the names and values of labels.
 pub const MAX_KIND: usize = 256;
-/// The greatest number of claims on one right, granted or waiting. One step may have to grant all of them (F28).
+/// The greatest number of claims on one primitive, granted or waiting. One step may have to grant all of them (F28 in
+/// `docs/internals/rules.md`).
 pub const MAX_CLAIMS: usize = 16_384;
 /// The greatest number of queue items, or of dead tasks, that one step removes (F28).
 pub const MAX_FORGOTTEN: usize = 1_024;
@@ -83,7 +84,8 @@ pub const MAX_SHARDS: u32 = 4_096;
 /// The greatest number of members of one set of shards since cluster version [`Version::V8`]. The whole set must fit
 /// into one message.
 pub const MAX_SHARD_MEMBERS: usize = 4_096;
-/// The greatest number of sets of shards that one session can join. All are balanced in the step in which it ends (F28).
+/// The greatest number of sets of shards that one session can join. All are balanced in the step in which it ends
+/// (F28).
 pub const MAX_JOINED_SETS: usize = 64;
 /// The greatest number of parties of a barrier.
 pub const MAX_PARTIES: u32 = 4_096;
@@ -91,7 +93,8 @@ pub const MAX_PARTIES: u32 = 4_096;
 pub const MAX_CLAIM_VALUE: usize = 64 * 1024;
 /// The greatest size of the outcome of a once, in bytes.
 pub const MAX_OUTCOME: usize = 64 * 1024;
-/// The greatest length of a key, in bytes. It also applies to once keys and to the names of rights and counters.
+/// The greatest length of a key, in bytes. It also applies to idempotency keys and to the names of primitives and
+/// counters.
 pub const MAX_KEY: usize = 512;
 /// The greatest length of the `tracestate` of a task, in bytes. W3C Trace Context asks for at least this.
 pub const MAX_TRACE_STATE: usize = 512;
@@ -99,7 +102,7 @@ pub const MAX_TRACE_STATE: usize = 512;
 pub const MAX_HEADERS: usize = 32;
 /// The greatest length of the name of a header, in bytes.
 pub const MAX_HEADER_NAME: usize = 128;
-/// The greatest size of the names and values of a task's headers, in bytes. It leaves room beside 8 KiB of `baggage`.
+/// The greatest size of the names and values of a task's headers, in bytes. It leaves space beside 8 KiB of `baggage`.
 pub const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// The greatest number of tasks in one submission, and of tasks that they wait for.
 pub const MAX_BATCH: usize = 8_192;
@@ -111,13 +114,14 @@ pub const MAX_TASK_LIMITS: usize = 16;
 pub const MAX_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
 /// The shortest time for which a task's record is kept after the task has ended, even if the submitter asked for less.
 ///
-/// In this time, clients that wait for the task see its end, and a worker that missed the acknowledgement of its result can ask again.
+/// In this time, clients that wait for the task see its end, and a worker that missed the acknowledgement of its result
+/// can ask again.
 pub const MIN_KEEP: Duration = Duration::from_secs(10);
 
-/// The time for which an ended task is stored, unless its submitter has chosen one.
+/// The time for which a finished task is stored, unless its submitter has chosen one.
 pub const STANDARD_KEEP: Duration = Duration::from_secs(3600);
 
-/// The same time for a dead task, as long as there is room. It covers a long weekend.
+/// The same time for a dead task, as long as there is space. It covers a long weekend.
 pub const DEAD_KEEP: Duration = Duration::from_secs(4 * 24 * 3600);
 /// The greatest number of keys that one session can own, and the greatest number of claims.
 pub const MAX_OWNED: usize = 4_096;
@@ -152,31 +156,34 @@ pub const MAX_UNDO: u32 = 64;
 pub const MAX_BEGUN: usize = 8_192;
 /// The greatest number of lines in a task's history. Older lines are removed.
 pub const MAX_HISTORY: usize = 32;
-/// The number of attempts with a dead worker from which on each counts as a failure, because the task may be the cause.
+/// From this number of worker deaths on, each lost attempt of a task counts as a failure, because the task may be the
+/// cause.
 pub const MAX_DEATHS: u32 = 3;
 
 /// Size of a command in the log in addition to its content, in bytes.
 pub const COMMAND_BYTES: usize = 64;
-/// The greatest encoded size of an answer without large values of the tree or the list of nodes, in bytes.
-/// It leaves room for the other fields of a message or of a snapshot.
+/// The greatest encoded size of an answer without large values of the tree or the list of nodes, in bytes. It leaves
+/// space for the other fields of a message or of a snapshot.
 pub const MAX_ANSWER: usize = MAX_MESSAGE - 256;
 /// The greatest number of sessions, and of records of each kind, that one `Expire` ends. The next one ends the rest. A
 /// longer step would delay heartbeats (F28).
 pub const MAX_EXPIRED_AT_ONCE: usize = 2_048;
-/// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further sessions.
-/// Also the number of tasks that ended ones have waited for, after which a step ends no further tasks.
+/// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further
+/// sessions. Also the number of tasks that ended ones have waited for, after which a step ends no further tasks.
 pub(super) const MAX_ENDED_AT_ONCE: usize = 4 * MAX_EXPIRED_AT_ONCE;
 /// The number of attempts of a task whose fences are stored. Older ones are removed.
 pub(super) const MAX_PAST: usize = 16;
-/// The greatest length of the message of a failure or the reason of a cancellation, in bytes. Longer texts are cut.
+/// The greatest length of the message of a failure or the reason of a cancellation, in bytes. Longer messages are
+/// truncated.
 pub const MAX_TEXT: usize = 4_096;
-/// The greatest length of a text in a line of a task's history, in bytes. Longer texts are cut.
+/// The greatest length of a string in a line of a task's history, in bytes. Longer messages are truncated.
 pub const MAX_LINE: usize = 256;
 /// The limit up to which the wait between two attempts doubles.
 pub(super) const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 /// Memory of an unpacked task record in addition to its content, in bytes. It includes the master's copy of the task.
 pub(super) const TASK_BYTES: u64 = 1024;
-/// Memory of the packed record of a waiting task in addition to its encoding, in bytes. It includes its place in a queue.
+/// Memory of the packed record of a waiting task in addition to its encoding, in bytes. It includes its place in a
+/// queue.
 pub(super) const QUEUED_BYTES: u64 = 192;
 /// Memory of the master's copy of a pending task that has had an attempt, in bytes.
 pub(super) const RETURNED_BYTES: u64 = TASK_BYTES - QUEUED_BYTES;
@@ -198,7 +205,7 @@ pub(super) const LIMIT_BYTES: u64 = 256;
 pub(super) const SCHEDULE_BYTES: u64 = 384;
 /// Memory of a packed task record in addition to its encoding, in bytes.
 pub(super) const PACKED_BYTES: u64 = 96;
-/// The greatest total size of input and outcome for which the record of an ended task is packed, in bytes.
+/// The greatest total size of input and outcome for which the record of a finished task is packed, in bytes.
 pub(super) const MAX_PACKED: usize = 4 * 1024;
 /// Memory of a key in addition to its content, in bytes.
 pub(super) const KEY_BYTES: u64 = 128;
@@ -206,7 +213,7 @@ pub(super) const KEY_BYTES: u64 = 128;
 pub(super) const ATTRIBUTE_BYTES: u64 = 128;
 /// The greatest total size of the names on one page of children, in bytes.
 pub(super) const MAX_CHILDREN_BYTES: usize = 256 * 1024;
-/// Memory of a right in addition to its name, claims and items, in bytes.
+/// Memory of a primitive in addition to its name, claims and items, in bytes.
 pub(super) const RIGHT_BYTES: u64 = 384;
 /// Memory of a claim in addition to its value, in bytes.
 pub(super) const CLAIM_BYTES: u64 = 320;
@@ -237,13 +244,13 @@ pub(super) const MAX_PAGE: usize = 1_000;
 /// The greatest total size of results or values on one page, in bytes. A page always shows at least one record.
 pub const MAX_PAGE_BYTES: usize = MAX_VALUE;
 
-/// One of this number of placements by the master, or admissions by a limit, favours the task that has waited longest.
+/// One in this many placements by the master, or admissions by a limit, favours the task that has waited longest.
 /// Admissions are replicated, so another value needs a new cluster version. The same holds for [`PRIORITIES_MAX`].
 pub const AGED_EVERY: u8 = 8;
 /// The number of priorities among which the oldest task is looked for, from the lowest one up. The tasks above them go
 /// first anyway.
 pub const PRIORITIES_MAX: usize = 16;
-/// The message of a task whose result found no room. It is a part of the replicated state, so it never changes.
+/// The message of a task whose result found no space. It is a part of the replicated state, so it never changes.
 pub const NO_ROOM_FOR_RESULT: &str = "the cluster is full: there is no room for the result";
 
 /// The longest life of a session without a renewal.
@@ -290,7 +297,7 @@ pub(super) fn fitting_page<T>(rows: impl Iterator<Item = T>, size: impl Fn(&T) -
     })
 }
 
-/// Cuts a text to at most `limit` bytes, at a character boundary.
+/// Truncates a string to at most `limit` bytes, at a character boundary.
 pub(super) fn cut(text: &str, limit: usize) -> &str {
     &text[..text.floor_char_boundary(limit)]
 }

@@ -1,4 +1,7 @@
-//! The quota of the whole state, and its shares for tasks and once keys.
+//! The quota of the whole state, and the shares of it that tasks and the idempotency keys of counters may take.
+//!
+//! The shares keep one kind of data from crowding out the others. For example, a flood of tasks must not keep a client
+//! from acquiring a lock.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,14 +9,14 @@ use super::{MAX_BYTES, QUOTAS};
 use crate::version::Version;
 use crate::{Capacity, Refused, Resource};
 
-/// The greatest total size of tasks, keys, rights and counters, in bytes. It is a part of the replicated state, so all
-/// replicas refuse the same operations.
+/// The greatest total size of tasks, keys, coordination primitives and counters, in bytes. It is a part of the
+/// replicated state, so all replicas refuse the same operations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Quota(pub u64);
 
 impl Quota {
-    /// Returns the part that tasks may take, and so the backlog, too. Keys, rights and results always have room beside
-    /// it.
+    /// Returns the part of the quota that tasks may take, which is also the limit of the backlog. The rest is always
+    /// available for keys, coordination primitives and results.
     #[must_use]
     pub fn for_backlog(self) -> u64 {
         self.0 / 8 * 7
@@ -25,8 +28,9 @@ impl Quota {
         self.0.saturating_mul(2)
     }
 
-    /// Returns the size for which tasks count against all other data, in bytes: at most seven eighths of what that data
-    /// leaves. So tasks never take its last room, although the size of a result is unknown when its task is accepted (D22).
+    /// Returns the size that tasks count for when other data is checked against the quota, in bytes. It is at most
+    /// seven eighths of what the other data leaves free. So tasks never take the last free space, although the size of
+    /// a result is unknown when its task is accepted (D22 in `docs/internals/rules.md`).
     pub(crate) fn charge(self, version: Version, tasks: u64, others: u64) -> u64 {
         if version < Version::V8 { tasks } else { tasks.min(Self(self.left(others)).for_backlog()) }
     }
@@ -40,7 +44,7 @@ impl Quota {
         Err(Refused::Invalid(format!("a quota is between {least} MiB and {most} MiB, not {} bytes", self.0)))
     }
 
-    /// Returns the bytes that may be added if so many are taken.
+    /// Returns the bytes that may be added if `taken` bytes are in use.
     pub(crate) fn left(self, taken: u64) -> u64 {
         self.0.saturating_sub(taken)
     }
@@ -62,15 +66,16 @@ impl Default for Quota {
 }
 
 /// The parts of the quota for data that is stored only for a time. A client can create such data without end, for
-/// example with a new once key for each call. These limits leave room for keys, rights and counters.
+/// example with a new idempotency key for each call. These limits leave space for keys, coordination primitives and
+/// counters.
 ///
-/// Tasks, together with the once keys of counters, may take seven eighths of the quota. Once keys may take half of what
-/// tasks leave. So neither can fill the last sixteenth.
+/// Tasks, together with the idempotency keys of counters, may take seven eighths of the quota. Idempotency keys may
+/// take half of what tasks leave. So neither can fill the last sixteenth.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QuotaShares {
-    /// The share of all task records, and of the once keys of counters.
+    /// The share of all task records, and of the idempotency keys of counters.
     pub(crate) tasks: QuotaShare,
-    /// The share of the once keys of counters.
+    /// The share of the idempotency keys of counters, which are also called marks.
     pub(crate) marks: QuotaShare,
 }
 
@@ -82,7 +87,7 @@ pub(crate) struct QuotaShare {
 }
 
 impl QuotaShares {
-    /// Returns the shares in this cluster version, if tasks and the once keys of counters take so many bytes.
+    /// Returns the shares in this cluster version, if tasks and the idempotency keys of counters take this many bytes.
     pub(crate) fn of(quota: Quota, version: Version, tasks: u64, marks: u64) -> Self {
         if version < Version::V3 {
             let all = QuotaShare { taken: 0, limit: u64::MAX };
@@ -96,7 +101,7 @@ impl QuotaShares {
 }
 
 impl QuotaShare {
-    /// Returns true if so many bytes can be added.
+    /// Returns true if this many bytes can be added.
     pub(crate) fn has_room(self, bytes: u64) -> bool {
         bytes <= self.left()
     }
@@ -110,17 +115,17 @@ impl QuotaShare {
         resource.at(self.taken, self.limit)
     }
 
-    /// Returns the share with at most so many bytes left.
+    /// Returns the share with at most this many bytes left.
     pub(crate) fn narrowed(self, bytes: u64) -> Self {
         Self { limit: self.limit.min(self.taken.saturating_add(bytes)), ..self }
     }
 
-    /// Returns the share after so many bytes were added.
+    /// Returns the share after this many bytes were added.
     pub(crate) fn with(self, bytes: u64) -> Self {
         Self { taken: self.taken.saturating_add(bytes), ..self }
     }
 
-    /// Returns the smallest quota whose [part for tasks](Quota::for_backlog) holds what is taken, in bytes.
+    /// Returns the smallest quota whose [part for tasks](Quota::for_backlog) is large enough for the bytes in use.
     pub(crate) fn quota_for_tasks(self) -> u64 {
         self.taken.div_ceil(7).saturating_mul(8)
     }
@@ -132,8 +137,8 @@ impl QuotaShare {
     }
 }
 
-/// Returns the refusal of an operation for which the cluster has no room. [`Quota::named_in`] puts in another quota than
-/// the standard one.
+/// Returns the refusal of an operation that does not fit into the quota. Its message names the standard quota, which
+/// [`Quota::named_in`] replaces with the actual one.
 pub(crate) fn full() -> Refused {
     Quota::default().full()
 }

@@ -1,4 +1,4 @@
-//! The answer about a task from version 3 to 7, which has a part of [`TaskDetails`].
+//! The answer about a task in cluster versions 3 to 7. It has a subset of the facts in [`TaskDetails`].
 
 use serde::{Deserialize, Serialize};
 

@@ -3,7 +3,8 @@
 use crate::bounds::{MAX_JOIN_TOKENS, MAX_WORKERS};
 use crate::version::Version;
 
-/// Returns true if the record of an absent worker gives way to a new worker. Otherwise only those of removed ones do.
+/// Returns true if the record of an absent worker can be evicted for a new worker. Otherwise only the records of
+/// removed workers can.
 pub(crate) fn forgets_absent_workers(version: Version) -> bool {
     version >= Version::V8
 }

@@ -1,17 +1,18 @@
-//! The forms in which cluster version 3 and its clients write facts about a task into labels, once keys and keys.
+//! The forms in which cluster version 3 and its clients write facts about a task into labels, idempotency keys and
+//! keys.
 //!
-//! Version 4 has typed places for them ([`Options`], `reports`), and fills these from the forms that it still gets.
+//! Version 4 has typed fields for them ([`Options`], `reports`), and fills these fields when it receives the old forms.
 //!
 //! | fact | place | form |
 //! |---|---|---|
 //! | tenant | label | `tenure.tenant` |
 //! | trace | label | `tenure.trace` |
-//! | session that the task ends with | once key | `while-s42-RANDOM` |
-//! | dead task that it replays | once key | `KIND/replay/t42` |
+//! | session that the task ends with | idempotency key | `while-s42-RANDOM` |
+//! | dead task that it replays | idempotency key | `KIND/replay/t42` |
 //! | progress | key | `tenure.progress/t42` |
 //! | checkpoint | key | `tenure.checkpoints/t42` |
 //!
-//! Two more forms last until version 7: the once key `schedule/NAME/DATE` names the schedule, and the key
+//! Two more forms last until version 7: the idempotency key `schedule/NAME/DATE` names the schedule, and the key
 //! `tenure/output/t42` has the output before a cancellation.
 //!
 //! # Invariants
@@ -40,7 +41,7 @@ impl TaskSpec {
         self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())
     }
 
-    /// Sets the tenant of the task. An empty text removes it.
+    /// Sets the tenant of the task. An empty string removes it.
     pub fn set_tenant(&mut self, tenant: impl Into<String>) {
         let tenant = tenant.into();
         if tenant.is_empty() {
@@ -57,12 +58,13 @@ impl TaskSpec {
 }
 
 impl TaskDefinition {
-    /// Wraps the task of an old command or record, whose labels must stay as they are.
+    /// Wraps the task of an old command or record without converting it, because its labels must stay as they are.
     pub fn verbatim(spec: TaskSpec) -> Self {
         Self { spec, plan: TaskPlan::default(), options: Options::new() }
     }
 
-    /// Returns the definition of a recorded task. An old run of a schedule by hand names it only in `one_per`.
+    /// Returns the definition of a recorded task. An old, manually started run of a schedule names the schedule only in
+    /// `one_per`.
     pub(crate) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
         let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
         let by_hand = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
@@ -70,7 +72,7 @@ impl TaskDefinition {
         Self { spec, plan: TaskPlan { limits, ..TaskPlan::default() }, options }.lifted()
     }
 
-    /// Moves the facts from the labels to the options.
+    /// Moves the tenant and the trace from the labels to the options.
     pub(crate) fn lifted(mut self) -> Self {
         let tenant = self.spec.needs.remove(TaskSpec::TENANT).filter(|tenant| !tenant.is_empty());
         self.options.tenant = self.options.tenant.or(tenant);
@@ -88,7 +90,7 @@ impl TaskView {
     }
 }
 
-/// Returns the options that the labels and the once key of a task contain.
+/// Returns the options that the labels and the idempotency key of a task contain.
 fn options_in(task: &TaskSpec) -> Options {
     let key = task.once_key.as_deref();
     Options {
@@ -100,7 +102,8 @@ fn options_in(task: &TaskSpec) -> Options {
     }
 }
 
-/// Returns a task as this version records it. The once key stays, because it also keeps the task from being repeated.
+/// Returns a task as this version records it. The idempotency key stays, because it also keeps the task from being
+/// repeated.
 pub(crate) fn recorded<'a>(
     task: &'a TaskSpec,
     given: Option<&PackedOptions>,
@@ -129,7 +132,8 @@ pub fn dispatched(task: &LiveTask, worker: &WorkerOffer) -> PackedOptions {
     }
 }
 
-/// Moves options to the labels of a task. Returns false if there is one that neither labels nor its once key hold.
+/// Moves options to the labels of a task. Returns false if an option fits into neither the labels nor the idempotency
+/// key.
 pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
     if let Some(tenant) = options.tenant.take() {
         task.set_tenant(tenant);
@@ -150,14 +154,15 @@ pub(crate) fn split_labels(mut labels: BTreeMap<String, String>) -> (BTreeMap<St
     (labels, tenant)
 }
 
-/// Returns the once key of a task that is attached to a session, such as `s42`. The caller may append any text.
+/// Returns the idempotency key of a task that is attached to a session, such as `s42`. The caller may append any text.
 #[must_use]
 pub fn attached_key(session: &str, random: u128) -> String {
     format!("{ATTACHED}{session}-{random:032x}")
 }
 
-/// Returns the session that a task with this once key is attached to, if there is one. Such a key is [`ATTACHED`], the
-/// session, and a random number of 32 hexadecimal digits. So different clients never use the same one.
+/// Returns the session that a task with this idempotency key is attached to, if there is one. Such a key is
+/// [`ATTACHED`], the session, and a random number of 32 hexadecimal digits. So different clients never use the same
+/// one.
 #[must_use]
 pub fn attached_to(once_key: &str) -> Option<SessionId> {
     let (session, rest) = once_key.strip_prefix(ATTACHED)?.strip_prefix('s')?.split_once('-')?;
@@ -165,14 +170,14 @@ pub fn attached_to(once_key: &str) -> Option<SessionId> {
     session.parse().ok().filter(|_| is_ours).map(SessionId)
 }
 
-/// Returns the dead task that a task with this kind and once key replays. `None` if it is no replay.
+/// Returns the dead task that a task with this kind and idempotency key replays. `None` if it is no replay.
 #[must_use]
 pub fn replayed_task(kind: &str, once_key: Option<&str>) -> Option<TaskId> {
     let number = once_key?.strip_prefix(kind)?.strip_prefix(REPLAY)?.strip_prefix('t')?;
     number.parse().ok().map(TaskId)
 }
 
-/// Returns the schedule that submits a task with this once key at one of its dates, if there is one.
+/// Returns the schedule that submits a task with this idempotency key at one of its dates, if there is one.
 #[must_use]
 pub fn schedule_of(once_key: &str) -> Option<&str> {
     let (name, date) = once_key.strip_prefix(SCHEDULE)?.rsplit_once('/')?;
@@ -209,17 +214,17 @@ pub fn output_key(task: TaskId) -> String {
     format!("{OUTPUTS}{task}")
 }
 
-/// The beginning of the once keys of tasks that end with the session of their client.
+/// The beginning of the idempotency keys of tasks that end with the session of their client.
 pub const ATTACHED: &str = "while-";
 
-/// The folder of the keys with the progress of tasks.
+/// The directory of the keys with the progress of tasks.
 pub const PROGRESS: &str = "tenure.progress/";
 
 const CHECKPOINTS: &str = "tenure.checkpoints/";
 
 const OUTPUTS: &str = "tenure/output/";
 
-/// The folders of all keys that belong to tasks.
+/// The directories of all keys that belong to tasks.
 pub(crate) const FOLDERS: [&str; 3] = [OUTPUTS, CHECKPOINTS, PROGRESS];
 
 #[cfg(test)]

@@ -211,7 +211,8 @@ impl From<Offer> for Box<WorkerOffer> {
 }
 
 impl Query {
-    /// Asks for a list of nodes that tells which version all nodes speak. It is answered at once, with one node.
+    /// A query that tells which version all nodes speak. It is answered immediately, with the node that has the oldest
+    /// build.
     ///
     /// A client asks this before it knows the cluster version, and a node drops a query that it does not know. So this
     /// is a query of the first version. An earlier release finds that the sum differs, and answers with all nodes.
@@ -270,7 +271,7 @@ impl Failing {
 }
 
 impl Share {
-    /// The beginning of the names of the labels. The name of the kind follows.
+    /// The prefix of the names of the labels. The name of the kind follows.
     pub const LABEL: &str = "tenure.slots ";
 }
 
@@ -305,7 +306,8 @@ pub(crate) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a s
     if name.starts_with(OWN_LABELS.0) { OWN_LABELS } else { (name.as_str(), value.as_str()) }
 }
 
-/// The least of Tenure's own labels. It stands for all of them in a search, because an offer does not hold their texts.
+/// The lowest of Tenure's own labels. It stands for all of them in a search, because an offer holds them as fields and
+/// not as strings.
 pub(crate) const OWN_LABELS: (&str, &str) = ("tenure.", "");
 
 /// The value of [`MAX_OFFERED`] in earlier cluster versions.
@@ -321,5 +323,5 @@ const PARENTS: &str = "tenure.parents ";
 /// The release that announces no build.
 const FIRST_RELEASE: &str = "0.1.0";
 
-/// Size of a text in a message in addition to its characters, in bytes.
+/// Size of a string in a message in addition to its characters, in bytes.
 const WORD_BYTES: usize = 8;

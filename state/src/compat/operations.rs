@@ -1,4 +1,5 @@
-//! The three variants of a submission, and operations in the forms that an old cluster reads.
+//! Converts operations to the oldest encoding that can express them, so that an old cluster can read them. A
+//! submission, for example, has three variants.
 
 use std::collections::BTreeMap;
 
@@ -42,10 +43,10 @@ impl Operation {
         }
     }
 
-    /// Returns the same request for a cluster whose version is too low for this one, if it has such a form.
+    /// Returns the same request in a form that a cluster of this older version accepts, if there is one.
     #[must_use]
     pub fn downgraded(mut self, version: Version) -> Option<Self> {
-        // An old cluster retains no record for replay, so the time in the spec says it all.
+        // An old cluster retains no record for replay, so the retention period in the spec is all that it needs.
         self.edit_options(|options| options.has_chosen_keep = false);
         let old = match self {
             _ if self.since() <= version => self,

@@ -1,4 +1,16 @@
-//! Schedules from version 3 to 7: the public [`Schedule`] and [`ScheduleView`], and up to three records in a snapshot.
+//! The encoding of schedules in cluster versions 3 to 7, and its conversions.
+//!
+//! The old types are the public [`Schedule`] and [`ScheduleView`]. They have no field for the options of a task, so the
+//! tenant and the trace are stored as labels. There are two conversions in each direction:
+//!
+//! | from | to | conversion | used for |
+//! |---|---|---|---|
+//! | old | new | `verbatim` leaves the labels as they are | old records, whose hashes must not change |
+//! | old | new | `From<Schedule>` moves these labels to the options | schedules that applications define |
+//! | new | old | `into_public` drops what the old type cannot hold | answers to old queries |
+//! | new | old | `old_form` returns `None` if anything would be lost | hashes and snapshots |
+//!
+//! In a snapshot, a schedule in the old form has up to three records: the schedule, its tally and its last skip.
 
 use std::sync::Arc;
 
@@ -34,12 +46,12 @@ impl ScheduleDefinition {
         Self { overlap, missed, ..Self::new(timing, task) }
     }
 
-    /// Returns the old form if it holds everything.
+    /// Returns the schedule as the old type, or `None` if that would lose information.
     pub(super) fn old_form(&self) -> Option<Schedule> {
         Some(self.clone().into_public()).filter(|old| Self::verbatim(old) == *self)
     }
 
-    /// Returns the part for which the public type has fields.
+    /// Converts the schedule to the old type, and drops the settings for which that has no field.
     fn into_public(self) -> Schedule {
         let Self { timing, task: TaskDefinition { mut spec, plan, options }, overlap, missed, .. } = self;
         write_labels(&mut spec, options);
@@ -75,7 +87,7 @@ impl From<OldScheduleRecord> for ScheduleRecord {
 }
 
 impl ScheduleRecord {
-    /// Returns the hash of the record.
+    /// Returns the hash of the record. If the record fits the old form, the hash is the one that old releases compute.
     pub(crate) fn digest(&self, name: &str) -> u64 {
         let Some(old) = self.old_form() else { return fingerprint(Tag::ScheduleRecord, &(name, self)) };
         let tally = self.old_tally().map_or(0, |tally| fingerprint(Tag::Tally, &(name, tally)));
@@ -83,7 +95,7 @@ impl ScheduleRecord {
         fingerprint(Tag::Schedule, &(name, old)).wrapping_add(tally).wrapping_add(last_skip)
     }
 
-    /// Returns its records in a snapshot.
+    /// Returns the schedule as records of a snapshot, in the old form if possible.
     pub(crate) fn into_items(self: Arc<Self>, name: Arc<str>) -> Vec<Item> {
         let Some(old) = self.old_form() else { return vec![Item::ScheduleRecord(name, self)] };
         let tally = self.old_tally().map(|tally| Item::Tally(name.clone(), tally));
@@ -103,7 +115,7 @@ impl ScheduleRecord {
 }
 
 impl Schedules {
-    /// Returns the answer to the old queries.
+    /// Returns a range of schedules, for the queries of old clients.
     pub(crate) fn views(&self, range: &ScheduleRange) -> Vec<ScheduleView> {
         self.details(range).into_iter().map(ScheduleView::from).collect()
     }

@@ -1,7 +1,7 @@
-//! Slots of a worker that belong to certain kinds of task.
+//! Shares: slots of a worker that only certain kinds of task may use.
 //!
-//! In cluster version 3, outside workers run attempts that are granted to their node. Each has its own kinds and
-//! its own number of slots. So the node offers more kinds and more slots, and says which slots belong to which kinds. All
+//! In cluster version 3, external workers run attempts that are granted to their node. Each has its own kinds and its
+//! own number of slots. So the node offers more kinds and more slots, and says which slots belong to which kinds. All
 //! other kinds use the rest.
 //!
 //! # Invariants
@@ -53,7 +53,7 @@ pub struct FreeSlots<'a> {
 }
 
 impl<'a> FreeSlots<'a> {
-    /// Returns the room of a worker without attempts.
+    /// Returns the free slots of a worker that has no attempts.
     pub fn of(offer: &'a WorkerOffer) -> Self {
         let mut room = Self::default();
         for (kind, &(number, slots)) in &offer.shares {

@@ -1,4 +1,5 @@
-//! The dates of schedules in version 3, where the node of the master reads the [`Agenda`] and proposes each tick.
+//! The ticks of schedules in cluster version 3, in which the master's node reads the [`Agenda`] and proposes each tick
+//! as a client.
 
 use std::collections::VecDeque;
 
@@ -22,7 +23,7 @@ pub struct NextTick {
     pub next: UnixTime,
 }
 
-/// The work of the node that tells the date and proposes ticks.
+/// The work for the node that reports the date and proposes ticks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Agenda {
     /// True if a task waits for a date, or has one as its deadline.
@@ -32,8 +33,8 @@ pub struct Agenda {
 }
 
 impl NextTick {
-    /// Returns the proposal for the ticks that are due, if there are any. `cron` is that of [`Timing::after`]. If it finds
-    /// no next date, there is no proposal, because another node may know the time zone.
+    /// Returns the proposal for the ticks that are due, if there are any. `cron` has the same meaning as in
+    /// [`Timing::after`]. If it finds no next date, there is no proposal, because another node may know the time zone.
     ///
     /// If the clock was more than three hours ahead when the last tick was proposed, the schedule returns to the
     /// present date. Smaller differences between the clocks of nodes repeat no tick.
@@ -89,7 +90,7 @@ impl Schedules {
         let mut submitted = Vec::new();
         for (place, &tick) in ticks.iter().enumerate() {
             let overlap = match record.schedule.overlap {
-                // The earlier task is that of another missed tick, and has had no time to run.
+                // The earlier task belongs to another missed tick, and has had no time to run.
                 Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
                 overlap => overlap,
             };

@@ -1,6 +1,6 @@
-//! Erasure: the removal of ended tasks on request, with their outputs, logs and history.
+//! Erasure: the removal of finished tasks on request, with their outputs, logs and history.
 //!
-//! The replicated state removes the records and keeps the ids for ever. Each node reads these ids and removes its own
+//! The replicated state removes the records and keeps the ids forever. Each node reads these ids and removes its own
 //! files, so a node that was down does it when it returns.
 
 use imbl::OrdMap;

@@ -4,14 +4,18 @@
 //! client has chosen. Refusals are stored, too. Otherwise a late copy could execute a write that the client believes to
 //! be refused.
 //!
-//! Memory is bounded, so keys must be forgotten, but a frozen node can deliver a copy arbitrarily late. A write can
-//! therefore name a revision that the cluster had reached before its first try: [`Idempotent::since`]. Forgetting the
-//! key raises a floor above that revision, and a write with an unknown key is refused if it is below the floor.
+//! Memory is bounded, so keys must be forgotten, but a frozen node can deliver a duplicate arbitrarily late. A write
+//! can therefore name a revision that the cluster had reached before its first try: [`Idempotent::since`]. Forgetting
+//! the key raises a *floor* above that revision, and a write with an unknown key is refused if it is below the floor.
+//! For example, a write with `since` 100 is executed, and its key is later forgotten. A late duplicate is then refused,
+//! because the floor is above 100.
+//!
+//! The keys of each token prefix form a separate *scope*, with its own floor.
 //!
 //! # Invariants
 //!
 //! * A write with `since` is executed at most once, however late a copy arrives.
-//! * A write is never refused for lack of room here, and the answers do not count against the quota.
+//! * A write is never refused for lack of space here, and the answers do not count against the quota.
 //! * A key is forgotten after [`IDEMPOTENCY_RETENTION`], or when all answers exceed [`MAX_IDEMPOTENCY_BYTES`]. In that
 //!   case, the largest scope loses its oldest keys, so one team cannot displace the keys of another team.
 //! * No scope is empty.

@@ -1,8 +1,8 @@
 //! Join tokens, and the workers that have joined with one.
 //!
-//! A worker without the secret of the cluster buys a certificate with a token. Every node that holds the log accepts
-//! only the certificates of the workers in this list. So an operator ends a worker at once by removing it from the
-//! list.
+//! A worker without the secret of the cluster exchanges a join token for a certificate. Every node that holds the log
+//! accepts only the certificates of the workers in this list. So an operator can lock a worker out immediately by
+//! removing it from the list.
 //!
 //! # Invariants
 //!
@@ -10,12 +10,12 @@
 //!   first answer may have been lost.
 //! * A worker never gets a vote or the log (`State::execute`, `KnownNodes::picture`).
 //! * The token itself is not stored, only its hash.
-//! * If the list is full, an absent worker gives way to a new one. A worker with a session never does. A forgotten
-//!   worker is not in the list, so it needs a new token, as a removed one does.
-//! * Short-lived workers give way before those that have served for hours. The way in which a session ended does not
+//! * If the list is full, an absent worker is evicted for a new one. A worker with a session is never evicted. An
+//!   evicted worker is not in the list, so it needs a new token, as a removed one does.
+//! * Short-lived workers are evicted before those that have served for hours. The way in which a session ended does not
 //!   count: a machine that is switched off for the night leaves gracefully, and a spot machine may not.
-//! * A transient worker is forgotten an hour after the end of its session (F40). Its operator has declared with
-//!   `--never-vote` that the machine may disappear.
+//! * A transient worker is forgotten an hour after the end of its session (F40 in `docs/internals/rules.md`). Its
+//!   operator has declared with `--never-vote` that the machine may disappear.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -202,7 +202,7 @@ impl Joins {
         }
     }
 
-    /// Returns the time at which a worker is forgotten that renews its certificate or ends its session at `now`.
+    /// Returns the time at which a worker will be forgotten, if it renews its certificate or ends its session at `now`.
     fn next_deadline(&self, node: NodeId, now: ClusterTime, version: Version) -> ClusterTime {
         let plain = now + WORKER_KEEP;
         // The record has the extension already, or it was written long enough ago.
@@ -217,7 +217,7 @@ impl Joins {
         since
     }
 
-    /// Forgets a worker if there is no room for another one.
+    /// Forgets a worker if there is no space for another one.
     fn make_room(
         &mut self,
         newcomer: NodeId,
@@ -239,8 +239,8 @@ impl Joins {
         Ok(())
     }
 
-    /// Returns the worker without a session whose record would expire first. Spares those that were just removed.
-    /// Those that have just joined or stopped come last, because they may be about to open a session.
+    /// Returns the worker without a session whose record would expire first. It skips workers that were just removed.
+    /// Workers that have just joined or stopped come last, because they may be about to open a session.
     fn first_absent(&self, now: ClusterTime, has_session: impl Fn(NodeId) -> bool) -> Option<NodeId> {
         let mut absent = self
             .deadlines
@@ -258,7 +258,7 @@ impl Joins {
     }
 
     /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only
-    /// restarts is the last one to give way.
+    /// restarts is the last one to be evicted.
     pub(super) fn note_absence(&mut self, node: NodeId, now: ClusterTime, version: Version) {
         self.keep_until(node, self.next_deadline(node, now, version), version);
     }
@@ -432,7 +432,7 @@ const TRANSIENT_KEEP: Duration = Duration::from_secs(3600);
 /// The time after which a worker does not count as short-lived: half a working day.
 const LONG_SERVICE: Duration = Duration::from_secs(4 * 3600);
 
-/// The time by which the record of such a worker outlasts those of short-lived ones: a long weekend.
+/// The time by which the record of such a worker outlasts the records of short-lived workers: a long weekend.
 const EXTENSION: Duration = Duration::from_secs(4 * 24 * 3600);
 
 /// The time that a worker may need to open a session after it has joined, or to restart.

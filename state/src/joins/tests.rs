@@ -26,7 +26,7 @@ fn absent_workers_give_way_to_new_ones_and_a_removed_one_stays_out() {
     let (present, restarting, removed) = (NodeId(1), NodeId(2), NodeId(3));
     let has_session = |node: NodeId| node == present;
     let request = |node, token| Join { node, key: WorkerKey([1; 32]), name: String::new(), token, at: 5 };
-    // Before V8, only the removed worker gives way.
+    // Before V8, only the removed worker is evicted.
     for (version, expected) in [(Version::V7, 4_097), (Version::V8, 10_000)] {
         let (mut joins, mut time, mut admitted) = (Joins::default(), ClusterTime(0), 0);
         for number in 1..=10_000 {

@@ -1,4 +1,7 @@
-//! Hidden keys: those whose access lists forbid plain reads. A list skips any number of them with one search.
+//! Hidden keys: keys whose ZooKeeper access lists forbid plain reads. All other keys are *open*.
+//!
+//! A list of keys must not scan a million hidden keys to find the next open one. So this index stores each open key
+//! that directly follows a hidden key, and a list skips any number of hidden keys with one search.
 
 use std::ops::Bound;
 use std::sync::Arc;

@@ -1,10 +1,14 @@
 //! Keys and their values: metadata that the cluster stores for applications.
 //!
+//! The same keys can also be used as a ZooKeeper-style `tree`. *Plain* reads, writes and watches belong to the ordinary
+//! key-value API.
+//!
 //! # Invariants
 //!
 //! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
 //! * `owned` contains exactly the keys with an owner, and `expiries` exactly those with an expiry, each once.
-//! * Every change of a key that anyone may read is reported with its revision. All changes of one revision are reported together.
+//! * Every change of a key that anyone may read is reported with its revision. All changes of one revision are reported
+//!   together.
 //! * Plain reads, writes and watches see only what the access lists of the tree allow to anyone (K5 in
 //!   `docs/internals/rules.md`).
 
@@ -66,7 +70,7 @@ pub(super) struct WriteContext<'a> {
     pub(super) ceilings: Ceilings<'a>,
     /// The client sessions, which can own keys.
     pub(super) clients: &'a Clients,
-    /// The rights, for conditions of transactions.
+    /// The primitives, for conditions of transactions.
     pub(super) rights: &'a Rights,
     pub(super) version: Version,
 }
@@ -184,7 +188,7 @@ impl Keys {
         true
     }
 
-    /// Takes over the date of the tree from a snapshot image. Returns false if it is a duplicate.
+    /// Restores the date of the tree from a snapshot image. Returns false if it is a duplicate.
     pub(super) fn restore_date(&mut self, ahead_ms: u64) -> bool {
         self.date_ahead_ms.replace(ahead_ms).is_none()
     }
@@ -230,7 +234,8 @@ impl Keys {
         self.require_open(key, Permissions::READ).map(|()| self.get(key).cloned())
     }
 
-    /// Returns a page of keys in their order, and true if there are more. The page contains at least one key if there is one.
+    /// Returns a page of keys in their order, and true if there are more. A page contains at least one key if there is
+    /// one.
     pub(super) fn page(&self, list: &List) -> (Vec<(String, Value)>, bool) {
         let limit = page_len(list.limit).max(1);
         let begin = if list.after.as_str() >= list.prefix.as_str() && !list.after.is_empty() {
@@ -305,12 +310,13 @@ impl Keys {
         self.get(key).map_or(Revision(0), |value| value.modified)
     }
 
-    /// Returns true if a session may own one more key, within a limit for their number and for the bytes of their names.
+    /// Returns true if a session may own one more key, within a limit for their number and for the bytes of their
+    /// names.
     fn may_own(&self, owner: SessionId, key: &str, (keys, bytes): (usize, usize)) -> bool {
         self.owned.get(&owner).is_none_or(|owned| owned.keys.len() < keys && owned.bytes + key.len() <= bytes)
     }
 
-    /// Refuses to give a key this size if that does not fit. A write that frees room is always possible.
+    /// Refuses to give a key this size if that exceeds the quota. A write that frees space is always possible.
     fn check_room(&self, key: &str, bytes: u64, context: &WriteContext<'_>) -> Result<(), Refused> {
         let freed = || self.values.get(key).map_or(0, |old| weight(key, &old.value, old.attributes.as_deref()));
         let growth = || bytes.saturating_sub(freed());

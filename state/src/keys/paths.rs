@@ -1,6 +1,8 @@
 //! Keys as paths of the tree: their attributes, their children, and the effects of a write on the paths above it.
 //!
-//! The root is stored under the empty key, which plain reads and writes never see.
+//! The root is stored under the empty key, which plain reads and writes never see. A path that has keys below it, but
+//! is not a key itself, is a *directory*, which the code calls a `folder`. For example, if only the key `a/b` exists,
+//! `a` is a directory.
 //!
 //! # Invariants
 //!
@@ -56,7 +58,7 @@ pub(super) struct PathWrite<'a> {
 pub(crate) struct PathChild<'a> {
     pub(crate) name: &'a str,
     is_folder: bool,
-    /// The revision that created the key, or the first key in the folder.
+    /// The revision that created the key, or the first key in the directory.
     created: Revision,
 }
 
@@ -123,7 +125,7 @@ impl Keys {
         })
     }
 
-    /// Returns true if a path is a key or a folder.
+    /// Returns true if a path is a key or a directory.
     pub(super) fn exists(&self, key: &str) -> bool {
         key.is_empty() || self.values.contains_key(key) || self.has_keys_below(key)
     }
@@ -146,7 +148,7 @@ impl Keys {
             attributes.count_child(PathEvent::Created, child.created.max(attributes.children_modified));
             next_number = number_of(child.name).map_or(0, |number| number + 1).max(next_number);
         }
-        // The key may have had attributes before it became a folder. New children must sort after the present ones.
+        // The key may have had attributes before it became a directory. New children must sort after the present ones.
         attributes.children_created = attributes.children_created.max(next_number);
         attributes
     }
@@ -176,7 +178,7 @@ impl Keys {
             _ if self.exists(key) => (key, permission, "set"),
             _ => (parent_of(self.topmost_missing(key)), Permissions::CREATE, "create"),
         };
-        // A key with children would stay as a folder, which is open to anyone.
+        // A key with children would stay as a directory, which is open to anyone.
         let would_open = permission == Permissions::DELETE && *self.access(key) != OPEN && self.has_keys_below(key);
         let is_allowed = self.access(holder).allows(&Caller::ANYONE, permission) || (holder.is_empty() && is_own(key));
         if is_allowed && !would_open {
@@ -187,7 +189,7 @@ impl Keys {
         Err(Refused::Invalid(format!("the access list of {holder} does not allow everyone to {verb} {key:?}")))
     }
 
-    /// Reports a key that is about to be stored, with the folders that begin with it, and counts it in its parent.
+    /// Reports a key that is about to be stored, with the directories that begin with it, and counts it in its parent.
     pub(super) fn before_store(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
         if self.exists(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
@@ -200,7 +202,7 @@ impl Keys {
         self.count_in_parent(top, PathEvent::Created, writing);
     }
 
-    /// Reports a key that was removed, with the folders that end with it, and counts it in its parent.
+    /// Reports a key that was removed, with the directories that end with it, and counts it in its parent.
     pub(super) fn after_removal(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
         if self.has_keys_below(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
@@ -321,7 +323,7 @@ impl PathWrite<'_> {
 }
 
 impl PathChild<'_> {
-    /// Returns the text after which a listing continues. A folder is listed where its keys are.
+    /// Returns the text after which a listing continues. A directory is listed where its keys are.
     pub(crate) fn position(self) -> String {
         format!("{}{}", self.name, if self.is_folder { "/" } else { "" })
     }
@@ -332,7 +334,7 @@ fn number_of(name: &str) -> Option<u64> {
     name.get(name.len().checked_sub(10)?..).filter(|digits| digits.starts_with('0'))?.parse().ok()
 }
 
-/// Returns the first text that sorts after all keys in a folder. `0` is the character after the slash.
+/// Returns the first text that sorts after all keys in a directory. `0` is the character after the slash.
 fn after_folder(prefix: &str, name: &str) -> String {
     format!("{prefix}{name}0")
 }

@@ -17,7 +17,7 @@ use crate::parent_of;
 pub(super) struct Savepoint(Vec<(Arc<str>, Option<StoredValue>)>);
 
 impl Keys {
-    /// Adds to a savepoint all that a write of this key may change.
+    /// Saves all records that a write of this key may change.
     pub(super) fn save(&self, mut key: &str, savepoint: &mut Savepoint) {
         savepoint.0.push(self.saved(key));
         while self.has_tree() && !key.is_empty() {
@@ -26,7 +26,7 @@ impl Keys {
         }
     }
 
-    /// Undoes the writes to all that was saved. The caller drops the changes that they have reported.
+    /// Restores all saved records. The caller drops the changes that the writes have reported.
     pub(super) fn roll_back(&mut self, savepoint: Savepoint) {
         for (key, earlier) in savepoint.0.into_iter().rev() {
             if let Some(StoredValue { value, attributes, .. }) = earlier {

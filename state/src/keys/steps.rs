@@ -1,4 +1,5 @@
-//! Transactions of the tree, and imports.
+//! Executes the transactions of the ZooKeeper-style tree, and imports. A transaction consists of *steps*, such as
+//! creating or deleting a key. They are unrelated to the steps of workflows.
 //!
 //! A step makes all its checks before it changes anything, in the order in which ZooKeeper makes them. So only a
 //! transaction with several steps needs a copy of the keys.
@@ -6,8 +7,8 @@
 //! # Invariants
 //!
 //! * A transaction is executed completely under one revision, or changes nothing (K2 in `docs/internals/rules.md`).
-//! * A plain watch sees one change of a key per revision, also if a transaction writes the key several times.
-//! * A step never makes a folder disappear: it turns the parent into a key first.
+//! * A plain watch sees one change of a key per revision, even if a transaction writes the key several times.
+//! * A step never makes a directory disappear: it turns the parent into a key first.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use crate::{
     TreeResult, TreeStep, is_path, parent_of,
 };
 
-/// One transaction at work.
+/// A transaction that is being executed.
 struct TransactionDraft<'a, 'b> {
     keys: &'a mut Keys,
     caller: &'a Caller,
@@ -89,7 +90,8 @@ impl Keys {
         Ok(())
     }
 
-    /// Leaves only the last change of each key, and none of a key that came and went. `self` are the keys before.
+    /// Keeps only the last change of each key, and no change of a key that was created and removed again. `self` holds
+    /// the keys from before the transaction.
     fn keep_last_changes(&self, changes: &mut Vec<ClusterChange>) {
         let mut seen = BTreeSet::new();
         changes.reverse();
@@ -133,7 +135,8 @@ impl TransactionDraft<'_, '_> {
         Ok(stat)
     }
 
-    /// Returns the versions and the life of a path. The children of a folder are not counted, because that visits all.
+    /// Returns the versions and the life of a path. The children of a directory are not counted, because that visits
+    /// all.
     fn glance(&self, key: &str) -> Result<Stat, TreeFault> {
         let Some(stored) = self.keys.values.get(key) else {
             return require(self.keys.exists(key), TreeFault::Missing).map(|()| Stat::default());
@@ -217,7 +220,7 @@ impl TransactionDraft<'_, '_> {
         Ok(())
     }
 
-    /// Returns the value of a key, or that of a new key in the place of a folder.
+    /// Returns the value of a key, or the value of a new key in the place of a directory.
     fn value_of(&self, key: &str) -> Value {
         self.keys.values.get(key).map_or_else(|| Value::empty(self.writing.revision), |stored| stored.value.clone())
     }
@@ -259,7 +262,8 @@ impl TransactionDraft<'_, '_> {
         self.keys.check_room(key, weight(key, value, Some(attributes)), self.context).map_err(|_| TreeFault::Full)
     }
 
-    /// Lets a parent count its children from here on. A folder becomes an empty key, which is no change of the tree.
+    /// Makes a parent count its children from now on. A directory becomes an empty key, which clients of the tree do
+    /// not see as a change.
     fn adopt(&mut self, parent: &str) {
         if self.keys.counts_children(parent) {
             return;

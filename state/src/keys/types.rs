@@ -137,9 +137,9 @@ pub enum Condition {
     },
     /// A client session exists.
     Lives(SessionId),
-    /// The grant of a right is live: the claim with this fence still holds the right.
+    /// The grant of a primitive is live: the claim with this fence still holds the primitive.
     Held {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The fence of the grant.
         fence: Fence,
@@ -212,7 +212,7 @@ pub struct Value {
 pub struct List {
     /// Only keys with this prefix.
     pub prefix: String,
-    /// Only keys after this one. An empty text begins with the first key.
+    /// Only keys after this one. An empty string begins with the first key.
     pub after: String,
     /// The greatest number of keys in the answer. The answer has fewer if values are large.
     pub limit: u32,

@@ -1,12 +1,13 @@
-//! The defaults that workers declare for the attempts of their kinds (D34).
+//! The default retry settings and time limits that workers declare for their kinds of task (D34 in
+//! `docs/internals/rules.md`).
 //!
-//! The encoding of an offer has no room for them. So a worker opens its session without slots, declares them, and then
-//! offers its slots.
+//! They do not fit into the encoding of an offer. So a worker opens its session without slots, declares its defaults,
+//! and then offers its slots.
 //!
 //! # Invariants
 //!
 //! * Defaults end with the session of their worker.
-//! * Like offers, they have a bound of their own. So a worker can join a cluster that has reached its quota.
+//! * Like offers, they have their own bound. So a worker can join a cluster that has reached its quota.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +23,8 @@ use crate::{PolicyChoices, Refusal, RefusalCode, Refused};
 pub type KindDefaults = BTreeMap<String, PolicyChoices>;
 
 impl Nodes {
-    /// Sets the defaults of a worker for those of these kinds that it offers. Its other kinds keep theirs, because the
-    /// client may have no right to them.
+    /// Sets a worker's defaults for the given kinds, if it offers them. Its other kinds keep their defaults, because
+    /// the client may have no permission for them.
     pub(crate) fn declare(&mut self, worker: NodeId, new: &KindDefaults) -> Result<(), Refused> {
         let (id, _) = self.of_node(worker).ok_or(Refused::NotFound)?;
         let offered = &self.sessions.get(id).ok_or(Refused::NotFound)?.holder.offer.kinds;

@@ -1,9 +1,10 @@
-//! Node sessions: the node processes and the outside workers that can hold attempts.
+//! Node sessions: the node processes and the external workers that can hold attempts.
 //!
 //! # Invariants
 //!
 //! * A node has at most one session, which belongs to its newest known process.
-//! * A newer process over the same data folder is proof that the older one is dead (F12). An older process never gets a session again.
+//! * A newer process over the same data directory is proof that the older one is dead (F12 in
+//!   `docs/internals/rules.md`). An older process never gets a session again.
 
 pub(super) mod defaults;
 
@@ -34,14 +35,14 @@ pub(super) struct Nodes {
     digest: Sum,
 }
 
-/// The number of some sessions, and the total size of their offers in bytes.
+/// The number of sessions in a group, and the total size of their offers in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SessionTotals {
     count: usize,
     offered: usize,
 }
 
-/// One process of a node or an outside worker, as it described itself.
+/// One process of a node or an external worker, as it described itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct NodeRun {
     /// The node.
@@ -55,13 +56,13 @@ pub(super) struct NodeRun {
 }
 
 impl Nodes {
-    /// Refuses a process or time to live that is invalid, or for which there is no room. The offers of all nodes may
+    /// Refuses a process or time to live that is invalid, or for which there is no space. The offers of all nodes may
     /// take `most_offered` bytes.
     pub(super) fn check(&self, run: &NodeRun, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
         self.check_within(run, ttl, MAX_NODES, most_offered)
     }
 
-    /// Checks like [`Self::check`], with room for `most_nodes` nodes.
+    /// Checks like [`Self::check`], with space for `most_nodes` nodes.
     pub(super) fn check_within(
         &self,
         run: &NodeRun,

@@ -1,4 +1,8 @@
-//! The check of a request for tasks or keys against the quotas of prefixes.
+//! Checks a request for tasks or keys against the quotas of prefixes.
+//!
+//! A *ceiling* is the quota of one prefix together with its current use. A request borrows one part of the state, such
+//! as the keys, to change it. So the use by all other parts is computed beforehand, and the use by that part is added
+//! at the check.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +10,7 @@ use super::{Charged, PrefixUsage};
 use crate::mutants::{Bug, is_on};
 use crate::{Refusal, RefusalCode, Refused};
 
-/// The quotas that bind a request, with their use by the parts of the state that the request does not change.
+/// The quotas that apply to a request, with their use by the parts of the state that the request does not change.
 #[derive(Clone, Copy)]
 pub(crate) struct Ceilings<'a>(Option<&'a PrefixUsage>);
 
@@ -26,7 +30,8 @@ impl PrefixUsage {
 }
 
 impl<'a> Ceilings<'a> {
-    /// The ceilings of accepted work, which must be able to end. `excess` bounds that work.
+    /// No ceilings. This is for work that was already accepted, and must be able to finish. The module `excess` limits
+    /// that work.
     pub(crate) const NONE: Self = Self(None);
 
     /// Returns the ceiling of a name. `own` is the part of the state that the request changes.
@@ -55,12 +60,12 @@ impl<'a> Ceilings<'a> {
 }
 
 impl Ceiling<'_> {
-    /// Returns true if this name counts for it.
+    /// Returns true if this name belongs to the prefix.
     pub(crate) fn covers(self, name: &str) -> bool {
         name.starts_with(self.prefix)
     }
 
-    /// Refuses to add so many bytes if they do not fit.
+    /// Refuses to add this many bytes if they do not fit.
     pub(crate) fn check(self, bytes: u64) -> Result<(), Refused> {
         if bytes <= self.unused() {
             return Ok(());
@@ -78,7 +83,7 @@ impl Ceiling<'_> {
         self.taken.saturating_sub(self.quota)
     }
 
-    /// Returns a refusal that advises a quota of so many bytes.
+    /// Returns a refusal that recommends a quota of `quota` bytes.
     pub(super) fn refusal(self, quota: u64) -> Refusal {
         let (prefix, prefix_quota) = (self.prefix.to_owned(), self.quota);
         Refusal { prefix, prefix_quota, quota, ..Refusal::new(RefusalCode::PREFIX_QUOTA) }

@@ -1,9 +1,10 @@
-//! The room of a prefix, and the bounds on its *excess*: the bytes that it takes beyond its quota (D55).
+//! The space that is left for a prefix, and the limits on its *excess*: the bytes that it takes beyond its quota (D55
+//! in `docs/internals/rules.md`).
 //!
-//! A new request must fit into the quota. Accepted work may exceed it, because the sizes of results and steps are
-//! unknown in advance. An excess lives on the *spare room*: the free room of the cluster, without the unused quotas of
-//! all prefixes. For example, 46 MiB are free and another team has 10 MiB left. An excess can then grow to 18 MiB,
-//! which leaves 18 MiB of spare room.
+//! A new request must fit into the quota. Work that was already accepted may exceed it, because the sizes of results
+//! and steps are unknown in advance. An excess uses the *spare room*: the free space of the cluster, minus the unused
+//! quotas of all prefixes. For example, 46 MiB are free and another team has 10 MiB of its quota left. An excess can
+//! then grow to 18 MiB, which leaves 18 MiB of spare room.
 //!
 //! | excess | consequence |
 //! |---|---|
@@ -28,15 +29,16 @@ use crate::{
 pub(crate) enum Growth {
     /// A new request.
     Request,
-    /// The children of a task that is no child itself. They leave room for the trees that have begun.
+    /// The children of a task that is not a child itself. They have a lower limit, which leaves space for the trees of
+    /// tasks that have already begun.
     NewTree,
     /// Any other part of accepted work.
     Accepted,
 }
 
 impl Growth {
-    /// Returns the cause for an operation on a right. The items of a queue are accepted work, and a team must be able
-    /// to consume them, because that frees its quota.
+    /// Returns the cause for an operation on a primitive. The items of a queue are accepted work, and a team must be
+    /// able to consume them, because that frees its quota.
     pub(crate) fn of(operation: &RightOperation) -> Self {
         match operation {
             RightOperation::Claim(claim) if claim.right.kind == RightKind::Queue => Self::Accepted,
@@ -53,7 +55,8 @@ pub(crate) struct NameRoom {
 }
 
 impl State {
-    /// Narrows the room of the cluster, in bytes, to that of the prefix of this name.
+    /// Returns the space that is left under this name: `bytes`, which the cluster has left, or less if the name's
+    /// prefix has less.
     pub(crate) fn room_for_name(&self, name: &str, growth: Growth, bytes: u64) -> NameRoom {
         let narrowed = self.with_prefix(name, |ceiling, spare| {
             // Each byte adds to the excess, and also takes from the spare room.
@@ -68,13 +71,13 @@ impl State {
         narrowed.filter(|room| room.bytes < bytes).unwrap_or(NameRoom { bytes, of_prefix: None })
     }
 
-    /// Does the same for the kind of a task.
+    /// Returns the space that is left under the kind of a task, like [`Self::room_for_name`].
     pub(crate) fn room_for_task(&self, task: TaskId, growth: Growth, bytes: u64) -> NameRoom {
         let whole = NameRoom { bytes, of_prefix: None };
         self.kind_under_quotas(task).map_or(whole, |kind| self.room_for_name(&kind, growth, bytes))
     }
 
-    /// Does the same for an operation that adds to a task, or that sets a schedule or a limit.
+    /// Returns the space that is left for an operation that adds to a task, or that sets a schedule or a limit.
     pub(crate) fn room_for_operation(&self, operation: &Operation, bytes: u64) -> NameRoom {
         match (operation, operation.extended_task()) {
             (Operation::Step { action: StepAction::Children { .. }, .. }, Some(task)) => {
@@ -114,7 +117,7 @@ impl State {
         usage.iter().filter(|ceiling| ceiling.excess() > spare).map(|ceiling| ceiling.prefix.into()).collect()
     }
 
-    /// Cuts the reason for a purge to a line if there is such a prefix, because each purged task stores a copy.
+    /// Truncates the reason for a purge to one line if any prefix is halted, because each purged task stores a copy.
     pub(crate) fn fit_common_reason<'a>(&self, reason: &'a str) -> &'a str {
         if self.halted_prefixes().is_empty() { reason } else { cut(reason, MAX_LINE) }
     }
@@ -124,7 +127,7 @@ impl State {
         self.has_excess(task, |ceiling, spare| ceiling.excess() > spare)
     }
 
-    /// Returns true if the prefix of a task has no room even for the result of a running attempt.
+    /// Returns true if the prefix of a task has no space even for the result of a running attempt.
     pub(crate) fn is_overdrawn(&self, task: TaskId) -> bool {
         self.has_excess(task, |ceiling, spare| ceiling.excess() > ceiling.quota.max(4 * spare))
     }
@@ -147,7 +150,7 @@ impl State {
         free.saturating_sub(usage.iter().map(Ceiling::unused).sum()).max(free / 4)
     }
 
-    /// Returns the kind of a task, unless no prefix has a quota. This spares most clusters a look at the record.
+    /// Returns the kind of a task, unless no prefix has a quota. So most clusters do not have to read the record.
     fn kind_under_quotas(&self, task: TaskId) -> Option<String> {
         if self.bounds_excess() { self.tasks.kind_of(task) } else { None }
     }
@@ -158,17 +161,18 @@ impl State {
 }
 
 impl NameRoom {
-    /// Cuts the reason for a cancellation, which is never refused, to the room. It keeps at least a line.
+    /// Truncates the reason for a cancellation to the space that is left, because a cancellation is never refused. It
+    /// keeps at least one line.
     pub(crate) fn fit(self, reason: &str) -> &str {
         cut(reason, usize::try_from(self.bytes).unwrap_or(usize::MAX).max(MAX_LINE))
     }
 
-    /// Replaces the refusal of a full cluster with that of the prefix, if the prefix has less room.
+    /// Replaces the refusal of a full cluster with a refusal that names the prefix, if the prefix has less space.
     pub(crate) fn explain(self, why: Refused) -> Refused {
         self.of_prefix.filter(|_| why == full()).map_or(why, Refused::from)
     }
 
-    /// Does the same for a refusal that the state stores as a text.
+    /// Does the same as [`Self::explain`], for a refusal that the state stores as a string.
     pub(crate) fn explain_in_words(self, why: Refused) -> Refused {
         self.of_prefix.filter(|_| why == full()).map_or(why, |refusal| {
             Refused::Quota(format!("the cluster is full for the prefix `{}`", refusal.prefix.escape_debug()))

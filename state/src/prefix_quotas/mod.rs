@@ -1,8 +1,12 @@
-//! Quotas of prefixes: ceilings for all data whose names begin alike (D52).
+//! Quotas of prefixes: limits on the size of all data whose names begin with a given prefix (D52 in
+//! `docs/internals/rules.md`).
+//!
+//! For example, a quota of 100 MiB for `photos/` covers the keys and the tasks of the team with that prefix, so that
+//! this team cannot fill the cluster.
 //!
 //! Only the quotas are stored. Each [`Charged`] part of the state keeps its own sums by prefix, and a [`PrefixUsage`]
-//! adds them up. `ceilings` checks requests for tasks and keys. `excess` has the room for all other data, and the
-//! bounds on accepted work.
+//! adds them up. `ceilings` checks requests for tasks and keys. `excess` checks all other data, and limits how far
+//! accepted work may exceed a quota.
 //!
 //! # Invariants
 //!
@@ -28,7 +32,7 @@ numbered! {
     /// The quota of a prefix, and how much of it is taken.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     pub struct PrefixQuota {
-        /// The beginning of the names that count. The name of a task is its kind.
+        /// The prefix of the names that count. The name of a task is its kind.
         pub prefix: String,
     } and {
         /// Their greatest total size, in bytes.
@@ -91,7 +95,7 @@ impl State {
         usage
     }
 
-    /// Weighs the attachments of the task to which an operation has added.
+    /// Recomputes the size of the steps and other attachments of the task to which an operation has added data.
     pub(super) fn charge_operation(&mut self, operation: &Operation, answer: &Answer) {
         let task = match (operation, answer) {
             (Operation::SignalWithStart(_), Answer::Submitted(tasks)) => tasks.first().map(|it| it.task),
@@ -100,7 +104,8 @@ impl State {
         task.into_iter().for_each(|task| self.tasks.weigh_attachments(task));
     }
 
-    /// Weighs the attachments of the tasks whose attempts have begun or ended, and of new ones, which may inherit some.
+    /// Recomputes the size of the attachments of the tasks whose attempts have begun or ended, and of new tasks, which
+    /// may inherit some.
     pub(super) fn charge_changes(&mut self, changes: &[ClusterChange]) {
         for change in changes {
             match change {

@@ -1,4 +1,4 @@
-//! Numbers of bytes by prefix, which are found by any name that has the prefix.
+//! A map from prefixes to numbers of bytes. It is looked up by a full name: `photos/cat` finds the entry `photos/`.
 
 use std::sync::Arc;
 

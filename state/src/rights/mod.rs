@@ -1,16 +1,17 @@
-//! Rights that sessions can hold: locks, elections, semaphores, groups, barriers, onces and queues.
+//! Coordination primitives that sessions can hold: locks, elections, semaphores, groups, barriers, onces and queues.
+//! Released names call a primitive a `right`, as in [`RightId`]. It does not mean a permission.
 //!
-//! All kinds follow the same steps. A session claims a right, waits, and is granted the right under a fence. The claim
-//! ends when the session releases it or ends. The kinds differ in the claims that can hold the right together
-//! (`record`), and in the further operations of a holder. Shards are not claimed one by one, but granted to the
-//! members of their set (`shards`).
+//! All kinds work like a lock. A session *claims* the lock, waits in line, and is *granted* the lock with a fencing
+//! token. The claim ends when the session releases it, or when the session ends. The kinds differ in which claims can
+//! hold the primitive together (`record`), and in the further operations of a holder. Shards are not claimed one by
+//! one, but granted to the members of their set (`shards`).
 //!
 //! # Invariants
 //!
 //! * Every claim belongs to a live session. When a session ends, all of its claims end under the revision of that end.
-//!   Only after that are the rights granted to the next claims (F5).
-//! * Every grant has a revision of its own as its fence, so the fences of a right grow.
-//! * A right without claims has no record, unless it is settled or has items.
+//!   Only after that are the primitives granted to the next claims (F5 in `docs/internals/rules.md`).
+//! * Every grant has its own revision as its fence, so the fences of a primitive grow.
+//! * A primitive without claims has no record, unless it is settled or has items.
 //! * Only the session that owns a claim can release, settle or change it.
 
 mod record;
@@ -42,7 +43,7 @@ use crate::types::{ClaimId, Fence, Revision, SessionId};
 use crate::wire::MAX_VALUE;
 use crate::{Answer, ClusterChange, Refused};
 
-/// All rights that are in use.
+/// All primitives that are in use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rights {
     records: OrdMap<RightId, Arc<PrimitiveRecord>>,
@@ -88,7 +89,7 @@ impl Rights {
         }
     }
 
-    /// Returns those of the claims that have ended or never belonged to this session.
+    /// Returns the claims in the list that have ended or never belonged to this session.
     pub(super) fn ended(&self, session: SessionId, claims: &[ClaimId]) -> Vec<ClaimId> {
         let owned = self.owned.get(&session);
         claims.iter().copied().filter(|claim| owned.is_none_or(|owned| !owned.contains_key(claim))).collect()
@@ -120,8 +121,8 @@ impl Rights {
         self.records.get(right).map_or(0, |record| record.granted_after(right.kind, claim))
     }
 
-    /// Ends all claims of a session under the newest revision, which is that of the session's end. Then grants the free
-    /// rights to the next claims.
+    /// Ends all claims of a session under the newest revision, at which the session has ended. Then grants the free
+    /// primitives to the next claims.
     pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
         if is_on(Bug::ClaimsOutliveSessions) {
             return;
@@ -144,8 +145,8 @@ impl Rights {
         self.shards.end_session(session, step);
     }
 
-    /// Ends the claims of a session, and gives its grants to new claims of another one. Grants and reports nothing, so it
-    /// must be called for all sessions.
+    /// Ends the claims of a session, and gives its grants to new claims of another session, after a restore or a
+    /// recovery. It grants nothing to waiting claims and reports nothing, so it must be called for all sessions.
     pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: &mut Revision) {
         self.shards.transfer(from, to, *revision);
         for (old, right) in self.owned.remove(&from).unwrap_or_default() {
@@ -322,7 +323,7 @@ impl Rights {
         Ok(revision)
     }
 
-    /// Grants a right to the next claims, if it is free, and reports its granted and ended claims.
+    /// Grants a primitive to the next claims, if it is free, and reports its granted and ended claims.
     fn advance(
         &mut self,
         right: RightId,
@@ -384,18 +385,18 @@ impl Rights {
         Some((id, claim.session))
     }
 
-    /// Returns a right as users see it, with a page of holders that have greater fences than `after`.
+    /// Returns a primitive as users see it, with a page of holders that have greater fences than `after`.
     pub(super) fn view(&self, right: &RightId, after: Fence) -> RightView {
         self.records.get(right).map_or_else(RightView::default, |record| record.view(after))
     }
 
-    /// Returns the first claims that wait for a right, each with its session.
+    /// Returns the first claims that wait for a primitive, each with its session.
     pub(super) fn waiters(&self, right: &RightId) -> Vec<(ClaimId, SessionId)> {
         let Some(record) = self.records.get(right) else { return Vec::new() };
         record.waiting().take(MAX_PAGE).filter_map(|id| Some((id, record.claim(id)?.session))).collect()
     }
 
-    /// Returns a page of the rights that are in use, in order.
+    /// Returns a page of the primitives that are in use, in order.
     pub(super) fn page(&self, after: Option<&RightId>, limit: u32) -> Vec<RightLine> {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let rest = self.records.range::<(Bound<&RightId>, Bound<&RightId>), RightId>((begin, Bound::Unbounded));
@@ -413,35 +414,36 @@ impl Rights {
         }
     }
 
-    /// Returns true if a grant is live. Transactions use this as a condition for writes that must happen only under the grant.
+    /// Returns true if a grant is live. Transactions use this as a condition for writes that must happen only under the
+    /// grant.
     pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
         let is_held = |record: &Arc<PrimitiveRecord>| record.is_held(fence) || is_on(Bug::HeldByAnybody);
         self.records.get(right).is_some_and(is_held) || self.shards.is_held(right, fence)
     }
 
-    /// Returns true if a grant was [transferred](Self::transfer) from a lost cluster, so that its session is younger than
-    /// its fence. Such a grant makes others wait, but the lost cluster may have replaced its holder long ago.
+    /// Returns true if a grant was [transferred](Self::transfer) from a lost cluster, so that its session is younger
+    /// than its fence. Such a grant makes others wait, but the lost cluster may have replaced its holder long ago.
     pub(super) fn is_inherited(&self, right: &RightId, fence: Fence) -> bool {
         let session = self.records.get(right).and_then(|record| record.session_with(fence));
         session.or_else(|| self.shards.session_with(right, fence)).is_some_and(|session| session.0 > fence.0)
     }
 
-    /// Returns the number of rights that are in use.
+    /// Returns the number of primitives that are in use.
     pub(super) fn len(&self) -> usize {
         self.records.len()
     }
 
-    /// Returns the size of all rights, in bytes.
+    /// Returns the size of all primitives, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.totals.bytes + self.shards.sets().bytes()
     }
 
-    /// Returns the hash of all rights.
+    /// Returns the hash of all primitives.
     pub(super) fn digest(&self) -> u64 {
         self.totals.digest.value().wrapping_add(self.shards.digest())
     }
 
-    /// Returns the grant of this claim, if the claim belongs to this session and holds the right.
+    /// Returns the grant of this claim, if the claim belongs to this session and holds the primitive.
     fn find_held(&self, right: &RightId, session: SessionId, id: ClaimId) -> Result<Held, Refused> {
         let record = self.records.get(right);
         let claim = record.and_then(|record| record.claim(id)).filter(|claim| claim.session == session);
@@ -451,7 +453,7 @@ impl Rights {
 
     // ---- images ----
 
-    /// Returns all rights as records of a snapshot image: each right, then its items, then its claims.
+    /// Returns all primitives as records of a snapshot image: each primitive, then its items, then its claims.
     pub(super) fn into_items(self) -> impl Iterator<Item = Part> {
         let rights = self.records.into_iter().flat_map(|(right, record)| {
             let items = record.items().map(|(key, value)| Part::Queued(key, value.clone()));
@@ -462,7 +464,7 @@ impl Rights {
         rights.chain(self.shards.into_items())
     }
 
-    /// Adds a right from a snapshot image. Returns false if it is invalid or a duplicate.
+    /// Adds a primitive from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, right: RightId, head: Head) -> bool {
         let is_settled = head.settled.as_ref();
         let is_sound = check_key(&right.name).is_ok()
@@ -567,7 +569,7 @@ impl PrimitiveTotals {
     }
 }
 
-/// Refuses a mode that does not fit the kind of the right.
+/// Refuses a mode that does not fit the kind of the primitive.
 fn check_mode(kind: RightKind, mode: Mode) -> Result<(), Refused> {
     let range = 1..=MAX_PARTIES;
     match (kind, mode) {

@@ -1,8 +1,9 @@
-//! The record of one right: its claims and items, and the rules by which claims are granted.
+//! The record of one primitive: its claims and items, and the rules by which claims are granted.
 //!
 //! # Invariants
 //!
-//! * Claims are granted in the order in which they were made. A waiting claim blocks all later ones, even if they could be granted.
+//! * Claims are granted in the order in which they were made. A waiting claim blocks all later ones, even if they could
+//!   be granted.
 //! * `waiting`, `holders`, `used` and `free` are computed from `claims` and `items`.
 
 use std::cmp::Reverse;
@@ -18,7 +19,7 @@ use crate::mutants::{Bug, is_on};
 use crate::types::{ClaimId, Fence, Revision, SessionId};
 use crate::{Grant, Item, Refused};
 
-/// One right with its claims and items. A record that becomes [empty](PrimitiveRecord::is_empty) is removed.
+/// One primitive with its claims and items. A record that becomes [empty](PrimitiveRecord::is_empty) is removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PrimitiveRecord {
     pub(super) head: Head,
@@ -32,7 +33,7 @@ pub(super) struct PrimitiveRecord {
     free: OrdSet<ItemKey>,
 }
 
-/// The data of a right that belongs to no claim or item.
+/// The data of a primitive that belongs to no claim or item.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Head {
     /// The revision of the last change.
@@ -62,7 +63,7 @@ pub(crate) struct Held {
 pub(crate) type ItemKey = (Reverse<i32>, Revision);
 
 impl PrimitiveRecord {
-    /// Returns a right without claims and items.
+    /// Returns a primitive without claims and items.
     pub(super) fn new(head: Head) -> Self {
         Self { head, ..Self::default() }
     }
@@ -90,7 +91,7 @@ impl PrimitiveRecord {
         Some(claim)
     }
 
-    /// Grants the right to a waiting claim.
+    /// Grants the primitive to a waiting claim.
     pub(super) fn grant(&mut self, id: ClaimId, held: Held) {
         self.waiting.remove(&id);
         let claim = self.claims.get_mut(&id).expect("whoever is in line has a claim");
@@ -158,8 +159,8 @@ impl PrimitiveRecord {
         next
     }
 
-    /// Returns the number of waiting claims that the end of this claim grants. A short line counts as none, so that an
-    /// ordinary release needs no trial.
+    /// Returns the number of waiting claims that would be granted if this claim ended. A short line counts as zero, so
+    /// that an ordinary release does not have to be simulated.
     pub(super) fn granted_after(&self, kind: RightKind, id: ClaimId) -> usize {
         const SHORT_LINE: usize = 64;
         if self.waiting.len() <= SHORT_LINE {
@@ -170,7 +171,8 @@ impl PrimitiveRecord {
         trial.next(kind).len()
     }
 
-    /// Returns the parties of the next round of a barrier, if enough claims wait. Holders from earlier rounds are not counted.
+    /// Returns the parties of the next round of a barrier, if enough claims wait. Holders from earlier rounds are not
+    /// counted.
     fn next_round(&self) -> Vec<ClaimId> {
         let enough = self.waiting.get_min().map(|id| self.claims[id].mode.parties());
         match enough {
@@ -184,7 +186,7 @@ impl PrimitiveRecord {
         self.free.get_min().copied()
     }
 
-    /// Refuses a claim whose limit or number of parties differs from that of the existing claims.
+    /// Refuses a claim whose limit or number of parties differs from the existing claims.
     pub(super) fn check_mode(&self, mode: Mode) -> Result<(), Refused> {
         let used = self.claims.get_min().map(|(_, claim)| claim.mode);
         match (used, mode) {
@@ -217,7 +219,7 @@ impl PrimitiveRecord {
         Grant { fence: held.fence, round: held.round, item }
     }
 
-    /// Returns the fence of the newest live grant; zero if the right has no holder.
+    /// Returns the fence of the newest live grant; zero if the primitive has no holder.
     pub(super) fn newest(&self) -> Fence {
         self.holders.get_max().map_or(Fence(0), |(fence, _)| *fence)
     }
@@ -267,7 +269,7 @@ impl PrimitiveRecord {
         self.waiting.clone().into_iter()
     }
 
-    /// Returns the right as users see it, with a page of holders that have greater fences than `after`.
+    /// Returns the primitive as users see it, with a page of holders that have greater fences than `after`.
     pub(super) fn view(&self, after: Fence) -> RightView {
         let mut room = MAX_PAGE_BYTES;
         let behind = |fence| self.holders.range((Bound::Excluded(fence), Bound::Unbounded));
@@ -290,7 +292,7 @@ impl PrimitiveRecord {
         }
     }
 
-    /// Returns the right as it is shown in a list.
+    /// Returns the primitive as it is shown in a list.
     pub(super) fn line(&self, right: &RightId) -> RightLine {
         let first = self.holders.get_min().map(|(fence, id)| (self.claims[id].session, *fence));
         RightLine {
@@ -312,7 +314,7 @@ impl PrimitiveRecord {
 }
 
 impl Head {
-    /// Returns the size that the right counts for, without its claims and items, in bytes.
+    /// Returns the size that the primitive counts for, without its claims and items, in bytes.
     pub(super) fn weight(&self, name: &str) -> u64 {
         RIGHT_BYTES + (name.len() + self.settled.as_ref().map_or(0, Bytes::len)) as u64
     }

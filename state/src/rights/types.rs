@@ -1,4 +1,5 @@
-//! Requests, answers and views for rights and claims.
+//! Requests, answers and views for coordination primitives, such as locks, and for the claims on them. Released names
+//! call a primitive a `right`.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::types::{ClaimId, Fence, Revision, SessionId};
 
-/// The kind of a right. It decides which claims can hold the right at the same time.
+/// The kind of a coordination primitive. It decides which claims can hold the primitive at the same time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum RightKind {
     /// One exclusive holder, or any number of shared ones.
@@ -27,7 +28,8 @@ pub enum RightKind {
     Queue,
 }
 
-/// The name and kind of a right. Rights of different kinds are independent, even if they have the same name.
+/// The name and kind of a coordination primitive, such as a lock. Primitives of different kinds are independent, even
+/// if they have the same name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RightId {
     /// The kind.
@@ -36,7 +38,7 @@ pub struct RightId {
     pub name: Arc<str>,
 }
 
-/// The way in which a claim holds its right.
+/// The way in which a claim holds its primitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Mode {
     /// The only holder of a lock, an election, a once or an item of a queue.
@@ -47,60 +49,63 @@ pub enum Mode {
     Permits {
         /// The number of permits.
         count: u32,
-        /// The total number of permits of the semaphore. All claims that exist at the same time must give the same number.
+        /// The total number of permits of the semaphore. All claims that exist at the same time must give the same
+        /// number.
         limit: u32,
     },
     /// A member of a group.
     Member,
     /// A party of a barrier.
     Party {
-        /// The number of parties that the barrier waits for. All claims that exist at the same time must give the same number.
+        /// The number of parties that the barrier waits for. All claims that exist at the same time must give the same
+        /// number.
         parties: u32,
     },
 }
 
-/// A request for a right on behalf of a session. The claim ends with that session.
+/// A request for a primitive on behalf of a session. The claim ends with that session.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claim {
-    /// The right.
+    /// The primitive.
     pub right: RightId,
-    /// The client session that claims the right. It may be another one than the session of the request.
+    /// The client session that claims the primitive. It may be another one than the session of the request.
     pub session: SessionId,
-    /// The way in which the claim holds the right.
+    /// The way in which the claim holds the primitive.
     pub mode: Mode,
     /// A value that is shown with the holder.
     pub value: Bytes,
-    /// True if the claim waits while the right is not free. Otherwise it is refused with [`Refused::Held`].
+    /// True if the claim waits while the primitive is not free. Otherwise it is refused with [`Refused::Held`].
     ///
     /// [`Refused::Held`]: crate::Refused::Held
     pub wait: bool,
 }
 
-/// An operation on a right.
+/// An operation on a primitive.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum RightOperation {
-    /// Claims a right. Answered with [`Answer::Claimed`].
+    /// Claims a primitive. Answered with [`Answer::Claimed`].
     ///
     /// [`Answer::Claimed`]: crate::Answer::Claimed
     Claim(Claim),
-    /// Ends a claim, whether it holds the right or waits for it. Answered with [`Answer::Ok`]. Refused with
+    /// Ends a claim, whether it holds the primitive or waits for it. Answered with [`Answer::Ok`]. Refused with
     /// [`Refused::NotHeld`] if the claim belongs to another session.
     ///
     /// [`Answer::Ok`]: crate::Answer::Ok
     /// [`Refused::NotHeld`]: crate::Refused::NotHeld
     Release {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The session that owns the claim.
         session: SessionId,
         /// The claim.
         claim: ClaimId,
     },
-    /// Changes the value that is shown with a holder. Answered with [`Answer::Written`]. Refused unless the claim holds the right.
+    /// Changes the value that is shown with a holder. Answered with [`Answer::Written`]. Refused unless the claim holds
+    /// the primitive.
     ///
     /// [`Answer::Written`]: crate::Answer::Written
     SetValue {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The session that owns the claim.
         session: SessionId,
@@ -110,11 +115,11 @@ pub enum RightOperation {
         value: Bytes,
     },
     /// Records the final outcome of a once, for all claims that wait; or removes the held item of a queue. Answered
-    /// with [`Answer::Written`]. Refused unless the claim holds the right.
+    /// with [`Answer::Written`]. Refused unless the claim holds the primitive.
     ///
     /// [`Answer::Written`]: crate::Answer::Written
     Settle {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The session that owns the claim.
         session: SessionId,
@@ -136,7 +141,8 @@ pub enum RightOperation {
     },
     /// Removes the outcome of a once, or the items of a queue that have no holder. Answered with [`Answer::Written`].
     ///
-    /// One step removes a limited number of items. The client repeats the request until it is refused with `NotFound` (F28).
+    /// One step removes a limited number of items. The client repeats the request until it is refused with `NotFound`
+    /// (F28 in `docs/internals/rules.md`).
     ///
     /// [`Answer::Written`]: crate::Answer::Written
     Forget(RightId),
@@ -147,31 +153,32 @@ pub enum RightOperation {
 pub struct Claimed {
     /// The id of the claim.
     pub claim: ClaimId,
-    /// The fence of the grant, if the right was granted at once.
+    /// The fence of the grant, if the primitive was granted immediately.
     pub fence: Option<Fence>,
 }
 
 /// The state of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ClaimState {
-    /// The claim waits for the right.
+    /// The claim waits for the primitive.
     Waiting,
-    /// The claim holds the right.
+    /// The claim holds the primitive.
     Held(Grant),
-    /// The right was settled with this outcome, by this claim or another one.
+    /// The primitive was settled with this outcome, by this claim or another one.
     Settled(Bytes),
     /// The claim was released, has ended with its session, or never existed.
     Gone,
 }
 
-/// The grant of a right to a claim.
+/// The grant of a primitive to a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
     /// The grant's fence.
     pub fence: Fence,
-    /// The first fence of the grants that were made together with this one. The holder of that fence leads the round of a barrier.
+    /// The first fence of the grants that were made together with this one. The holder of that fence leads the round of
+    /// a barrier.
     pub round: Fence,
-    /// The item, if the right is a queue.
+    /// The item, if the primitive is a queue.
     pub item: Option<Item>,
 }
 
@@ -186,10 +193,10 @@ pub struct Item {
     pub value: Bytes,
 }
 
-/// A right, as users see it.
+/// A primitive, as users see it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RightView {
-    /// The revision of the last change. Zero if the right is not in use.
+    /// The revision of the last change. Zero if the primitive is not in use.
     pub revision: Revision,
     /// A page of the holders, in the order of their fences.
     pub holders: Vec<Holder>,
@@ -199,18 +206,18 @@ pub struct RightView {
     pub waiting: u64,
     /// Number of queue items without a holder.
     pub items: u64,
-    /// The outcome, if the right is settled.
+    /// The outcome, if the primitive is settled.
     pub settled: Option<Bytes>,
 }
 
-/// A right, as it is shown in a list of rights.
+/// A primitive, as it is shown in a list of primitives.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RightLine {
-    /// The right.
+    /// The primitive.
     pub right: RightId,
     /// The revision of the last change.
     pub revision: Revision,
-    /// The session that has held the right for the longest time, with the fence of its grant.
+    /// The session that has held the primitive for the longest time, with the fence of its grant.
     pub first: Option<(SessionId, Fence)>,
     /// Number of holders.
     pub holders: u64,
@@ -218,18 +225,18 @@ pub struct RightLine {
     pub waiting: u64,
     /// Number of queue items without a holder.
     pub items: u64,
-    /// True if the right is settled.
+    /// True if the primitive is settled.
     pub is_settled: bool,
 }
 
-/// A holder of a right.
+/// A holder of a primitive.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Holder {
     /// The holder's claim.
     pub claim: ClaimId,
     /// The holder's session.
     pub session: SessionId,
-    /// The way in which it holds the right.
+    /// The way in which it holds the primitive.
     pub mode: Mode,
     /// The grant's fence.
     pub fence: Fence,
@@ -239,10 +246,10 @@ pub struct Holder {
     pub value: Bytes,
 }
 
-/// A change of a right, reported to clients that wait for it.
+/// A change of a primitive, reported to clients that wait for it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct RightChange {
-    /// The right.
+    /// The primitive.
     pub right: RightId,
     /// The claims that were granted, in this order.
     pub granted: Vec<(ClaimId, Fence)>,
@@ -251,7 +258,7 @@ pub struct RightChange {
 }
 
 impl RightId {
-    /// Returns the id of the right with this kind and name.
+    /// Returns the id of the primitive with this kind and name.
     #[must_use]
     pub fn new(kind: RightKind, name: impl Into<Arc<str>>) -> Self {
         Self { kind, name: name.into() }
@@ -308,7 +315,7 @@ impl fmt::Display for RightKind {
 }
 
 impl RightOperation {
-    /// Returns the right that the operation is about.
+    /// Returns the primitive that the operation is about.
     #[must_use]
     pub fn right(&self) -> RightId {
         match self {

@@ -1,14 +1,18 @@
-//! Former voters: the nodes that have lost a seat without an operator's order, and may get it back.
+//! Former voters: nodes that have lost their vote without an operator's order, and may get it back.
 //!
-//! The present voter in such a seat is their stand-in. The cluster cannot tell a reboot from a permanent loss, so a seat
-//! has a line of former voters, and the earliest one that returns gets it. The lines follow from the configurations in
-//! the log, so every leader knows them.
+//! Suppose that the voter A is down for a while, so the leader makes B a voter instead. B is A's *stand-in*. The
+//! cluster cannot tell a reboot from a permanent loss, so it remembers A, and A gets its vote back if it returns. If B
+//! is in turn replaced by C, then C has the *line* of former voters A and B, and the earliest one that returns gets the
+//! vote. The code calls such a voting position a `seat`.
+//!
+//! The lines are derived from the configurations in the log, so every leader knows them.
 //!
 //! # Invariants
 //!
 //! * A former voter is in one line, has no vote, and is not excluded.
-//! * A line has at most [`LINE_MAX`] nodes. It ends before the node that has returned, so two nodes never take turns.
-//! * A node that an operator has promoted is no stand-in. It is recorded while it has a seat or may get one back.
+//! * A line has at most [`LINE_MAX`] nodes. When a node returns, it and all later nodes leave the line, so two nodes
+//!   never keep replacing each other.
+//! * A node that an operator has promoted is not a stand-in. It is recorded while it has a vote or may get one back.
 //! * Nothing is recorded before [`Version::V8`].
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +24,7 @@ use crate::types::NodeId;
 use crate::version::Version;
 use crate::{MAX_VOTERS, Refused, Roster, RosterChange, State};
 
-/// The former voters of all seats, and the nodes that operators have promoted.
+/// The former voters of all voting positions, and the nodes that operators have promoted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FormerVoters {
     lines: BTreeMap<NodeId, Vec<NodeId>>,
@@ -29,19 +33,20 @@ pub(crate) struct FormerVoters {
 }
 
 impl State {
-    /// Returns each stand-in with the former voters of its seat, the earliest first.
+    /// Returns each stand-in with the former voters that it replaces, the earliest first.
     #[doc(hidden)]
     pub fn former_voters(&self) -> &BTreeMap<NodeId, Vec<NodeId>> {
         &self.former_voters.lines
     }
 
-    /// Returns the nodes that operators have promoted. Zones do not move their seats.
+    /// Returns the nodes that operators have promoted. Their votes are not moved to balance the zones.
     #[doc(hidden)]
     pub fn promoted_voters(&self) -> &BTreeSet<NodeId> {
         &self.former_voters.promoted
     }
 
-    /// Applies an operator's change to the roster. Refuses to promote a node whose session forbids a vote (F35).
+    /// Applies an operator's change to the roster. Refuses to promote a node whose session forbids a vote (F35 in
+    /// `docs/internals/rules.md`).
     pub(crate) fn change_seats(&mut self, change: RosterChange) -> Result<(), Refused> {
         if self.version < Version::V8 {
             return self.roster.change(change);
@@ -56,7 +61,7 @@ impl State {
         Ok(())
     }
 
-    /// Records the seats that change with this configuration. The roster must still have the previous one.
+    /// Records which voters replace which in this configuration. The roster must still have the previous configuration.
     pub(crate) fn pass_seats(&mut self, conf: &ConfState) {
         if self.version >= Version::V8 && conf.outgoing.is_empty() {
             self.former_voters.pass(&self.roster, conf.voters.iter().copied().collect());
@@ -65,6 +70,10 @@ impl State {
 }
 
 impl FormerVoters {
+    /// Updates the lines for a new set of voters.
+    ///
+    /// Each previous voter is appended to its own line. If a node of that line votes in the new configuration, it takes
+    /// the part of the line before it. Otherwise the position is vacant, and its line goes to one of the new voters.
     fn pass(&mut self, before: &Roster, mut unseated: BTreeSet<NodeId>) {
         let mut entitled = &unseated | &before.preferred;
         let mut old = std::mem::take(&mut self.lines);
@@ -80,7 +89,7 @@ impl FormerVoters {
                 None => vacant.push(line),
             }
         }
-        // A node that an operator has promoted has a seat of its own.
+        // A node that an operator has promoted is an additional voter, and replaces no other.
         for (stand_in, mut line) in unseated.difference(&before.preferred).zip(vacant) {
             line.retain(|node| !before.excluded.contains(node));
             self.lines.insert(*stand_in, line.split_off(line.len().saturating_sub(LINE_MAX)));
@@ -90,7 +99,7 @@ impl FormerVoters {
         self.seal();
     }
 
-    /// Follows an operator's change. A promoted stand-in keeps its seat, and an excluded node does not return.
+    /// Applies an operator's change. A promoted stand-in keeps its vote, and an excluded node does not return.
     fn follow(&mut self, change: RosterChange) {
         match change {
             RosterChange::Promote(node) => {
@@ -132,6 +141,7 @@ impl FormerVoters {
         self.digest
     }
 
+    /// Drops the lines that are empty or belong to promoted nodes, and recomputes the hash.
     fn seal(&mut self) {
         self.lines.retain(|voter, line| !line.is_empty() && !self.promoted.contains(voter));
         let is_empty = self.lines.is_empty() && self.promoted.is_empty();
@@ -139,8 +149,9 @@ impl FormerVoters {
     }
 }
 
-/// The number of former voters of one seat. The earliest one is forgotten first.
+/// The maximum number of former voters in one line. The earliest one is forgotten first.
 const LINE_MAX: usize = 8;
 
-/// The number of promoted nodes in an image: for each seat a line, a voter, and a pending and a dropped promotion.
+/// The maximum number of promoted nodes in an image. Each voting position has a line, a voter, a pending promotion and
+/// a dropped one.
 const PROMOTED_MAX: usize = MAX_VOTERS * (LINE_MAX + 3);

@@ -1,8 +1,8 @@
 //! The roster: the nodes that operators want as voters.
 //!
-//! The roster is a wish, and the configuration of the log follows it. An operator changes the roster with one command.
-//! The leader then changes the configuration, one joint change at a time. A new leader continues from the same roster,
-//! so a failover loses no operation.
+//! The roster is the desired state, and the configuration of the log follows it. For example, an operator promotes a
+//! node with one command, which only changes the roster. The leader then changes the configuration, one joint change at
+//! a time. A new leader continues from the same roster, so a failover loses no operation.
 //!
 //! # Invariants
 //!
@@ -11,7 +11,7 @@
 //! * At least one voter of the last complete configuration is not excluded.
 //! * There are at most [`MAX_VOTERS`] voters, including pending promotions, and at most [`MAX_EXCLUDED`] excluded
 //!   nodes. If that list is full, a removed node that has left the configuration is deleted from it.
-//! * The target is at least the number of wished voters. So every promoted node has a seat of its own, and a lost voter
+//! * The target is at least the number of desired voters. So no promoted node displaces another voter, and a lost voter
 //!   can be replaced while promotions are pending.
 
 pub(super) mod former_voters;
@@ -27,10 +27,10 @@ use crate::configuration::ConfState;
 use crate::types::NodeId;
 use crate::{Refused, RosterChange};
 
-/// The nodes that shall vote, and those that shall not.
+/// The nodes that should vote, and those that should not.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Roster {
-    /// The wanted number of voters; zero before the cluster is founded.
+    /// The desired number of voters; zero before the cluster is bootstrapped.
     pub target: u8,
     /// The voters of the last complete configuration.
     pub voters: BTreeSet<NodeId>,
@@ -45,7 +45,8 @@ pub struct Roster {
 }
 
 impl Roster {
-    /// Returns the voters that the cluster would have if all requests of operators were fulfilled and no other node became a voter.
+    /// Returns the voters that the cluster would have if all requests of operators were fulfilled and no other node
+    /// became a voter.
     #[must_use]
     pub fn wished(&self) -> BTreeSet<NodeId> {
         self.voters.difference(&self.excluded).chain(&self.preferred).copied().collect()
@@ -57,7 +58,8 @@ impl Roster {
         self.voters = voters.iter().copied().collect();
     }
 
-    /// Takes over the voters and learners of a configuration. Joint configurations are ignored, because their change is not complete.
+    /// Takes over the voters and learners of a configuration. Joint configurations are ignored, because their change is
+    /// not complete.
     pub(super) fn configure(&mut self, conf: &ConfState) {
         if !conf.outgoing.is_empty() {
             return;
@@ -68,7 +70,7 @@ impl Roster {
         self.make_room();
     }
 
-    /// Corrects the target after another node has taken a seat that was meant for a promoted node. The target grows by
+    /// Corrects the target after another node has taken a vote that was meant for a promoted node. The target grows by
     /// one; if it is at its maximum already, one pending promotion is dropped instead.
     fn make_room(&mut self) {
         while self.wished().len() > MAX_VOTERS && self.preferred.pop_last().is_some() {}
@@ -135,7 +137,7 @@ impl Roster {
         self.excluded.remove(&node)
     }
 
-    /// Returns the hash of the roster; zero before the cluster is founded.
+    /// Returns the hash of the roster; zero before the cluster is bootstrapped.
     pub(super) fn digest(&self) -> u64 {
         if self.target == 0 { 0 } else { fingerprint(Tag::Roster, self) }
     }

@@ -1,10 +1,15 @@
-//! The reserve of node sessions. A node needs a session to get a vote, and workers take every place that becomes free
-//! in a full cluster. So voters and their successors may exceed the limits of nodes and offers (F39).
+//! A reserve of node sessions for voters.
+//!
+//! Suppose that a cluster has its maximum number of nodes, and a voter dies. Its replacement needs a session to get a
+//! vote, but workers take every session that becomes free. So voters and their replacements may exceed the limits on
+//! the number of nodes and on the size of their offers (F39 in `docs/internals/rules.md`).
 //!
 //! # Invariants
 //!
-//! * The first half of the reserve is for any node that may vote, while a seat has no node with a session.
-//! * The second half is for voters and promoted nodes. So an operator can help if unfit nodes have filled the first.
+//! * The first half of the reserve is for any node that may vote, while fewer voters have a session than the roster's
+//!   target.
+//! * The second half is for voters and promoted nodes. So an operator can help if unsuitable nodes have filled the
+//!   first half.
 //! * A node with a session can always restart with an offer of the same size.
 
 use std::time::Duration;
@@ -16,7 +21,7 @@ use crate::types::NodeId;
 use crate::{MAX_VOTERS, Refused, State};
 
 impl State {
-    /// Refuses the process of a node that is invalid, or for which there is no room.
+    /// Refuses the process of a node that is invalid, or for which there is no space.
     pub(crate) fn check_node(&self, run: &NodeRun, ttl: Duration) -> Result<(), Refused> {
         match self.nodes.check(run, ttl, self.most_offered()) {
             Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {

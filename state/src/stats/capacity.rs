@@ -1,9 +1,9 @@
-//! Capacities: the bounds of the whole cluster at which the state refuses work, and how much of each is taken.
+//! Capacities: the cluster-wide limits at which the state refuses work, and how much of each is used.
 //!
 //! # Invariants
 //!
-//! * A capacity has the same two numbers as the rule that refuses. So it is exhausted when that rule refuses a request
-//!   of a usual size.
+//! * A capacity has the same two numbers as the check that refuses requests. So it is exhausted exactly when that check
+//!   refuses a request of a usual size.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,18 +12,18 @@ use crate::State;
 use crate::bounds::{MAX_ACTOR_VALUE, MAX_BATCH, MAX_HOSTED, MAX_REPLY_BYTES, MAX_SESSIONS, QUEUED_BYTES};
 use crate::wire::MAX_COMMAND;
 
-/// A bounded thing that work needs.
+/// A limited resource of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Resource {
     /// The bytes of all data, as they count against new tasks and schedules.
     Data,
     /// The bytes of unfinished tasks.
     Backlog,
-    /// The bytes of all tasks, and of the once keys of counters.
+    /// The bytes of all tasks, and of the idempotency keys of counters.
     Tasks,
-    /// The bytes of all data, as they count against keys, rights, counters and actors.
+    /// The bytes of all data, as they count against keys, coordination primitives, counters and actors.
     Keys,
-    /// The bytes of the once keys of counters.
+    /// The bytes of the idempotency keys of counters.
     OnceKeys,
     /// The bytes of messages and replies of actors.
     Messages,
@@ -37,9 +37,9 @@ pub enum Resource {
     Nodes,
     /// The bytes of the kinds and labels of all nodes.
     NodeOffers,
-    /// The outside workers.
+    /// The external workers.
     Workers,
-    /// The bytes of the kinds and labels of all outside workers.
+    /// The bytes of the kinds and labels of all external workers.
     WorkerOffers,
     /// The bytes of the steps of all tasks. They also count as [`Self::Tasks`].
     Steps,
@@ -75,7 +75,8 @@ impl Resource {
 }
 
 impl Capacity {
-    /// Returns the capacities that a cluster before [`Version::V8`](crate::version::Version::V8) tells.
+    /// Returns the capacities that can be derived from the quota, for a cluster before
+    /// [`Version::V8`](crate::version::Version::V8).
     #[must_use]
     pub fn of_room(room: Room) -> Vec<Self> {
         vec![Resource::Data.at(room.taken, room.quota.0), Resource::Backlog.at(room.backlog, room.backlog_limit)]

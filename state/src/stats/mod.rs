@@ -13,7 +13,7 @@ use crate::types::{ClusterTime, TaskId};
 /// Numbers of the whole state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateStats {
-    /// The numbers of tasks, keys, rights and sessions.
+    /// The numbers of tasks, keys, coordination primitives and sessions.
     pub summary: Summary,
     /// Cancelled tasks whose records still exist. [`Summary::failed`] includes them.
     pub cancelled: u64,

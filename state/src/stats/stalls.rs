@@ -1,4 +1,4 @@
-//! Stalls: work that has stopped although all its processes live.
+//! Stalls: work that makes no progress although all its processes are alive, such as a deadlock.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,7 +20,7 @@ pub struct Stalls {
     pub blocked: Option<(TaskId, String)>,
     /// One stuck actor of each kind that has some, and the singletons that do not start.
     pub actors: Vec<StuckActor>,
-    /// The tasks that cannot go on with their steps.
+    /// The tasks that are paused, because they cannot continue with their steps.
     pub paused: Vec<PausedTasks>,
 }
 

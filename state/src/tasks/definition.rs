@@ -55,7 +55,7 @@ numbered! {
     /// The options of a task.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct Options {} and {
-        /// Its tenant. At equal priority, the tenant that holds least goes first.
+        /// Its tenant. At equal priority, the tenant with the smallest share of the cluster goes first.
         1, V4 => pub tenant: Option<String>,
         /// The trace of its submission, as the header `traceparent` has it.
         2, V4 => pub trace: Option<String>,
@@ -69,17 +69,18 @@ numbered! {
         6, V8 => pub is_detached: bool,
         /// The schedule that has submitted it.
         7, V8 => pub schedule: Option<String>,
-        /// The time for which an attempt goes on after its worker could not renew its session. At most a day.
+        /// The time for which an attempt continues after its worker has failed to renew its session. At most a day.
         8, V8 => pub survive_outage: Duration,
         /// The failure for which it runs, if it is the task of a hook.
         12, V8 => pub hook_for: Option<Box<FailureNotice>>,
         /// Its job and its number there. Only the state sets it.
         13, V8 => pub job: Option<JobMembership>,
-        /// Texts by name that each attempt gets. They are shown and removed together with the input.
+        /// Named strings that each attempt receives. They are shown and removed together with the input.
         14, V8 => pub headers: BTreeMap<String, String>,
-        /// The date of its schedule for which it runs. A replay runs for the same one.
+        /// The scheduled time for which it runs, if it belongs to a schedule. A replay has the same time.
         15, V8 => pub planned_at: Option<UnixTime>,
-        /// The choices of its submitter that the spec does not show. [`TaskDefinition::choose`] sets them.
+        /// The submitter's choices that cannot be told from the spec, because they equal the standard values or have no
+        /// field there. [`TaskDefinition::choose`] sets them.
         16, V8 => pub chosen: Option<Box<PolicyChoices>>,
         /// The defaults of the worker of its last attempt. Each grant replaces them.
         17, V8 => pub defaults: Option<Box<PolicyChoices>>,
@@ -87,16 +88,17 @@ numbered! {
         20, V8 => pub parent: Option<Parent>,
         /// Its depth below tasks that may wait for it. Only the state sets it.
         21, V8 => pub depth: Depth,
-        /// The amounts that each attempt takes of its worker, beside its slot.
+        /// The resources that each attempt takes on its worker, in addition to its slot.
         22, V8 => pub resources: Resources,
-        /// True if an attempt has changed a step of it, or if it has taken steps over. Otherwise an attempt need not
-        /// read any. The state sets it.
+        /// True if an attempt has changed one of its steps, or if it has inherited steps. Otherwise an attempt does not
+        /// need to read any steps. The state sets it.
         23, V8 => pub has_steps: bool,
-        /// The task whose keys its steps have, if it replays that one or has its retired once key. The state sets it.
+        /// The earlier task whose idempotency keys its steps reuse, if it replays that task or has that task's retired
+        /// idempotency key. The state sets it.
         24, V8 => pub resumes: Option<Box<Resumed>>,
         /// True if a step of its parent owns its job. The state sets it.
         25, V8 => pub is_child: bool,
-        /// The once key of its attempts, if it is a child. The state sets it.
+        /// The idempotency key of its attempts, if it is a child. The state sets it.
         26, V8 => pub child_key: Option<Box<ChildKey>>,
         /// True if it is the undo task of a step, or replays one. The state sets it.
         27, V8 => pub undoes_step: bool,
@@ -104,26 +106,28 @@ numbered! {
         28, V8 => pub replayed_schedule: Option<String>,
         /// The first step that a replay runs again, whatever its outcome was. The state does not store it.
         29, V9 => pub from_step: Option<String>,
-        /// The number of earlier tasks with its once key whose steps were undone. The keys of its steps include it.
-        /// The state sets it.
+        /// The number of earlier tasks with its idempotency key whose steps were undone. The keys of its steps include
+        /// it. The state sets it.
         30, V9 => pub key_round: u32,
-        /// The first task of its work, if it is a replay or a retry. The state sets it.
+        /// The original task, if this one is a replay or a retry. The state sets it.
         31, V9 => pub origin: Option<Box<Resumed>>,
-        /// True if its record has outlasted its `keep` time and its once key (D46). The state sets it.
+        /// True if its record is retained for replay, after its retention period and its idempotency key have ended
+        /// (D46 in `docs/internals/rules.md`). The state sets it.
         32, V9 => pub is_lingering: bool,
-        /// True if its submitter has chosen the standard `keep` time. [`TaskDefinition::choose_keep`] sets it.
+        /// True if its submitter has chosen the standard retention period. [`TaskDefinition::choose_keep`] sets it.
         33, V9 => pub has_chosen_keep: bool,
-        /// The task that the state submits if this one fails for good or is lost.
+        /// The task that the state submits if this one fails permanently or is lost.
         34, V9 => pub on_failure: Option<PackedHook>,
-        /// The number of times that it has begun anew. The keys of its steps include it. The state sets it.
+        /// The number of times that it has restarted. The keys of its steps include it. The state sets it.
         35, V9 => pub restarts: u32,
         /// True if it retries for hours by default, because it undoes a step (W7). The state sets it.
         36, V9 => pub is_patient: bool,
         /// True if it is a run of a schedule that had begun when a restart removed its steps (W13). The state sets it.
         37, V9 => pub is_begun_run: bool,
-        /// The GPUs that the grants of its last attempts have named, by their numbers. The state sets it.
+        /// The GPUs that were granted to its last attempts, by attempt number. The state sets it.
         40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
-        /// The beginning of the words of a done command, in JSON (D53). The state sets it, and no answer has it here.
+        /// The beginning of the command line of a done command, in JSON (D53). The state sets it, and removes it from
+        /// the options in answers.
         41, V9 => pub input_start: Option<Box<[u8]>>,
         /// Finished steps that a replay keeps, although it would run them again. The state does not store them.
         42, V10 => pub kept_steps: Vec<String>,
@@ -131,7 +135,8 @@ numbered! {
         43, V10 => pub undone_step: Option<Box<UndoneStep>>,
         /// The uploads that its command receives. They stay for as long as its record.
         44, V10 => pub uploads: Vec<UploadHash>,
-        /// The name of the token that has submitted it. Tasks that it causes, such as children, have the same one.
+        /// The name of the token that has submitted it. Tasks that it causes, such as children, have the same
+        /// submitter.
         50, V10 => pub submitter: Option<String>,
         /// The workers that have declined its attempts (D54). The state sets it.
         54, V10 => pub declines: Vec<Decline>,
@@ -141,20 +146,21 @@ numbered! {
 }
 
 impl TaskDefinition {
-    /// Converts the public types.
+    /// Creates a definition from the public types.
     #[must_use]
     pub fn new(spec: TaskSpec, plan: TaskPlan) -> Self {
         Self { spec, plan, options: Options::new() }.lifted()
     }
 
-    /// Returns the replay of a dead task with this definition. It has the options of the work.
+    /// Returns the definition for a replay of the dead task with this definition. It keeps the options that belong to
+    /// the work, and not to one submission.
     #[must_use]
     pub fn into_replay(self, dead: TaskId) -> Self {
         let options = Options { replay_of: Some(dead), ..self.options.up_to(OptionOwner::Work) };
         Self { spec: TaskSpec { once_key: Some(replay_key(&self.spec.kind, dead)), ..self.spec }, options, ..self }
     }
 
-    /// Sets the time for which the record stays after the end, also if the task is dead.
+    /// Sets the time for which the record stays after the end, even if the task is dead.
     pub fn choose_keep(&mut self, keep: Duration) {
         (self.spec.keep, self.options.has_chosen_keep) = (keep, keep == STANDARD_KEEP);
     }
@@ -165,7 +171,7 @@ impl TaskDefinition {
         self.spec.size() + self.plan.size() + self.options.size()
     }
 
-    /// Removes the input and the headers, also those of the hook, for a reader that must not see them.
+    /// Removes the input and the headers of the task and of its hook, for a reader that must not see them.
     pub(crate) fn clear_input(&mut self) {
         self.spec.payload.clear();
         self.options.headers.clear();
@@ -262,7 +268,7 @@ pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&Ta
     Ok(())
 }
 
-/// Refuses a task of a client that has an option of the state.
+/// Refuses a client's task if it has an option that only the state may set.
 pub(super) fn check_no_claims(options: &PackedOptions) -> Result<(), Refused> {
     require(options.job().is_none(), RefusalCode::JOB_TASK, 0)?;
     require(!options.has_facts_of_state(), RefusalCode::CLAIMED_STEPS, 0)

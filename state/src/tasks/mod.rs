@@ -1,12 +1,13 @@
 //! Tasks, from the submission until their records are removed.
 //!
-//! A task is pending or assigned until it ends. There is no state "running": it follows from a live grant.
+//! A task is pending or *assigned* until it finishes. Users see an assigned task as "running": it has a live grant to a
+//! worker.
 //!
 //! | module | subject |
 //! |---|---|
 //! | `definition`, `types` | the choices of a submitter, and the types of requests and answers |
 //! | `records` | the stored tasks |
-//! | `life` | the rules by which a task starts, ends, runs again and goes. Begin here |
+//! | `life` | the rules by which a task starts, finishes, runs again and is removed. Begin here |
 //! | `features` | plans, limits, jobs, steps and others, which report to `life` |
 //! | `archive` | the finished tasks that have moved to disk |
 //! | `views` | the answers to queries |
@@ -125,7 +126,7 @@ impl Tasks {
         self.stage(id).is_none_or(TaskStage::is_final) && !self.stopping.has(id) && !self.workflows.is_closing(id)
     }
 
-    /// Returns the end of the `keep` time of a task, if it has ended and has a record.
+    /// Returns the end of the retention period of a task, if it has ended and has a record.
     fn expiry_of(&self, task: TaskId) -> Option<ClusterTime> {
         self.records.get(&task).filter(|stored| stored.stage().is_final())?.record().end()
     }
@@ -140,7 +141,7 @@ impl Tasks {
         self.records.advance_to(beyond(self.records.last_id()));
     }
 
-    /// Returns the time at which the first record expires, or the first plan or limit has something to do.
+    /// Returns the time at which the first record expires, or the first plan or limit needs attention.
     pub(super) fn next_expiry(&self) -> Option<ClusterTime> {
         earliest([
             self.queues.expiring().get_min().map(|&(end, _)| end),

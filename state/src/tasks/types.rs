@@ -28,9 +28,10 @@ pub struct TaskSpec {
     pub timeout: Duration,
     /// Tasks with a higher priority are assigned first.
     pub priority: i32,
-    /// A key against duplicates. A second submission with the same key returns the task of the first one.
+    /// The idempotency key. A second submission with the same key returns the task of the first one.
     pub once_key: Option<String>,
-    /// Time for which the record and its once key are stored after the task has ended; at least [`bounds::MIN_KEEP`].
+    /// Time for which the record and its idempotency key are stored after the task has ended; at least
+    /// [`bounds::MIN_KEEP`].
     ///
     /// [`bounds::MIN_KEEP`]: crate::bounds::MIN_KEEP
     pub keep: Duration,
@@ -70,7 +71,8 @@ impl TaskSpec {
 /// The guarantee about the number of times that a task runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Delivery {
-    /// The task is assigned until the outcome of one attempt is recorded. If a worker vanishes, another attempt follows.
+    /// The task is assigned until the outcome of one attempt is recorded. If a worker vanishes, another attempt
+    /// follows.
     #[default]
     AtLeastOnce,
     /// The task never starts twice. If its worker vanishes, it ends as `Lost`.
@@ -97,7 +99,7 @@ pub enum Outcome {
         /// Output that the attempt produced before it failed.
         output: Bytes,
     },
-    /// The handler has stopped at a step, and a further attempt goes on there. Since [`Version::V8`].
+    /// The handler has stopped at a step, and a later attempt resumes there. Since [`Version::V8`].
     Suspended(Suspension),
     /// The attempt has not started, because the worker's machine lacks something that another one may have. Since
     /// [`Version::V10`].
@@ -106,7 +108,7 @@ pub enum Outcome {
         message: String,
         /// The output of the task in that case.
         output: Bytes,
-        /// True if the worker runs the task when it gets the task again, although another worker may suit it better.
+        /// True if the worker would run the task if it got the task again, although another worker may suit it better.
         could_run: bool,
         /// The cause of the task's failure, if no other worker is left to try.
         cause: Option<FailureCause>,
@@ -127,7 +129,7 @@ pub enum Outcome {
 /// The cause of a failure, for programs. The error message describes it for people.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FailureCause {
-    /// The command has ended by itself, with an exit code or a signal.
+    /// The command has exited on its own, with an exit code or a signal.
     Exited,
     /// The attempt has exceeded its time limit.
     TimedOut,
@@ -194,7 +196,7 @@ pub struct Ticket {
     pub place: u32,
 }
 
-/// One task of a submission. It was recorded by the submission, or found by its once key.
+/// One task of a submission. It was recorded by the submission, or found by its idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Submitted {
     /// The task's id.
@@ -211,7 +213,7 @@ pub enum ReleaseCause {
     /// The worker's session ended.
     SessionEnded,
     /// The attempt may have started and is lost, but the task is not blamed for it. The worker is alive without the
-    /// attempt or has left, or its death probably had another cause (F11).
+    /// attempt or has left, or its death probably had another cause (F11 in `docs/internals/rules.md`).
     NotHeld,
     /// The attempt exceeded its timeout.
     TimedOut,
@@ -230,7 +232,7 @@ pub struct TaskView {
     pub state: TaskState,
     /// Number of attempts granted.
     pub attempts: u32,
-    /// Its once key.
+    /// Its idempotency key.
     pub once_key: Option<String>,
     /// The time of its submission.
     pub submitted: ClusterTime,

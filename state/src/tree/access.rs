@@ -30,7 +30,7 @@ pub enum Principal {
     /// Callers that know the password of a user. The text is `user:base64(sha1(user:password))`.
     ///
     /// Programs match on these variants, so there can be no further ones. A user of SASL is `:sasl:NAME`, and the owner
-    /// of a certificate `:x509:SUBJECT`. No password gives such a text.
+    /// of a certificate `:x509:SUBJECT`. No password gives such a string.
     Digest(String),
     /// Callers from the addresses of a [`Network`], in the spelling in which it was given.
     Network(String),

@@ -1,11 +1,12 @@
 //! The tree: keys as paths, with parents, children, versions and access lists.
 //!
-//! The tree is a second view of the same keys, and no second store. `a/b` is a child of `a`, and `a` is a child of the
-//! root, whose key is empty. A path exists if it is a key, or if a key lies below it. In the second case it is a
-//! *folder*: it has no value, and it disappears with the last key below it.
+//! The tree is ZooKeeper's data model. It is a second view of the same keys, and not a second store. `a/b` is a child
+//! of `a`, and `a` is a child of the root, whose key is empty. A path exists if it is a key, or if a key lies below it.
+//! In the second case it is a *directory*, which the code calls a `folder`: it has no value, and it disappears with the
+//! last key below it.
 //!
-//! The first session or write of the tree creates the root. From then on every write records a version and two dates with its
-//! key, also a plain [`Put`](super::Put). A cluster that never uses the tree pays nothing for it.
+//! The first session or write of the tree creates the root. From then on every write records a version and two dates
+//! with its key, also a plain [`Put`](super::Put). A cluster that never uses the tree pays nothing for it.
 //!
 //! This module has the operations and the sessions of the tree. The records are in `keys`.
 //!
@@ -57,7 +58,7 @@ impl State {
         }
     }
 
-    /// Opens a session, or resumes one. Either way the connection gets a revision of its own.
+    /// Opens a session, or resumes one. Either way the connection gets its own revision.
     fn connect(&mut self, connect: &Connect, changes: &mut Vec<ClusterChange>) -> Result<Connection, Refused> {
         let about = About { label: connect.label.clone(), ..About::default() };
         let opening = OpenSession { ttl: connect.ttl, about };

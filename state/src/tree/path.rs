@@ -1,6 +1,6 @@
 //! Paths: keys whose parts between the slashes are all valid names.
 
-/// Returns true if a text can be the name of a child. The rules are those of ZooKeeper, so that a tree can move between
+/// Returns true if a string can be the name of a child. It follows ZooKeeper's rules, so that a tree can move between
 /// both systems: a name is not empty, `.` or `..`, and has no control characters, none for private use, and none above
 /// U+FFEF.
 #[must_use]

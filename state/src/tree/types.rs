@@ -53,7 +53,7 @@ pub struct Connection {
     pub since: Revision,
 }
 
-/// Transactions of one caller. Each is executed or refused by itself, and has a revision of its own.
+/// Transactions of one caller. Each is executed or refused separately, and has its own revision.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TreeBatch {
     /// The identities that access lists are checked against.
@@ -62,8 +62,8 @@ pub struct TreeBatch {
     pub connection: Option<Connection>,
     /// The sender's wall clock. It becomes the date of the changes.
     pub date: UnixTime,
-    /// The transactions. The steps of one are executed in order, all or none, and each sees the effects of the earlier ones.
-    /// One without steps is a [`TreeChange::ReadPoint`].
+    /// The transactions. The steps of one are executed in order, all or none, and each sees the effects of the earlier
+    /// ones. One without steps is a [`TreeChange::ReadPoint`].
     pub transactions: Vec<Vec<TreeStep>>,
 }
 
@@ -78,7 +78,7 @@ pub enum TreeStep {
         value: Option<Bytes>,
         /// The access list.
         access: AccessList,
-        /// The cause by which the key is removed.
+        /// The condition under which the key is removed automatically.
         life: Life,
         /// Appends ten digits to the key: the number of children that were ever created in its parent.
         is_numbered: bool,
@@ -117,7 +117,7 @@ pub enum TreeStep {
     },
 }
 
-/// The cause by which a key of the tree is removed, apart from a request.
+/// The condition under which a key of the tree is removed automatically.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Life {
     /// The key stays.
@@ -203,7 +203,7 @@ pub enum TreeFault {
     OwnsTooMuch,
 }
 
-/// The history and the size of a path. A folder has zeros for its own history.
+/// The history and the size of a path. A directory has zeros for its own history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stat {
     /// The revision that created the key.
@@ -224,7 +224,7 @@ pub struct Stat {
     pub children: u32,
     /// The number of children that were ever created.
     pub children_created: u64,
-    /// The cause by which the key is removed.
+    /// The condition under which the key is removed automatically.
     pub life: Life,
     /// The size of the value, in bytes.
     pub len: u32,
@@ -237,7 +237,7 @@ pub struct ReadPath {
     pub key: String,
     /// The identities that its access list is checked against.
     pub caller: Caller,
-    /// The [`PathView::next`] of the previous page. An empty text begins with the first child.
+    /// The [`PathView::next`] of the previous page. An empty string begins with the first child.
     pub after: String,
 }
 
@@ -359,7 +359,7 @@ impl TreeStep {
 }
 
 impl TreeImport {
-    /// Refuses a key that no state can import, and keys that would create too many folders.
+    /// Refuses a key that no state can import, and keys that would create too many directories.
     pub(crate) fn check(&self) -> Result<(), Refused> {
         let (mut parents, mut bytes) = (BTreeSet::new(), 0);
         for ImportedKey { key, .. } in &self.keys {
@@ -399,7 +399,7 @@ impl TreeResults {
     }
 }
 
-/// The key counts twice, because a step can also turn its parent from a folder into a key.
+/// The key counts twice, because a step can also turn its parent from a directory into a key.
 fn size(key: &str, value: Option<&Bytes>, access: &AccessList) -> usize {
     STEP_BYTES + 2 * key.len() + value.map_or(0, Bytes::len) + access.size()
 }

@@ -41,13 +41,13 @@ impl Tree {
         self.keys.stat(key)
     }
 
-    /// Returns the value of a path. A folder has an empty one.
+    /// Returns the value of a path. A directory has an empty one.
     #[must_use]
     pub fn value(&self, key: &str) -> Option<Bytes> {
         self.keys.nullable_value(key)
     }
 
-    /// Returns the access list of a path. That of a folder is open.
+    /// Returns the access list of a path. A directory is open to anyone.
     #[must_use]
     pub fn access(&self, key: &str) -> &AccessList {
         self.keys.access(key)
@@ -59,7 +59,7 @@ impl Tree {
     }
 
     /// Returns true if [`Stat::children_modified`] of this path shows every change of its children. That is not so for
-    /// a folder, or for a key that was last written before the root was created.
+    /// a directory, or for a key that was last written before the root was created.
     #[must_use]
     pub fn counts_children(&self, key: &str) -> bool {
         self.keys.counts_children(key)
@@ -87,7 +87,7 @@ impl Tree {
         self.passwords.admit(session, hash).is_some()
     }
 
-    /// Returns the number of keys, without folders and without the root.
+    /// Returns the number of keys, without directories and without the root.
     #[must_use]
     pub fn key_count(&self) -> usize {
         self.keys.len()

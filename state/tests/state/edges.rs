@@ -385,7 +385,7 @@ impl Edges {
         self.list(limit, |place| format!("{place:width$}")).into_iter()
     }
 
-    /// Returns a text of around `limit` bytes. Some texts grow when they are quoted.
+    /// Returns a string of around `limit` bytes. Some strings grow when they are quoted.
     fn text(&self, limit: usize) -> String {
         self.pick(&["a", "a", "a", "\"", "\u{7f}"]).repeat(self.len(limit))
     }

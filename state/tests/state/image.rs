@@ -111,7 +111,7 @@ fn chunk(records: &[Item]) -> Bytes {
     chunk.into()
 }
 
-/// Returns the number of records that a restoration accepts before it refuses one.
+/// Returns the number of records that a restore accepts before it refuses one.
 fn taken(mut record: impl FnMut(u64) -> Item) -> u64 {
     let mut restore = ImageRestorer::default();
     restore.take(&chunk(&records().0[..1])).unwrap();
@@ -119,7 +119,7 @@ fn taken(mut record: impl FnMut(u64) -> Item) -> u64 {
 }
 
 impl World {
-    /// Adds rights of every kind with holders and waiting claims, an outcome, items and a counter.
+    /// Adds primitives of every kind with holders and waiting claims, an outcome, items and a counter.
     fn everything_about_rights(&mut self) {
         let session = self.register(std::time::Duration::from_secs(10));
         let claims = [

@@ -326,7 +326,8 @@ struct Run {
     window: (ClusterTime, u32),
 }
 
-/// The greatest number of tasks that name each limit and run at once. There are four starts in ten seconds for `rate`.
+/// The greatest number of tasks that name each limit and run concurrently. There are four starts in ten seconds for
+/// `rate`.
 const AT_ONCE: [(&str, usize); 3] = [("one", 1), ("two", 2), ("rate", 3)];
 
 impl Run {

@@ -74,7 +74,7 @@ struct Run {
     seqs: BTreeMap<SessionId, u64>,
     /// The newest fence of any right.
     right_fence: Fence,
-    /// The newest claims to rights.
+    /// The newest claims to primitives.
     claims: Vec<ClaimId>,
     /// The rules that the last command has tested.
     met: Vec<&'static str>,
@@ -762,7 +762,7 @@ impl Chance {
     }
 }
 
-/// Returns one right of each kind.
+/// Returns one primitive of each kind.
 fn rights() -> Vec<RightId> {
     use RightKind::*;
     [Lock, Election, Semaphore, Group, Barrier, Once, Queue].map(|kind| RightId::new(kind, "a")).into()

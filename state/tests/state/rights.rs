@@ -1,4 +1,4 @@
-//! Tests of rights and counters.
+//! Tests of primitives and counters.
 
 use super::*;
 use state::bounds::MAX_FORGOTTEN;
@@ -19,7 +19,7 @@ impl World {
         self.right(RightOperation::Claim(Claim { right: right.clone(), session, mode, value: Bytes::new(), wait }))
     }
 
-    /// Makes a claim that waits if the right is not free.
+    /// Makes a claim that waits if the primitive is not free.
     fn claim(&mut self, right: &RightId, session: SessionId, mode: Mode) -> Claimed {
         match self.claim_raw(right, session, mode, true) {
             Answer::Claimed(claimed) => claimed,

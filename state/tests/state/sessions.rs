@@ -473,7 +473,7 @@ fn sessions_are_shown_page_by_page_with_the_time_they_have_left() {
 
 #[test]
 fn a_newer_run_of_a_node_ends_the_client_sessions_of_the_older_ones() {
-    // A process locks its data folder, so a new process is proof that the older one is dead (F12).
+    // A process locks its data directory, so a new process is proof that the older one is dead (F12).
     let mut world = World::with_worker();
     let older = opened(world.client(hosted(1, false)));
     let newer = opened(world.client(hosted(2, false)));

@@ -1,4 +1,4 @@
-//! Tests of the shares of the quota: data that is stored only for a time leaves room for other data.
+//! Tests of the shares of the quota: data that is stored only for a time leaves space for other data.
 
 use super::*;
 use state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
@@ -87,7 +87,8 @@ impl Small {
         self.ask(Operation::Counter(CounterOperation::Add(Add { counter: "n".into(), by: 1, once })))
     }
 
-    /// Adds to a counter, each time with another once key, until one is refused. Returns their number and the reason.
+    /// Adds to a counter, each time with another idempotency key, until one is refused. Returns their number and the
+    /// reason.
     fn add_once(&mut self) -> (usize, String) {
         until_refused(|number| match self.add(Some(number)) {
             Answer::Counted(_) => None,

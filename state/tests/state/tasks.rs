@@ -482,7 +482,7 @@ fn a_full_backlog_puts_submissions_off_until_tasks_have_ended_and_their_time_is_
     assert!(!world.state.has_answered(world.client, first));
 
     // One task has ended, and its input was removed. The refused request is executed when it is repeated. Further
-    // repetitions get the stored reply, even if there is no room again.
+    // repetitions get the stored reply, even if there is no space again.
     let fence = world.assign(tasks[0], 1);
     world.finish(tasks[0], fence, done(""));
     let answer = ask(&mut world, first, more());

@@ -139,7 +139,7 @@ fn k1_a_folder_continues_after_the_numbers_of_its_children() {
 
 #[test]
 fn pages_have_each_child_once_wherever_they_end() {
-    // A folder is listed where its keys are: `n-x` comes before the folder `n`, and after the key `n`.
+    // A directory is listed where its keys are: `n-x` comes before the directory `n`, and after the key `n`.
     for padding in 0..4 {
         let (mut world, mut names) = (World::new(), Vec::new());
         world.change([create("a", Life::Lasting)]);

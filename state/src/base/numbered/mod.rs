@@ -1,4 +1,5 @@
-//! Records with numbered fields, which can grow although the encoding has no names.
+//! Records with numbered fields, which can get new fields although the binary encoding has no field names. The idea is
+//! the same as in Protocol Buffers.
 //!
 //! Such a record is encoded as its required fields, followed by a list of `(number, bytes)` for the others.
 //!
@@ -7,8 +8,8 @@
 //! * The list is in ascending order, and leaves out default values. So a new field changes neither the bytes nor the
 //!   hash of a record that does not use it.
 //! * A field of a later release is kept, and encoded again. The reader of an answer ignores it. In a command or a
-//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ. Only a record in an old form
-//!   accepts it, so a rule of the state that reads such a field must wait for its cluster version.
+//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ. The exception is a record of
+//!   `numbered_in_old_form`, so a rule of the state that reads such a record's field must wait for its cluster version.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -184,7 +185,7 @@ impl Fields {
         self
     }
 
-    // With this in a function of its own, `with` is small enough to be inlined.
+    // With this in its own function, `with` is small enough to be inlined.
     #[inline(never)]
     fn insert<T: Serialize>(&mut self, number: u16, value: &T) {
         let bytes = wire::encode(value, usize::MAX).expect("a field is plain data");

@@ -1,4 +1,5 @@
-//! The spreading of the shards of a set over its members.
+//! Distributes the shards of a set evenly over its members. For example, when a third member joins a set of 12 shards,
+//! each of the other two gives up 2 of its 6.
 //!
 //! A shard moves in two steps. First its grant is revoked, which tells the holder to stop. When the holder has released
 //! the shard, or its session has ended, the next member gets it.
@@ -37,7 +38,7 @@ impl ShardSet {
         }
     }
 
-    /// Returns the number of shards that each member shall hold.
+    /// Returns the number of shards that each member should hold.
     fn shares(&self) -> Vec<usize> {
         let staying = || self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
         let newest = staying().map(|(_, member)| member.version).max();

@@ -1,11 +1,12 @@
-//! Sets of shards: a fixed number of rights, which the state spreads evenly over the sessions that have joined.
+//! Sets of shards: a fixed number of partitions, which the state distributes evenly over the sessions that have joined
+//! the set. Each shard is granted with a fencing token, like a lock.
 //!
 //! Singletons and durable actors find their hosts in the same way, in sets with other purposes.
 //!
 //! # Invariants
 //!
 //! * Every member is a live session, and a set without members has no record.
-//! * Every grant has a revision of its own as its fence, so the fences of a shard grow (F5).
+//! * Every grant has its own revision as its fence, so the fences of a shard grow (F5).
 //! * A grant ends only when its holder releases it or leaves, or with its session (H1 in `docs/internals/rules.md`).
 
 mod balance;
@@ -165,7 +166,7 @@ impl Shards {
         }
     }
 
-    /// Answers a query at once.
+    /// Answers a query immediately.
     pub(crate) fn query(&self, query: &ShardQuery) -> ShardAnswer {
         match query {
             ShardQuery::Set { set, .. } => ShardAnswer::Set(self.copy(set)),
@@ -201,7 +202,7 @@ impl Shards {
         self.sets.get(id)?.holder(shard)
     }
 
-    /// Returns true if this is a live grant of a set with this [right](SetId::right).
+    /// Returns true if this is a live grant of the set that this [id](SetId::right) names.
     pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
         self.session_with(right, fence).is_some()
     }

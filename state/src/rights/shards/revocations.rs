@@ -1,4 +1,4 @@
-//! The times at which shards were revoked. They show a member that lives, and does not release its shards.
+//! The times at which shards were revoked. They reveal a member that is alive, but does not release its revoked shards.
 //!
 //! # Invariants
 //!

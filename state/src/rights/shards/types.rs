@@ -49,7 +49,7 @@ pub enum ShardAction {
     Join {
         /// The number of shards. All members of a set must give the same number.
         count: u32,
-        /// A text that is shown with the member, for example its address. At most [`MAX_KIND`] bytes.
+        /// A string that is shown with the member, for example its address. At most [`MAX_KIND`] bytes.
         value: Arc<str>,
         /// The version of the member's code. Only the members with the highest one get shards.
         version: u32,
@@ -191,8 +191,8 @@ impl SetId {
         Self { purpose, name: name.into() }
     }
 
-    /// Returns the right by which the condition of a transaction names a grant of this set. The members are a group in
-    /// that sense. No two grants in a cluster have the same fence, so a real group with this name does no harm.
+    /// Returns the id by which the condition of a transaction names a grant of this set. It treats the members as a
+    /// group. No two grants in a cluster have the same fencing token, so a real group with this name does no harm.
     #[must_use]
     pub fn right(&self) -> RightId {
         RightId::new(RightKind::Group, self.name.clone())
@@ -268,7 +268,7 @@ impl ShardQuery {
 }
 
 impl SetRange {
-    /// Returns the page of at most `limit` names after this one.
+    /// Returns a page of at most `limit` names after this one.
     #[must_use]
     pub fn new(purpose: SetPurpose, after: impl Into<String>, limit: u32) -> Self {
         Self { purpose, prefix: String::new(), after: after.into(), limit }

@@ -1,8 +1,10 @@
 //! The sizes of the *attachments* of tasks: their steps, signals, checkpoints and undo records.
 //!
-//! Attachments count for the prefix of their task's kind, which their own tables do not know. So a task under a quota
-//! has a row with that kind and their size. The row is renewed when a request adds to the task, and when an attempt
-//! begins or ends. It can be too large in between, so snapshots store it instead of computing it.
+//! Attachments count against the quota of the prefix of their task's kind, but their own tables do not know that kind.
+//! So each task under such a quota has a row here, with its kind and the total size of its attachments.
+//!
+//! The row is recomputed when a request adds to the task, and when an attempt begins or ends. In between, it can be
+//! larger than the real size. All replicas must agree on it, so snapshots store it instead of recomputing it.
 
 use std::sync::Arc;
 
@@ -22,7 +24,7 @@ pub(in crate::tasks) struct AttachmentSize {
 }
 
 impl Tasks {
-    /// Renews the row of a task.
+    /// Recomputes the size of the attachments of a task.
     pub(crate) fn weigh_attachments(&mut self, id: TaskId) {
         if !self.counts_attachments() {
             return;
@@ -34,7 +36,7 @@ impl Tasks {
         }
     }
 
-    /// Renews the rows of all tasks.
+    /// Recomputes the sizes for all tasks.
     pub(crate) fn weigh_all_attachments(&mut self) {
         if self.counts_attachments() {
             let all = imbl::OrdMap::clone(&self.records);
@@ -42,7 +44,7 @@ impl Tasks {
         }
     }
 
-    /// Removes the row of a task whose record counts for no prefix any more.
+    /// Removes the row of a task that has stopped counting against the quota of a prefix.
     pub(in crate::tasks) fn forget_attachments(&mut self, id: TaskId) {
         // A removal copies a path of the map even if the key is missing.
         if self.attachments.contains_key(&id) {

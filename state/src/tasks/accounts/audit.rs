@@ -1,4 +1,4 @@
-//! The check of tests that no sum or index has drifted from the records.
+//! A check for tests: all sums and indexes of the tasks still agree with the records.
 
 use crate::image::ImageEntry;
 use crate::prefix_quotas::Charged as _;

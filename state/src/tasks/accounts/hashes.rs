@@ -29,8 +29,8 @@ impl Tasks {
         parts.into_iter().fold(self.records.digest(), u64::wrapping_add)
     }
 
-    /// Returns the hash without the date, the marks and the links that a restored cluster may have anew. Backups of
-    /// version 3 have the date in their hash.
+    /// Returns the hash without the parts that a restore may change: the date, the in-doubt marks of steps, and the
+    /// links to successors. Backups of version 3 include the date in their hash.
     pub(crate) fn lasting_digest(&self) -> u64 {
         let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
         self.digest()

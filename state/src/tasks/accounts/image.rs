@@ -1,4 +1,5 @@
-//! The tasks in a snapshot image: first their records, and then the rows of the features.
+//! Writes the tasks to a snapshot image and restores them: first their records, and then the rows of the features, such
+//! as plans and jobs.
 
 use std::sync::Arc;
 
@@ -34,12 +35,13 @@ impl Tasks {
         tasks.chain(plans.chain(self.permits.into_items()).map(ImageEntry::Item))
     }
 
-    /// Takes over the numbers that cannot be computed from the records, from a snapshot image.
+    /// Restores the numbers that cannot be computed from the records, from a snapshot image.
     pub(crate) fn restore_totals(&mut self, totals: Totals) {
         self.records.restore_totals(totals);
     }
 
-    /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid or a duplicate.
+    /// Adds a task from a snapshot image, with its input if that was a separate record. Returns false if it is invalid
+    /// or a duplicate.
     pub(crate) fn restore(&mut self, record: Arc<Record>, options: PackedOptions, payload: Option<Bytes>) -> bool {
         let Some(record) = Record::restored(record, options, payload) else { return false };
         let id = record.id();

@@ -1,4 +1,4 @@
-//! The sizes that tasks and jobs count for in the quotas of prefixes.
+//! The checks of new tasks against the quotas of prefixes, and the sizes that tasks and jobs count for there.
 
 use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
 use crate::tasks::{Submission, Tasks};
@@ -16,7 +16,7 @@ impl Tasks {
         ceilings.check(self, (0..).zip(tasks).map(|(place, spec)| self.growth_by(spec, size(place))))
     }
 
-    /// Does the same for one task.
+    /// Refuses one task that exceeds the quota of a prefix.
     pub(in crate::tasks) fn check_ceiling(&self, task: &TaskDefinition, ceilings: Ceilings<'_>) -> Result<(), Refused> {
         ceilings.check(self, std::iter::once_with(|| self.growth_by(&task.spec, task.options.size())))
     }

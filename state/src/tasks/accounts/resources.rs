@@ -1,9 +1,10 @@
-//! The resources that attempts hold.
+//! The resources, such as CPUs and memory, that attempts hold on their workers.
 //!
 //! # Invariants
 //!
-//! * A grant fits into the recorded offer of its worker, beside the live and stopping attempts there (M1). The master
-//!   counts them, too, but an offer may shrink while its grant is in flight.
+//! * An attempt is granted only if it fits into the recorded offer of its worker, together with the running and
+//!   stopping attempts there (M1 in `docs/internals/rules.md`). The master checks this, too, but an offer may shrink
+//!   while a grant is in flight.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! The sizes that tasks count for in the quota, in the backlog and in a snapshot image.
+//!
+//! The size that a record counts for is called its *weight*. It is computed from the content, so that it is the same on
+//! all replicas.
 
 use std::collections::BTreeSet;
 
@@ -9,8 +12,8 @@ use crate::tasks::{Submission, TaskSpec, Tasks};
 use crate::version::Version;
 
 impl Tasks {
-    /// Returns true if the backlog has room for these tasks and plans. Tasks that a once key has recorded already need no
-    /// room.
+    /// Returns true if these tasks and plans fit into the backlog. Tasks whose idempotency key is recorded already need
+    /// no space.
     pub(crate) fn has_room(&self, submission: Submission<'_>, quota: Quota) -> bool {
         let fresh = self.weight_of(submission);
         fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
@@ -38,7 +41,7 @@ impl Tasks {
         }
         let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
         let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
-        // Each share and each size may need a queue of its own.
+        // Each combination of submitter, tenant and resources may need its own queue.
         let shares = fresh().map(|it| (it.submitter(), it.tenant())).filter(|share| *share != (None, None));
         let queues = shares.collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
         let sizes: BTreeSet<_> = fresh().filter_map(PackedOptions::resources).collect();
@@ -65,8 +68,8 @@ impl Tasks {
         self.records.sizes().charged + self.master_bytes() + plans + self.permits.bytes() + traces + kept
     }
 
-    /// Returns the size that counts for the master's view of pending tasks, in bytes: the queues without their tasks,
-    /// and a copy of each task that has had an attempt.
+    /// Returns the memory that the master needs for pending tasks, in bytes: the queues without their tasks, and a copy
+    /// of each task that has had an attempt.
     fn master_bytes(&self) -> u64 {
         match self.records.sizes().weights {
             Weights::First => 0,
@@ -86,7 +89,7 @@ impl Tasks {
         records + self.undo.bytes() + self.archive.bytes() / 2
     }
 
-    /// Weighs all records by the rules of a cluster version.
+    /// Recomputes the sizes of all records by the rules of a cluster version.
     pub(crate) fn weigh_for(&mut self, version: Version) {
         self.records.weigh(Weights::of(version));
     }

@@ -1,4 +1,10 @@
 //! A bundle: tasks that are archived together, share a file, and are removed together.
+//!
+//! A bundle is *open* while it collects finished tasks. When it is full or old enough, it is *sealed*, and the nodes
+//! write its file. It is *stored* once a quorum has that file, and its tasks then leave memory. Until then, the state
+//! holds their encoded parts, the *frames*.
+//!
+//! Tasks share a bundle only if their retention periods (`keep`) are compatible: see [`Term`].
 
 use std::time::Duration;
 
@@ -18,7 +24,8 @@ pub struct Bundle {
     pub(super) number: u64,
     pub(super) phase: BundlePhase,
     pub(super) term: Term,
-    /// True until the `keep` times of all its tasks have passed. No limit removes the bundle before that.
+    /// True until the retention periods of all its tasks have passed. Until then, the limits on the age and the size of
+    /// the archive do not remove the bundle.
     pub(super) is_guaranteed: bool,
     /// The time at which the last of its tasks ended.
     pub(super) last_end: ClusterTime,
@@ -27,17 +34,17 @@ pub struct Bundle {
     pub(super) tasks: u32,
     /// The size of its file before any task was removed, in bytes.
     pub(super) bytes: u64,
-    /// The common beginning of the kinds of its tasks.
+    /// The longest common prefix of the kinds of its tasks.
     pub(super) prefix: String,
-    /// One bit for the hash of each kind.
+    /// A Bloom filter of the kinds of its tasks, with one bit for each kind.
     kinds: u64,
     has_schedules: bool,
 }
 
-/// The way of a bundle to the disks.
+/// The progress of a bundle from memory to the disks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum BundlePhase {
-    /// It takes further tasks.
+    /// It accepts further tasks.
     Open { since: ClusterTime },
     /// The nodes write it.
     Sealed { serial: u64, digest: u64, since: ClusterTime },
@@ -45,11 +52,11 @@ pub(super) enum BundlePhase {
     Stored { serial: u64, digest: u64 },
 }
 
-/// The time for which tasks must be kept, and the time by which they must be gone.
+/// The retention of archived tasks: the time until which they must be kept, and the time by which they must be deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Term {
     pub(super) keep_until: ClusterTime,
-    /// `None` for the default `keep` time, after which only the limits of the archive apply.
+    /// `None` for the default retention period, after which only the limits of the archive apply.
     pub(super) delete_by: Option<ClusterTime>,
 }
 
@@ -69,7 +76,7 @@ pub(super) struct Entrant {
 /// The frames of a bundle that no quorum has stored yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Frames {
-    /// In the order in which they were added. The hash stands for them.
+    /// The frames, in the order in which they were added. They are hashed through `digest`.
     #[serde(skip)]
     pub(super) list: Vector<Frame>,
     bytes: u64,
@@ -77,7 +84,7 @@ pub(super) struct Frames {
 }
 
 impl Bundle {
-    /// Returns a bundle that is open for this task, and does not have it yet.
+    /// Returns an empty, open bundle that accepts the task `first`. The caller then adds the task.
     pub(super) fn open(number: u64, first: &Entrant, now: ClusterTime) -> Self {
         Self {
             number,
@@ -120,24 +127,25 @@ impl Bundle {
         matches!(self.phase, BundlePhase::Stored { .. })
     }
 
-    /// Returns true if one of its tasks is within its `keep` time, or is needed by a task that depends on it.
+    /// Returns true if one of its tasks is within its retention period, or is needed by a task that depends on it.
     #[must_use]
     pub fn is_guaranteed(&self) -> bool {
         self.is_guaranteed
     }
 
-    /// Returns true if the submitters of its tasks have chosen their `keep` times, after which it is deleted.
+    /// Returns true if the submitters of its tasks have chosen their retention periods, after which it is deleted.
     #[must_use]
     pub fn has_chosen_keep(&self) -> bool {
         self.term.delete_by.is_some()
     }
 
-    /// Returns true if a task can share its term, and belongs to the same one of these teams, or likewise to none.
+    /// Returns true if a task may join this bundle: its retention is compatible, and it belongs to the same prefix
+    /// among `teams`, or to none like the bundle.
     pub(super) fn accepts(&self, entrant: &Entrant, teams: &PrefixBytes) -> bool {
         self.term.joined(entrant.term).is_some() && teams.index_of(&self.prefix) == teams.index_of(&entrant.kind)
     }
 
-    /// Counts a task that it [accepts](Self::accepts).
+    /// Updates the bundle's summary for a task that it [accepts](Self::accepts).
     pub(super) fn add(&mut self, entrant: &Entrant, now: ClusterTime) {
         self.term = self.term.joined(entrant.term).expect("the bundle was chosen for it");
         self.is_guaranteed |= self.term.keep_until > now || self.term.delete_by.is_some();
@@ -163,13 +171,13 @@ impl Bundle {
 }
 
 impl Term {
-    /// Returns the term of a task whose submitter has chosen its `keep` time. Readers do not see the task afterwards. Its
-    /// file may be deleted a little later, so that it can share the file with others.
+    /// Returns the retention of a task whose submitter has chosen its retention period. Readers do not see the task
+    /// after `keep_until`. Its file may be deleted a little later, so that other tasks can share the file.
     pub(super) fn chosen(keep_until: ClusterTime, keep: Duration) -> Self {
         Self { keep_until, delete_by: Some(keep_until + (keep / 64).clamp(SLACK_MIN, SLACK_MAX)) }
     }
 
-    /// Returns the term that satisfies both, if there is one.
+    /// Returns a retention that satisfies both, if there is one.
     pub(super) fn joined(self, other: Self) -> Option<Self> {
         let (keep_until, delete_by) = (self.keep_until.max(other.keep_until), self.delete_by.min(other.delete_by));
         let is_alike = self.delete_by.is_some() == other.delete_by.is_some();
@@ -217,7 +225,7 @@ fn bit_of(kind: &str) -> u64 {
     1 << (key_hash(kind) >> 58)
 }
 
-/// The shortest and the longest time by which the deletion of a file may follow a chosen `keep` time.
+/// The minimum and the maximum delay between the end of a chosen retention period and the deletion of the file.
 const SLACK_MIN: Duration = Duration::from_secs(60);
 const SLACK_MAX: Duration = Duration::from_secs(3600);
 

@@ -1,9 +1,14 @@
-//! The catalog: all bundles of the archive, with the frames of those that no quorum has stored yet.
+//! The catalog: the replicated list of all bundles of the archive.
+//!
+//! A bundle is a set of archived tasks that share a file; `bundle` explains its phases. The catalog adds new tasks to
+//! open bundles, seals the bundles, and holds their content (the *frames*) until a quorum has stored them. It also
+//! orders the bundles by the time at which they are removed. A bundle is *guaranteed* until the retention periods of
+//! its tasks have passed. After that, the limits on the age and the size of the archive may remove it.
 //!
 //! # Invariants
 //!
 //! * Every bundle has a task, and has frames exactly until it is stored.
-//! * The sums and the orders follow from the bundles, so a snapshot does not store them.
+//! * The sums and the indexes are derived from the bundles, so a snapshot does not store them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -35,11 +40,11 @@ pub struct Catalog {
     open: OrdSet<(ClusterTime, u64)>,
     /// The sealed bundles, by their serial numbers.
     sealed: OrdSet<(u64, u64)>,
-    /// The guaranteed bundles, by the ends of their `keep` times.
+    /// The guaranteed bundles, by the ends of their retention periods.
     pub(super) guaranteed: OrdSet<(ClusterTime, u64)>,
     /// The other bundles, by the ends of their last tasks.
     retained: OrdSet<(ClusterTime, u64)>,
-    /// The sizes of the files of all bundles, of the sealed ones, and of those that are not guaranteed.
+    /// The total file sizes of all bundles, of the sealed bundles, and of the bundles that are not guaranteed.
     bytes: u64,
     sealed_bytes: u64,
     retained_bytes: u64,
@@ -121,7 +126,7 @@ impl Catalog {
         self.bytes - self.retained_bytes
     }
 
-    /// Returns a number that changes whenever a node has something to do with its files.
+    /// Returns a number that changes whenever the nodes have to write or remove a file.
     #[must_use]
     pub fn stamp(&self) -> u64 {
         self.files_digest.value().wrapping_add(self.head.sealed)
@@ -131,12 +136,12 @@ impl Catalog {
         self.head.settings.mode != ArchiveMode::Off
     }
 
-    /// Returns true if so much waits for the disks that no further record is archived.
+    /// Returns true if so much data is waiting to be written that no further record is archived.
     pub(super) fn is_backed_up(&self, quota: Quota) -> bool {
         self.sealed_bytes >= quota.0 / 16 || self.sealed.len() >= SEALED_MAX
     }
 
-    /// Returns true if bundles wait for the disks.
+    /// Returns true if any bundles are waiting to be written.
     pub(super) fn is_waiting(&self) -> bool {
         !self.sealed.is_empty()
     }
@@ -193,13 +198,14 @@ impl Catalog {
         Some((if self.retained_bytes > bytes { ClusterTime(0) } else { last_end + retention }, number))
     }
 
-    /// Returns the oldest bundle without a guarantee, if the index takes more than its share of memory.
+    /// Returns the oldest bundle that is not guaranteed, if the index takes more than its share of memory.
     pub(super) fn next_to_shrink_index(&self, quota: Quota) -> Option<u64> {
         self.retained.get_min().filter(|_| self.index.bytes() > quota.0 / 8).map(|(_, number)| *number)
     }
 
-    /// Adds tasks to open bundles, and seals those that are full. Open bundles take memory, so they are smaller if
-    /// little `room` is left for finished tasks. The tasks of each of the `teams` get bundles of their own.
+    /// Adds tasks to open bundles, and seals the bundles that are full. `room` is the memory that is left for finished
+    /// tasks. If it is small, bundles are sealed earlier, because open bundles take memory. Each of the prefixes in
+    /// `teams` gets its own bundles.
     pub(super) fn admit(&mut self, mut entrants: Vec<Entrant>, room: u64, teams: &PrefixBytes, now: ClusterTime) {
         let bytes_max = (room / 64).clamp(BYTES_MIN, BYTES_MAX);
         if !teams.is_empty() {
@@ -231,7 +237,8 @@ impl Catalog {
         }
     }
 
-    /// Seals the largest open bundles until the others fit into so many bytes. Many teams have many open bundles.
+    /// Seals the largest open bundles until the others fit into `limit` bytes. With many teams, there are many open
+    /// bundles.
     fn limit_open_bytes(&mut self, limit: u64, now: ClusterTime) {
         let mut open = Vec::from_iter(self.open.iter().map(|(_, number)| (self.bundles[number].bytes, *number)));
         open.order_by_key(|sized| *sized);
@@ -257,7 +264,7 @@ impl Catalog {
         }
     }
 
-    /// Changes the runs of one bundle of the catalog.
+    /// Changes the index entries (runs of task ids) of one bundle.
     pub(super) fn edit_runs(&mut self, number: u64, change: impl FnOnce(&mut ArchiveIndex)) {
         let before = self.index.bytes_of(number);
         change(&mut self.index);
@@ -266,7 +273,7 @@ impl Catalog {
         }
     }
 
-    /// Takes an open bundle out of the catalog that can have this task, or creates one.
+    /// Removes and returns an open bundle that accepts this task, or creates one.
     fn take_open_for(&mut self, entrant: &Entrant, teams: &PrefixBytes, now: ClusterTime) -> Bundle {
         let fits = |number: &u64| self.bundles[number].accepts(entrant, teams);
         if let Some(number) = self.open.iter().map(|(_, number)| *number).find(fits) {
@@ -288,7 +295,7 @@ impl Catalog {
         self.edit(number, |bundle| bundle.phase = BundlePhase::Sealed { serial, digest, since: now });
     }
 
-    /// Lets the frames of the bundles up to this serial number leave memory.
+    /// Drops the frames of the bundles up to this serial number from memory.
     pub(super) fn release(&mut self, through: u64) {
         self.edit_head(|head| head.stored = head.stored.max(through.min(head.sealed)));
         while let Some(&(serial, number)) = self.sealed.get_min().filter(|(serial, _)| *serial <= through) {
@@ -298,13 +305,13 @@ impl Catalog {
         }
     }
 
-    /// Returns the runs of the tasks of a bundle.
+    /// Returns the tasks of a bundle, as runs of consecutive ids.
     pub(super) fn runs_of(&self, number: u64) -> Vec<Run> {
         let (first, last) = self.bundles[&number].ids;
         self.index.runs(first..=last).filter(|run| run.place.bundle == number).collect()
     }
 
-    /// Removes tasks, and the bundles that have no others. The nodes then write the files again without them.
+    /// Removes tasks, and the bundles that become empty. The nodes then rewrite the files without these tasks.
     pub(super) fn remove(&mut self, runs: impl IntoIterator<Item = Run>) {
         let mut removed = BTreeMap::<u64, u32>::new();
         for run in runs {
@@ -405,7 +412,7 @@ const DISK_BLOCK_BYTES: u64 = 4 << 10;
 const OPEN_MAX: Duration = Duration::from_secs(600);
 const OPEN_EAGER: Duration = Duration::from_millis(200);
 
-/// The number of bundles that are open at a time, for tasks with different `keep` times. Each team adds two.
+/// The number of bundles that are open at a time, for tasks with different retention periods. Each team adds two.
 const OPEN_BUNDLES_MAX: usize = 8;
 
 /// The number of sealed bundles at which no further record is archived.

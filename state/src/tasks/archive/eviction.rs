@@ -1,15 +1,17 @@
-//! Eviction: which records move to the archive, and when.
+//! Eviction: the rules for which task records move from memory to the archive, and when. There are three ways:
 //!
-//! 1. A **sweep** archives done and cancelled tasks when finished tasks take more than their share of memory. It visits
-//!    the records in the order of their expiry, a portion in each `Expire`.
-//! 2. A record with the default `keep` time is archived when that time ends, if the archive retains it for longer.
+//! 1. A **sweep** archives done and cancelled tasks when finished tasks take more than their share of memory, which is
+//!    at most an eighth of the quota. It visits the records in the order of their expiry, a limited number in each
+//!    `Expire` command.
+//! 2. A record with the default retention period (`keep`) is archived when that period ends, if the archive retains
+//!    tasks for longer.
 //! 3. The children of a workflow follow their parent.
 //!
 //! # Invariants
 //!
 //! * A record that anything in memory still needs is not archived.
-//! * This sweep leaves out the records of a prefix with a quota. `teams` archives them within the bound of their team.
-//! * A sweep that finds too little is not repeated until more tasks have finished, or a minute has passed.
+//! * This sweep skips the records of prefixes that have a quota. The module `teams` archives those.
+//! * If a sweep frees too little, it is not repeated until more tasks have finished, or a minute has passed.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -39,12 +41,13 @@ pub(crate) struct Pressure {
 /// The progress of the sweep.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum EvictionSweep {
-    /// The next one begins as soon as it is needed.
+    /// No sweep is in progress. The next one begins as soon as it is needed.
     #[default]
     Idle,
-    /// It goes on after this record.
+    /// The sweep continues after this record.
     After(ClusterTime, TaskId),
-    /// It has visited all records, and so many bytes had to stay.
+    /// The sweep has visited all records, and could not archive `bytes` of them. It is repeated at `until`, or when
+    /// more tasks have finished.
     Resting { bytes: u64, until: ClusterTime },
 }
 
@@ -52,12 +55,12 @@ pub(super) enum EvictionSweep {
 struct MemoryUsage {
     finished: u64,
     share: u64,
-    /// The least that a sweep frees. Without it, each further task would cause an `Expire`.
+    /// The minimum that a sweep frees. Without it, each further task would cause an `Expire`.
     margin: u64,
 }
 
 impl Tasks {
-    /// Returns the time at which a sweep has something to do.
+    /// Returns the time at which a sweep has work to do.
     pub(crate) fn next_sweep(&self, pressure: Pressure) -> Option<ClusterTime> {
         let catalog = &self.archive.catalog;
         if !catalog.is_on() || catalog.is_backed_up(pressure.quota) {
@@ -72,7 +75,7 @@ impl Tasks {
         }
     }
 
-    /// Does a portion of a sweep, if one is due, and puts all tasks that this command has archived into bundles.
+    /// Does the next part of a sweep, if one is due, and puts all tasks that this command has archived into bundles.
     pub(crate) fn sweep(&mut self, pressure: Pressure) {
         let sweep = match self.archive.catalog.head.sweep {
             _ if self.next_sweep(pressure).is_some_and(|due| due <= pressure.now) => self.sweep_portion(pressure),
@@ -90,7 +93,7 @@ impl Tasks {
     fn sweep_portion(&mut self, pressure: Pressure) -> EvictionSweep {
         let MemoryUsage { finished, share, margin } = self.usage(pressure);
         let excess = (finished + margin).saturating_sub(share);
-        // A record that expires soon is not worth a file.
+        // A record that expires soon is not worth writing to a file.
         let soon = (pressure.now + MIN_KEEP, TaskId(u64::MAX));
         let mut last = match self.archive.catalog.head.sweep {
             EvictionSweep::After(end, task) => soon.max((end, task)),
@@ -117,7 +120,7 @@ impl Tasks {
         EvictionSweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + REST }
     }
 
-    /// Moves a record to the archive before its `keep` time ends. Returns the memory that this frees, in bytes.
+    /// Moves a record to the archive before its retention period ends. Returns the memory that this frees, in bytes.
     pub(super) fn archive_record(&mut self, task: TaskId, pressure: Pressure) -> u64 {
         let bytes = self.records[&task].weight(self.records.sizes().weights) + self.workflows.bytes_of(task) as u64;
         self.evict(task, Removal::Archive, None, pressure);
@@ -131,7 +134,7 @@ impl Tasks {
         if self.archive.catalog.settings().mode == ArchiveMode::Eager {
             return MemoryUsage { finished, share: 0, margin: 0 };
         }
-        // Up to half of the quota, nothing is refused.
+        // Nothing is refused while the data takes at most half of the quota, so finished tasks should stay below that.
         let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all - finished + others));
         // In a cluster that is nearly full, finished tasks could never reach the usual margin.
         MemoryUsage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
@@ -163,7 +166,8 @@ impl Tasks {
         is_settled && self.may_remove(task, Removal::Archive)
     }
 
-    /// Removes a record whose `keep` time has ended. It moves to the archive if that retains it for longer.
+    /// Removes a record whose retention period has ended. It moves to the archive if the archive retains tasks for
+    /// longer.
     pub(in crate::tasks) fn remove_expired(&mut self, task: TaskId, pressure: Pressure) {
         let catalog = &self.archive.catalog;
         let is_wanted =
@@ -184,7 +188,8 @@ impl Tasks {
         }
     }
 
-    /// Removes a record, and archives it unless its retention has ended. A child has the term of its parent.
+    /// Removes a record, and archives it unless its retention has ended. A child is retained as long as its parent.
+    /// Returns false if the record must stay.
     fn evict(&mut self, task: TaskId, cause: Removal, of_parent: Option<Term>, pressure: Pressure) -> bool {
         let (stored, rows) = (self.records[&task].clone(), self.rows_of(task));
         let stage = stored.stage();
@@ -212,7 +217,7 @@ impl Tasks {
         true
     }
 
-    /// Returns the rows beside its record that readers see of a finished task.
+    /// Returns the other rows that readers see of a finished task: its external workers, notes, steps and children.
     fn rows_of(&self, task: TaskId) -> Vec<Item> {
         let runners = self.runners_of(task).into_iter();
         let mut rows: Vec<Item> =
@@ -233,14 +238,14 @@ impl Tasks {
         self.bytes() + others > quota.0 / 2
     }
 
-    /// Returns true if the archive is about to free memory, so that a submission that finds none can wait for that.
+    /// Returns true if the archive is about to free memory, so that a submission that does not fit can wait for it.
     pub(crate) fn is_making_room(&self, pressure: Pressure) -> bool {
         let catalog = &self.archive.catalog;
         let is_busy = || catalog.is_waiting() || self.next_sweep(pressure).is_some_and(|due| due <= pressure.now);
         catalog.is_on() && self.is_half_full(pressure) && catalog.stalled_for(pressure.now).is_none() && is_busy()
     }
 
-    /// Names the archive in a refusal for lack of memory, if it is the cause.
+    /// Changes a refusal for lack of memory to name the archive, if a stalled archive is the cause.
     pub(crate) fn blame_archive(&self, refused: Refused, pressure: Pressure) -> Refused {
         let catalog = &self.archive.catalog;
         let is_stuck = || catalog.is_backed_up(pressure.quota) && catalog.stalled_for(pressure.now).is_some();
@@ -250,7 +255,7 @@ impl Tasks {
 
 fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
     let keep_until = of_parent.map(|term| term.keep_until).or(record.end()).expect("the task has ended");
-    // The member of a removed job must go as its job has gone.
+    // The member of a removed job must not be retained, because its job is not.
     let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
     match of_parent {
         Some(term) if is_default || term.delete_by.is_some() => term,

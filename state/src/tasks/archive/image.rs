@@ -1,4 +1,5 @@
-//! The archive in a snapshot image: the head, the bundles, the frames that are not stored, the index, and the keys.
+//! Writes the archive's metadata to a snapshot image and restores it: the settings and counters, the bundles, the
+//! frames that are not on disk yet, the index, and the idempotency keys.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,11 +1,12 @@
 //! The index of the archive: the bundle and the outcome of each archived task.
 //!
-//! Tasks with neighbouring ids mostly end together and in the same way. So the index stores runs of ids, and a million
-//! tasks need a few hundred kilobytes.
+//! Tasks with consecutive ids usually finish together and with the same outcome. So the index stores *runs* of ids,
+//! such as "t1000 to t1999 are done and in bundle 7", and a million tasks need a few hundred kilobytes. The bundle and
+//! the outcome together are the task's *place*.
 //!
 //! # Invariants
 //!
-//! * A run lies within one block of ids. The runs of a block are in order, and two that touch have different places.
+//! * A run lies within one block of ids. The runs of a block are sorted, and adjacent runs have different places.
 //! * The hash depends only on the place of each task, and not on how the runs came about.
 
 use std::ops::RangeInclusive;
@@ -64,7 +65,7 @@ impl Run {
         self.last.0 - self.first.0 + 1
     }
 
-    /// Returns a hash that equals the sum of the hashes of any runs into which this one is cut.
+    /// Returns the hash of the run. If the run is split, the hashes of its parts add up to the same value.
     fn digest(self) -> u64 {
         let span = mix(self.last.0.wrapping_add(1)).wrapping_sub(mix(self.first.0));
         span.wrapping_mul(fingerprint(Tag::ArchivePlace, &self.place) | 1)
@@ -77,7 +78,7 @@ impl ArchiveIndex {
         runs.get(runs.partition_point(|run| run.last < task)).filter(|run| run.first <= task).map(|run| run.place)
     }
 
-    /// Returns the runs among these ids, cut to fit.
+    /// Returns the runs that overlap this range of ids, clipped to the range.
     pub(super) fn runs(&self, ids: RangeInclusive<TaskId>) -> impl DoubleEndedIterator<Item = Run> + use<'_> {
         let (first, last) = ids.into_inner();
         let blocks = self.blocks.range(block_of(first)..=block_of(last.max(first)));
@@ -163,7 +164,7 @@ impl ArchiveIndex {
     }
 }
 
-/// Joins the run at this position to the one before it, if nothing tells them apart.
+/// Merges the run at this position into the previous one, if they are adjacent and have the same place.
 fn join(runs: &mut Vec<Run>, at: usize) {
     if (1..runs.len()).contains(&at)
         && runs[at - 1].last.next() == runs[at].first

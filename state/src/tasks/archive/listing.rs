@@ -1,6 +1,8 @@
 //! Lists and searches that include archived tasks.
 //!
-//! A page loads the first archived tasks of its range, and ends where the loading has ended. So it leaves none out.
+//! To build a page, the reader loads the first archived tasks of the range into a copy of the state, and runs the
+//! ordinary search on that copy. If it has loaded only the tasks up to t500, for example, it ends the list at t500,
+//! even if later tasks are in memory. So no page skips an archived task.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -18,7 +20,7 @@ pub(super) struct ArchiveListing {
     search: TaskSearch,
     range: TaskRange,
     limit: u32,
-    /// True if the answer has no place at which to continue, so that an empty page is the end.
+    /// True if the answer has no cursor for the next page, so that an empty page means the end of the list.
     is_plain: bool,
 }
 
@@ -34,7 +36,7 @@ impl ArchiveListing {
         Some(Self { search, range, limit, is_plain })
     }
 
-    /// Returns true if archived tasks may belong into the page that the records in memory give.
+    /// Returns true if a page that was built from memory may lack archived tasks.
     pub(super) fn needs_archive(&self, catalog: &Catalog, from_memory: &Answer) -> bool {
         let TaskSearch { filter, job, held, parent, .. } = &self.search;
         if self.limit == 0 || job.is_some() || *held || matches!(from_memory, Answer::Refused(_)) {
@@ -84,7 +86,7 @@ impl ArchiveListing {
         Ok(self.cut(found, end))
     }
 
-    /// Loads the first of these tasks that meet the conditions. Returns the last one that it has visited, if there are
+    /// Loads the first of these tasks that match the search. Returns the last task that it has visited, if there are
     /// more.
     fn load(
         &self,
@@ -105,7 +107,7 @@ impl ArchiveListing {
         Ok(None)
     }
 
-    /// Ends a page after this task, because the archived tasks beyond it were not loaded.
+    /// Truncates a page after the task `end`, because the archived tasks beyond it were not loaded.
     fn cut(&self, found: Answer, end: Option<TaskId>) -> Answer {
         let (Answer::Found { mut tasks, tenants, next }, Some(end)) = (found.clone(), end) else { return found };
         let covered = ids(self.range, Some(end));
@@ -116,7 +118,8 @@ impl ArchiveListing {
 
     fn may_meet(&self, catalog: &Catalog, Run { place, .. }: &Run) -> bool {
         let stages = &self.search.filter.stages;
-        // The failed child of an old workflow needs no attention. It is found through its parent.
+        // The failed child of an old workflow needs no attention, so it is not listed. It can be found through its
+        // parent.
         let is_listed =
             |bundle: &super::Bundle| bundle.is_guaranteed || !place.stage.is_dead() || self.search.follows_work();
         (stages.is_empty() || stages.contains(&place.stage))
@@ -138,7 +141,7 @@ impl ArchiveListing {
     }
 }
 
-/// Returns the ids from the beginning of a range to this task, or to the end of the range.
+/// Returns the ids from the beginning of a range to the task `end`, or to the end of the range.
 fn ids(range: TaskRange, end: Option<TaskId>) -> RangeInclusive<TaskId> {
     let (least, greatest) = (TaskId(0), TaskId(u64::MAX));
     match range {

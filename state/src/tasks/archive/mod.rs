@@ -1,8 +1,9 @@
 //! The archive: finished tasks that have moved from memory to the disks of the nodes.
 //!
-//! A record leaves its tables as encoded frames, which are collected in a **bundle**. A full bundle is sealed, and every
-//! node writes it to a file. The frames stay in the state, and so in its snapshots, until the log says that a quorum
-//! has the file. After that, the state knows only which tasks the bundle has and how they have ended.
+//! When a finished task is archived, its record and its other rows are encoded as *frames*, which are collected in a
+//! **bundle**. A full bundle is sealed, and every node writes it to a file. The frames stay in the state, and so in its
+//! snapshots, until the log records that a quorum has the file. After that, the state knows only which tasks the bundle
+//! contains, and their outcomes.
 //!
 //! | module | subject |
 //! |---|---|
@@ -16,7 +17,7 @@
 //!
 //! # Invariants
 //!
-//! * A task has a record or a place in the index, never both.
+//! * A task has either a record or an entry in the index, never both.
 //! * The frames of a bundle leave the state only through [`ArchiveCommand::Stored`], or with their tasks (A1 in
 //!   `docs/internals/rules.md`).
 //! * No command reads a file. The rules for archived tasks use only the index.
@@ -56,7 +57,8 @@ pub(in crate::tasks) struct Archive {
     keys: ArchivedKeys,
     /// The prefixes whose last sweep has left records behind.
     leftovers: Table<teams::Leftover>,
-    /// The tasks that the present command has taken out of their tables. It is empty between commands.
+    /// The tasks that the current command has removed from their tables, and that are not in a bundle yet. It is empty
+    /// between commands.
     leaving: Vec<bundle::Entrant>,
 }
 
@@ -84,7 +86,7 @@ impl Archive {
         self.catalog.digest().wrapping_add(self.keys.digest()).wrapping_add(self.leftovers.digest())
     }
 
-    /// Returns the time at which a bundle or a key has something to do.
+    /// Returns the next time at which a bundle or a key needs maintenance.
     pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
         earliest([self.catalog.next_time(), self.keys.next_time()])
     }
@@ -131,8 +133,9 @@ impl State {
         &self.tasks.archive.catalog
     }
 
-    /// Removes the tasks of a bundle that are not `kept`, with their idempotency keys. This is only for the state in a
-    /// backup, whose files were read later. Returns the number of such tasks that stay, because other tasks depend on them.
+    /// Removes the tasks of a bundle that are not in `kept`, with their idempotency keys. This is only for the state in
+    /// a backup, whose files were read later than the state. Returns the number of tasks that stay nevertheless,
+    /// because other tasks depend on them.
     pub fn remove_archived_except(&mut self, bundle: u64, kept: &BTreeSet<TaskId>) -> u64 {
         let listed = self.catalog().runs_of(bundle).into_iter().flat_map(index::Run::ids);
         let removed = BTreeSet::from_iter(listed.filter(|task| !kept.contains(task)));

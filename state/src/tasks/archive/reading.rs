@@ -1,14 +1,15 @@
 //! Queries about archived tasks.
 //!
-//! The replica takes a cheap copy of the tasks, and another thread reads the files. That thread puts the archived
-//! records back into its copy and asks the copy. So the same code answers for a task in memory and in the archive.
+//! Suppose that a client reads a task that has moved to the archive. The replica takes a cheap copy of the tasks in
+//! memory, and hands it to another thread. That thread reads the task from its file, puts the record back into the
+//! copy, and runs the ordinary query on the copy. So the same code answers for a task in memory and in the archive.
 //!
 //! # Invariants
 //!
 //! * An answer is about the state at the time of the copy.
-//! * A task whose time has passed is not shown, although its file may exist for a little longer.
-//! * A query for the content of a lost task is refused as such. Lists and summaries leave the task out, so that one
-//!   damaged frame does not make them fail.
+//! * A task whose retention has ended is not shown, although its file may exist for a little longer.
+//! * A task is *lost* here if no intact copy of it is left. A query for its content is refused with that reason. Lists
+//!   and summaries omit the task, so that one damaged frame does not make them fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,7 +53,7 @@ pub(super) struct ArchiveReader<'a> {
     unstored: BTreeMap<u64, BTreeMap<TaskId, Vec<Bytes>>>,
     /// The children of the loaded tasks.
     pub(super) children: BTreeSet<TaskId>,
-    /// The loaded tasks whose `keep` time has passed.
+    /// The loaded tasks whose retention period has passed.
     past_keep: BTreeSet<TaskId>,
     /// The last task that was found to be lost.
     lost: Option<TaskId>,
@@ -138,7 +139,8 @@ impl ArchiveRead {
 }
 
 impl ArchiveReader<'_> {
-    /// Puts a task back among the records, if it is archived, visible and wanted. Returns true if it has done so.
+    /// Restores a task's record in the copy, if the task is archived, visible and wanted. Returns true if it has done
+    /// so.
     pub(super) fn load(&mut self, task: TaskId, is_wanted: impl Fn(&Record) -> bool) -> Result<bool, Unavailable> {
         if self.state.tasks.records.contains_key(&task) {
             return Ok(false);
@@ -166,12 +168,12 @@ impl ArchiveReader<'_> {
         Ok(true)
     }
 
-    /// Returns true if one answer has no room for more.
+    /// Returns true if enough data was read to fill one answer.
     pub(super) fn has_read_enough(&self) -> bool {
         self.bytes >= READ_MAX
     }
 
-    /// Lets a read go on that has found nothing to show so far.
+    /// Resets the limit on the bytes that are read, so that a query that has found nothing so far can continue.
     pub(super) fn renew_budget(&mut self) {
         self.bytes = 0;
     }

@@ -1,8 +1,12 @@
-//! The ways out of the archive: the end of a term, the limits of age and size, and the orders of operators.
+//! Removes tasks from the archive: at the end of their retention, at the archive's limits on age and size, and at an
+//! operator's request.
+//!
+//! A bundle is *guaranteed* while one of its tasks is within its retention period or is needed by another task. Only
+//! bundles without a guarantee are removed by the limits.
 //!
 //! # Invariants
 //!
-//! * No limit removes a task within its `keep` time, or one whose result another task depends on (A3 in
+//! * No limit removes a task within its retention period, or one whose result another task depends on (A3 in
 //!   `docs/internals/rules.md`).
 
 use std::collections::BTreeSet;
@@ -15,7 +19,7 @@ use crate::types::{ClusterTime, TaskId};
 use crate::{Answer, Refused};
 
 impl Tasks {
-    /// Returns the time at which old results must go, because their index is too large for the quota.
+    /// Returns the time at which old results must be removed, because their index is too large for the quota.
     pub(crate) fn next_index_trim(&self, quota: Quota) -> Option<ClusterTime> {
         self.archive.catalog.next_to_shrink_index(quota).map(|_| ClusterTime(0))
     }
@@ -42,7 +46,7 @@ impl Tasks {
         }
     }
 
-    /// Handles a bundle whose `keep` time has ended.
+    /// Handles a bundle whose retention period has ended.
     fn end_guarantee(&mut self, number: u64, now: ClusterTime) {
         let catalog = &mut self.archive.catalog;
         let bundle = &catalog.bundles[&number];
@@ -72,7 +76,7 @@ impl Tasks {
         }
     }
 
-    /// Guarantees the bundle of a task, because a new task depends on its result.
+    /// Protects the bundle of a task from removal, because a new task depends on its result.
     pub(in crate::tasks) fn guarantee_archived(&mut self, task: TaskId, now: ClusterTime) {
         let catalog = &mut self.archive.catalog;
         if let Some(number) = catalog.bundle_of(task).filter(|bundle| !bundle.is_guaranteed).map(|bundle| bundle.number)
@@ -81,7 +85,7 @@ impl Tasks {
         }
     }
 
-    /// Removes those of these tasks that are archived, for an operator. Answers with their number.
+    /// Removes the tasks in the list that are archived, for an operator. Answers with their number.
     pub(crate) fn remove_archived(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         Ok(Answer::Count(self.remove_unpinned(tasks.iter().copied().collect())))

@@ -1,10 +1,11 @@
-//! The archiving of the results of teams, which are the prefixes with a quota (A6 in `docs/internals/rules.md`).
+//! Archives the results of each team separately. A *team* is a prefix with a quota (A6 in `docs/internals/rules.md`).
 //!
-//! A team with a quota of 20 MiB would be full long before the whole cluster needs a sweep. So each team is swept on its
-//! own, by the same measure as the cluster: when its results take an eighth of its quota, or its data takes half of it.
+//! A team with a quota of 20 MiB would be full long before the whole cluster needs to archive anything. So each team
+//! has its own *sweep*, which moves its finished tasks to the archive. It starts at the same thresholds as the
+//! cluster's sweep: when the team's results take an eighth of its quota, or its data takes half of it.
 //!
-//! The guaranteed results of a team have a bound on disk. At that bound they stay in memory, where they fill the team's
-//! quota, and the team's new tasks are refused. Other teams notice nothing.
+//! The disk space for a team's results within their retention period is limited. At that limit, further results stay in
+//! memory, where they fill the team's quota, and the team's new tasks are refused. Other teams are not affected.
 //!
 //! # Invariants
 //!
@@ -25,7 +26,7 @@ use crate::tasks::{Submission, Tasks};
 use crate::types::ClusterTime;
 use crate::version::Version;
 
-/// The results of a team that its last sweep could not archive, because something in memory needed them.
+/// The results of a team that its last sweep could not archive, because something in memory still needed them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Leftover {
     bytes: u64,
@@ -52,8 +53,8 @@ impl State {
         }
     }
 
-    /// Returns true if these tasks fit into the quota of their team only after its results have moved to the archive, and
-    /// that is about to happen.
+    /// Returns true if these tasks fit into the quota of their team only after its results have moved to the archive,
+    /// and that is about to happen.
     pub(crate) fn waits_for_team_sweep(&self, submission: Submission<'_>, pressure: Pressure) -> bool {
         let team = submission.tasks.first().and_then(|task| self.tasks.prefix_quotas.index_of(&task.kind));
         let Some(index) = team.filter(|_| self.catalog().stalled_for(pressure.now).is_none()) else { return false };
@@ -107,7 +108,7 @@ impl Row for Leftover {
     }
 }
 
-/// The bound of a team's guaranteed results on disk, as a multiple of its quota.
+/// The disk space for a team's results within their retention period, as a multiple of its quota.
 const DISK_QUOTAS: u64 = 64;
 
 /// The time after which a sweep is repeated although few further tasks have finished.

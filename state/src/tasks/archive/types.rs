@@ -25,9 +25,9 @@ pub enum ArchiveCommand {
 pub struct ArchiveSettings {
     /// The occasions on which tasks are archived.
     pub mode: ArchiveMode,
-    /// The time after its end for which a task with the default `keep` time stays readable.
+    /// The time after its end for which a task with the default retention period stays readable.
     pub retention: Duration,
-    /// The maximum size of the tasks whose `keep` time has passed, in bytes.
+    /// The maximum size of the tasks whose retention period has passed, in bytes.
     pub bytes: u64,
 }
 
@@ -37,9 +37,9 @@ pub enum ArchiveMode {
     /// Never, because the nodes have no disks.
     #[default]
     Off,
-    /// When finished tasks exceed their share of the quota, and when the default `keep` time of a task ends.
+    /// When finished tasks exceed their share of the quota, and when the default retention period of a task ends.
     On,
-    /// As soon as a task has ended. Tests use this, so that every read goes through the archive.
+    /// As soon as a task has finished. Tests use this, so that every read uses the archive.
     Eager,
 }
 
@@ -57,13 +57,14 @@ pub struct Frame {
 pub struct FileName {
     /// The number of the bundle.
     pub bundle: u64,
-    /// The hash of the bundle when it was sealed. It tells the bundles of a restored cluster from those of the old one.
+    /// The hash of the bundle when it was sealed. It distinguishes the bundles of a restored cluster from the old
+    /// cluster's.
     pub digest: u64,
     /// The number of its tasks. The file is written again whenever tasks are removed.
     pub tasks: u32,
 }
 
-/// A part of the file of a bundle, on its way to another node or into a backup.
+/// A part of the file of a bundle, which is sent to another node or copied into a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FilePart {
     /// The file.
@@ -86,14 +87,14 @@ numbered! {
         2, V10 => pub tasks: u64,
         /// Their size on the disk of each voter, in bytes.
         3, V10 => pub bytes: u64,
-        /// The part of that size that belongs to tasks whose `keep` time has passed, in bytes.
+        /// The part of that size that belongs to tasks whose retention period has passed, in bytes.
         4, V10 => pub retained_bytes: u64,
         /// The limit of `retained_bytes`.
         5, V10 => pub retained_limit: u64,
-        /// The time after its end for which a task with the default `keep` time stays readable.
+        /// The time after its end for which a task with the default retention period stays readable.
         6, V10 => pub retention: Duration,
-        /// The memory that the archive takes, in bytes: its index, the idempotency keys of its tasks, and the tasks that
-        /// are not on disk yet. It counts against the quota.
+        /// The memory that the archive takes, in bytes: its index, the idempotency keys of its tasks, and the tasks
+        /// that are not on disk yet. It counts against the quota.
         7, V10 => pub memory_bytes: u64,
         /// The time for which tasks have waited for a quorum to store them, if that is more than ten seconds.
         8, V10 => pub stalled_for: Option<Duration>,
@@ -107,8 +108,8 @@ numbered! {
         12, V11 => pub lost_files: u64,
         /// The first few of these files.
         13, V11 => pub first_lost_files: Vec<FileName>,
-        /// The memory of the dead tasks that are kept for a replay instead of being archived, in bytes. It counts against no
-        /// quota, because these tasks are evicted for other data.
+        /// The memory of the dead tasks that are kept for a replay instead of being archived, in bytes. It counts
+        /// against no quota, because these tasks are evicted for other data.
         14, V11 => pub dead_task_bytes: u64,
     }
 }
@@ -128,7 +129,7 @@ impl std::fmt::Display for FileName {
 }
 
 impl FileName {
-    /// Reads a name exactly as `Display` writes it.
+    /// Parses a name in the exact format that `Display` writes.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         let (bundle, rest) = text.split_once('-')?;

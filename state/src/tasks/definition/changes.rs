@@ -1,4 +1,4 @@
-//! The differences between a task that runs again and the one that it repeats.
+//! Changes to the options of a task, which a client requests when it replays a task or retries a job.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,12 +9,12 @@ use crate::numbered::{Numbered as _, numbered};
 use crate::{Jitter, PolicyChoices, RefusalCode, Refused, Resources, TaskDefinition};
 
 numbered! {
-    /// New options for a replay or a retry. Those that it does not name stay as they are.
+    /// New options for a replay or a retry. Options that are not set here stay as they are.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct TaskChanges {} and {
-        /// Amounts by name. Zero removes one.
+        /// Resource amounts by name. Zero removes a resource.
         1, V9 => pub resources: BTreeMap<String, u64>,
-        /// The retries, their pauses and the time limit.
+        /// The retries, their delays and the time limit.
         2, V9 => pub policy: PolicyChoices,
         /// The priority.
         3, V9 => pub priority: Option<i32>,
@@ -24,7 +24,7 @@ numbered! {
         5, V9 => pub headers: BTreeMap<String, Option<String>>,
         /// The tenant.
         6, V9 => pub tenant: Option<String>,
-        /// The time for which the record stays.
+        /// The retention period of the record.
         7, V9 => pub keep: Option<Duration>,
     }
 }
@@ -44,21 +44,21 @@ impl TaskChanges {
         self
     }
 
-    /// Sets the pause before the first retry.
+    /// Sets the delay before the first retry.
     #[must_use]
     pub fn backoff(mut self, backoff: Duration) -> Self {
         self.policy.backoff = Some(backoff);
         self
     }
 
-    /// Sets the longest pause before a retry.
+    /// Sets the longest delay before a retry.
     #[must_use]
     pub fn backoff_max(mut self, longest: Duration) -> Self {
         self.policy.backoff_max = Some(longest);
         self
     }
 
-    /// Sets the random part of that pause.
+    /// Sets the random part of the retry delay.
     #[must_use]
     pub fn jitter(mut self, jitter: Jitter) -> Self {
         self.policy.jitter = Some(jitter);
@@ -139,7 +139,7 @@ impl TaskChanges {
         }
     }
 
-    /// Refuses more changes than those that replace all labels, headers and resources of a task.
+    /// Refuses changes that are larger than needed to replace all labels, headers and resources of a task.
     pub(in crate::tasks) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
         self.policy.check()?;

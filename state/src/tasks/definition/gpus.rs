@@ -1,4 +1,5 @@
-//! GPUs as the master knows them: by their positions in the list of their worker, which alone has their ids.
+//! Sets of GPUs. The master identifies a GPU by its position in its worker's list, because only the worker needs the
+//! real ids.
 
 use std::ops::{BitAnd, BitOr, Sub};
 
@@ -8,13 +9,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GpuSet(u64);
 
-/// The GPUs of a worker that lets grants name them (M2).
+/// The GPUs of a worker that lets the master choose the GPUs for each attempt (M2 in `docs/internals/rules.md`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct GpuOffer {
     /// All its GPUs.
     pub all: GpuSet,
-    /// Those with a holder that the master may not know.
+    /// The GPUs that are in use, possibly by an attempt that the master does not know.
     pub taken: GpuSet,
     /// Their ids, if all are numbers. Other ids are too long for an offer.
     pub numbers: Vec<u8>,

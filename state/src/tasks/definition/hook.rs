@@ -1,4 +1,7 @@
-//! The definition of a failure hook, and the notice with which its task is submitted.
+//! The definition of a failure hook, and the notice that describes the failure to it.
+//!
+//! For example, a nightly schedule has a hook that sends an email. When a run fails, the state submits the hook's task
+//! with a [`FailureNotice`], which names the schedule, the failed run and its error.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -15,12 +18,12 @@ use crate::{Options, Refusal, RefusalCode, Refused, TaskDefinition, TaskPlan};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Hook {
-    /// The task. It has no once key, and its plan has only limits.
+    /// The task. It has no idempotency key, and its plan has only limits.
     pub task: TaskDefinition,
 }
 
-/// A [`Hook`] among the options of a task. It stays encoded, or else nested hooks could make the decoder recurse without
-/// a bound.
+/// A [`Hook`] among the options of a task. It stays encoded, or else nested hooks could make the decoder recurse
+/// without a bound.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PackedHook(Bytes);
 
@@ -32,7 +35,7 @@ numbered! {
         1, V8 => pub schedule: Option<String>,
         /// The job that has failed.
         2, V8 => pub job: Option<String>,
-        /// The task with the hook, the run, or one dead task of the job.
+        /// The failed task: the task that has the hook, the run of the schedule, or one dead task of the job.
         3, V8 => pub task: Option<TaskId>,
         /// The error message of that task, at most 1 KiB.
         4, V8 => pub error: String,
@@ -40,9 +43,10 @@ numbered! {
         5, V8 => pub is_lost: bool,
         /// The number of dead tasks.
         6, V8 => pub failed: u64,
-        /// The number of all tasks. A run has one.
+        /// The total number of tasks. It is 1 for the run of a schedule.
         7, V8 => pub total: u64,
-        /// True if the run has not failed, but had no worker at the next date of its schedule (N7).
+        /// True if the run has not failed, but still had no worker at the next scheduled time (N7 in
+        /// `docs/internals/rules.md`).
         8, V9 => pub has_no_worker: bool,
         /// True if the hook may read the record of that task (N8).
         9, V9 => pub may_read: bool,
@@ -59,14 +63,14 @@ impl Hook {
         self.task.size()
     }
 
-    /// Refuses a hook that could not be submitted for each failure (N5).
+    /// Refuses a hook whose task could not be submitted again for every failure (N5).
     ///
     /// # Errors
     ///
     /// [`Refused`] if the task is invalid or too large, or is tied to a time, a session or other tasks.
     pub fn check(&self) -> Result<(), Refused> {
         let TaskDefinition { spec, plan, options } = &self.task;
-        // This comes first, because the check of the task would unpack the next level.
+        // This check comes first, because the check of the task would unpack the nested hook.
         require(options.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
         self.task.check()?;
         check_size(self.size(), Self::MAX_SIZE)?;
@@ -117,7 +121,7 @@ impl FailureNotice {
         self.schedule.iter().chain(&self.job)
     }
 
-    /// Refuses a notice that the state cannot have made. A client sends one when it replays a hook.
+    /// Refuses a notice that the state cannot have created. A client sends a notice when it replays a hook.
     pub(crate) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
         self.names().try_for_each(|name| check_size(name.len(), MAX_KIND))?;

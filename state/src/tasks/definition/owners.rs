@@ -1,15 +1,20 @@
-//! The owner of each option, which decides if a client may set it, and if a task that runs again keeps it.
+//! The *owner* of each task option: the thing to which the option belongs. The owner decides whether a client may set
+//! the option, and whether a replay or a retry keeps it.
+//!
+//! For example, `headers` belong to the template, so every replay has them. `trace` belongs to one submission, so a
+//! replay does not inherit it. `job` belongs to the state, so no client may set it.
 
 use super::Options;
 
-/// The party to which an option belongs.
+/// The thing to which an option belongs, from the longest-lived to the shortest-lived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum OptionOwner {
-    /// The template, which is the same whenever the task runs. A hook can have the option.
+    /// The template, which is the same whenever the task runs. A hook can have such an option.
     Template,
-    /// The work. Each task that repeats it has the option.
+    /// The piece of work. Each replay and retry keeps the option.
     Work,
-    /// The submission. A retry keeps the option, because its job is still that submission, but a replay does not.
+    /// The submission. A retry of a job keeps the option, because the job is still the same submission, but a replay
+    /// does not.
     Submission,
     /// This one task.
     Task,
@@ -21,7 +26,8 @@ pub(crate) enum OptionOwner {
 macro_rules! owners {
     ($($owner:ident: $($option:ident),+;)+) => {
         impl Options {
-            /// Returns the options of this owner, and of those that come before it.
+            /// Keeps the options of the owner `last` and of the owners that are declared before it, and clears the
+            /// others.
             pub(crate) fn up_to(self, last: OptionOwner) -> Self {
                 let unset = Self::new();
                 Self {

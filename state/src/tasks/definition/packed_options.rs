@@ -1,7 +1,8 @@
 //! The options of a task as submissions, records and grants encode them.
 //!
-//! Versions 4 to 7 have a variant for each option. All later options share one variant, so this file never grows.
-//! The order of the list is a part of a record's hash, so a record keeps the list that it was given.
+//! [`PackedOptions`] is a list of the options that are set, so a task without options pays nothing for them. Cluster
+//! versions 4 to 7 have one variant for each option. All later options share one variant, so a new option needs no new
+//! variant. The order of the list is a part of a record's hash, so a record keeps the list exactly as it was given.
 
 use std::collections::BTreeMap;
 use std::mem::discriminant;
@@ -67,7 +68,7 @@ impl PackedOptions {
         options
     }
 
-    /// Returns the options of a recorded task. An old record has some of them only in its once key.
+    /// Returns the options of a recorded task. An old record has some of them only in its idempotency key.
     pub fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
         let mut options = self.unpack();
         options.attached_to = self.session_for(once_key);
@@ -174,7 +175,8 @@ impl PackedOptions {
         self.0.iter().find_map(|entry| if let OptionEntry::ReplayOf(dead) = entry { Some(*dead) } else { None })
     }
 
-    /// Returns the tasks of which this one is a child, a hook, the undo task of a step, or a replay.
+    /// Returns the tasks that have caused this one: its parent, the task whose hook it is, the task whose step it
+    /// undoes, and the task that it replays.
     pub fn sources(&self) -> impl Iterator<Item = TaskId> + use<> {
         let parent = self.parent().filter(|_| self.is_child()).map(|parent| parent.task);
         [parent, self.cause(), self.replay_of()].into_iter().flatten()
@@ -215,7 +217,7 @@ impl PackedOptions {
         self.numbered().map_or(&[], |options| &options.uploads)
     }
 
-    /// Returns the GPUs that the grant of an attempt has named.
+    /// Returns the GPUs that were granted to an attempt.
     pub fn gpus_of(&self, attempt: u32) -> GpuSet {
         self.numbered().and_then(|options| options.granted_gpus.get(&attempt)).copied().unwrap_or_default()
     }

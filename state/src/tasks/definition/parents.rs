@@ -1,9 +1,15 @@
-//! The parent of a task, and the depth that follows from it.
+//! The parent of a task, and the task's *depth*: the number of its ancestors.
+//!
+//! Suppose that every slot of a worker runs a task that has submitted children and waits for them. The children would
+//! never find a slot. So a worker's slots are counted for each depth separately while parents wait there: the parents
+//! have depth 0, and their children, with depth 1, can still start (D40 in `docs/internals/rules.md`).
 //!
 //! # Invariants
 //!
-//! * A recorded parent is an attempt that this cluster has granted. Any other one is left out, and refuses no task.
-//! * Only the state sets a depth. No parent gives that of a hook, so a client gains no precedence by a false parent.
+//! * A recorded parent is an attempt that this cluster has granted. If a submission names any other parent, the parent
+//!   is ignored, and the task is accepted.
+//! * Only the state sets a depth. No parent gives a task the depth of a hook, so a client gains no precedence by naming
+//!   a false parent.
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +22,7 @@ use crate::{Options, PackedOptions, Resources, WorkerOffer};
 pub struct Parent {
     /// Its task.
     pub task: TaskId,
-    /// Its fence, which tells it from a task with the same id in another cluster.
+    /// Its fencing token, which distinguishes it from a task with the same id in another cluster.
     pub fence: Fence,
 }
 
@@ -25,35 +31,36 @@ pub struct Parent {
 #[serde(transparent)]
 pub struct Depth(u8);
 
-/// The bounds on the tasks that a worker gets while parents wait there (D40).
+/// The limits on the tasks that a worker accepts while parents wait there (D40).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Nesting {
     /// The number of attempts of all depths. It replaces the slots of the offer, which are zero while a worker stops.
     pub slots: u32,
     /// The number of attempts of each depth but [`Depth::MAX`], including those that wait.
     pub per_depth: u32,
-    /// The least depth that the worker takes.
+    /// The lowest depth that the worker accepts.
     pub min_depth: Depth,
 }
 
-/// The room of a worker for resource holders, which are tasks that would keep resources while they wait (M14).
+/// The capacity of a worker for resource holders, which are tasks that would keep resources while they wait for other
+/// tasks (M14). The stored name calls them keepers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeeperRoom {
     /// The greatest depth of a resource holder that waits for tasks.
     pub deepest: Depth,
-    /// The slots of the worker, with those that resource holders lend to any task.
+    /// The slots of the worker, including the slots that resource holders lend to any task.
     pub slots: u32,
-    /// Its processors, with those that resource holders lend to any task.
+    /// Its CPUs, including the CPUs that resource holders lend to any task.
     pub cpus: u64,
-    /// The number of resource holders, if none has started or ended for long. The master may know of a change before
-    /// the next offer.
+    /// The number of resource holders, if none has started or ended for a long time. The master may learn of a change
+    /// before it gets the next offer.
     pub stalled: Option<u32>,
     /// True if the stall has lasted so long that resource holders lend to their own depth, too.
     pub is_overdue: bool,
 }
 
 impl Resources {
-    /// Returns the amounts that a waiting parent keeps: all but the processors.
+    /// Returns the resources that a waiting parent keeps: all but the CPUs, which it lends to other tasks.
     #[doc(hidden)]
     pub fn kept(&self) -> impl Iterator<Item = (&str, u64)> {
         self.iter().filter(|&(name, _)| name != "cpus")
@@ -72,7 +79,7 @@ impl WorkerOffer {
         self.nesting.map_or(self.slots, |nesting| nesting.slots)
     }
 
-    /// Returns true if so many attempts leave no slot free.
+    /// Returns true if `load` attempts leave no slot free.
     pub fn is_busy_at(&self, load: usize) -> bool {
         load >= self.capacity() as usize
     }
@@ -90,10 +97,10 @@ impl Depth {
     /// The greatest depth. The children of such a task have it, too.
     pub const MAX: Self = Self(31);
 
-    /// The depth of a failure hook, which thus has queues and room of its own (M13).
+    /// The depth of a failure hook. So hooks have their own queues and their own capacity at each worker (M13).
     pub const HOOK: Self = Self(32);
 
-    /// Returns the depths at which a worker has limited room.
+    /// Returns the depths for which a worker limits the number of attempts.
     pub fn bounded() -> impl Iterator<Item = Self> {
         (0..Self::MAX.0).map(Self).chain([Self::HOOK])
     }
@@ -109,7 +116,7 @@ impl Depth {
         Self(self.as_parent().0.saturating_add(1)).min(Self::MAX)
     }
 
-    /// Returns the depth as an index, which is at most that of [`Depth::HOOK`].
+    /// Returns the depth as an index. [`Depth::HOOK`] has the greatest index.
     pub const fn index(self) -> usize {
         (if self.0 < Self::HOOK.0 { self.0 } else { Self::HOOK.0 }) as usize
     }
@@ -122,16 +129,17 @@ impl Tasks {
             let known = options.parent().and_then(|parent| Some((parent, self.depth_below(parent, kind)?)));
             let (parent, depth) = known.unzip();
             let own = options.unpack();
-            // Any client can name a parent, so the token of the request comes first.
+            // Any client can name a parent, so the submitter of the request takes precedence over the parent's.
             let submitter = own.submitter.clone().or_else(|| self.submitter_of(parent?.task));
             *options = Options { parent, depth: depth.unwrap_or_default(), submitter, ..own }.into();
         }
     }
 
-    /// Returns the depth of a child of this kind, if the task of its parent has a record of that attempt.
+    /// Returns the depth of a new child of this kind, or `None` if the parent's record does not know that attempt.
     ///
-    /// Only a few ancestors count beyond the open ones. Otherwise tasks that submit their successors would use up all
-    /// depths. A kind that recurs is such a successor. It stops first, which leaves depths for the tasks that it awaits.
+    /// Ancestors that have finished count only up to a limit. Otherwise a chain in which each task submits its
+    /// successor would use up all depths. A task whose kind recurs among its nearest ancestors is probably in such a
+    /// chain. It has a lower limit, which leaves depths for the tasks that it waits for.
     fn depth_below(&self, Parent { task, fence }: Parent, kind: &str) -> Option<Depth> {
         let record = self.records.get(&task)?.record();
         let is_known = record.grant().is_some_and(|grant| grant.fence == fence) || record.fate(fence).is_some();
@@ -150,11 +158,11 @@ impl Tasks {
     }
 }
 
-/// The number of ancestors that count for a depth, from the nearest one that has ended.
+/// The maximum number of ancestors that count for a depth, from the nearest finished one upwards.
 const ENDED_MAX: u8 = 16;
 
-/// That number for a task that has the kind of one of its [`CYCLE_MAX`] nearest ancestors.
+/// The same limit for a task that has the kind of one of its [`CYCLE_MAX`] nearest ancestors.
 const ENDED_RECURRING_MAX: u8 = 8;
 
-/// The greatest number of kinds that are found to follow each other in turn.
+/// The longest cycle of kinds that is recognised as a chain.
 const CYCLE_MAX: usize = 4;

@@ -1,7 +1,9 @@
-//! The policy for the attempts of a task: its retries, the pauses between them, and its time limit.
+//! The policy for the attempts of a task: its retries, the delays between them, and its time limit.
 //!
-//! A [`TaskSpec`] cannot leave a value open. So a value there counts as chosen if it differs from the standard one, or if
-//! [`Options::chosen`] repeats it. Most tasks therefore need no option.
+//! Each value comes from the submitter if it has chosen one, otherwise from the worker's defaults, and otherwise from
+//! the standard. But a [`TaskSpec`] has no way to say "not chosen". So a value there counts as chosen if it differs
+//! from the standard value, or if [`Options::chosen`] repeats it. For example, `retries: 5` needs no option, but an
+//! explicit `retries: 3` does, because 3 is the standard.
 
 use std::time::Duration;
 
@@ -22,11 +24,11 @@ pub struct AttemptPolicy {
     pub retries: u32,
     /// The time limit of one attempt; zero means no limit.
     pub timeout: Duration,
-    /// The pause before the first retry. It doubles with every further one.
+    /// The delay before the first retry. It doubles with every further retry.
     pub backoff: Duration,
-    /// The longest pause, including its jitter. Without it, the doubling ends at an hour.
+    /// The longest delay, including its jitter. Without it, the doubling ends at an hour.
     pub backoff_max: Option<Duration>,
-    /// The random part of a pause.
+    /// The random part of a delay.
     pub jitter: Jitter,
 }
 
@@ -38,30 +40,31 @@ numbered! {
         1, V8 => pub retries: Option<u32>,
         /// The time limit of one attempt.
         2, V8 => pub timeout: Option<Duration>,
-        /// The first pause.
+        /// The delay before the first retry.
         3, V8 => pub backoff: Option<Duration>,
-        /// The longest pause.
+        /// The longest delay.
         4, V8 => pub backoff_max: Option<Duration>,
-        /// The random part of a pause.
+        /// The random part of a delay.
         5, V8 => pub jitter: Option<Jitter>,
     }
 }
 
-/// The random part of the pause before a retry. It keeps tasks that failed together from retrying together.
+/// The random part of the delay before a retry. It keeps tasks that failed together from retrying together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Jitter {
-    /// Up to a quarter of the pause is added.
+    /// Up to a quarter of the delay is added.
     #[default]
     Quarter,
-    /// The task waits for any time between zero and the pause.
+    /// The task waits for any time between zero and the delay.
     Full,
-    /// The pause is exact.
+    /// The delay is exact.
     None,
 }
 
 impl AttemptPolicy {
-    /// Returns the policy of a task: the submitter's choices, then the worker's defaults, then the standard (D34).
+    /// Returns the policy of a task: the submitter's choices, then the worker's defaults, then the standard (D34 in
+    /// `docs/internals/rules.md`).
     pub fn of(spec: &TaskSpec, options: &Options) -> Self {
         let chosen = PolicyChoices::of_submitter(spec, options);
         let mut defaults = options.defaults.as_deref().cloned().unwrap_or_default();
@@ -80,7 +83,7 @@ impl AttemptPolicy {
         }
     }
 
-    /// Returns the pause after a failed attempt (D32). `failures` includes that attempt.
+    /// Returns the retry delay after a failed attempt (D32). `failures` includes that attempt.
     ///
     /// The random part is a hash of the attempt, because all replicas must compute the same value.
     pub fn pause(&self, attempt: Attempt, failures: u32) -> Duration {
@@ -114,7 +117,7 @@ impl PolicyChoices {
         (self != Self::new()).then(|| Box::new(self))
     }
 
-    /// Returns these choices, and the others where these are open.
+    /// Returns these choices, with the values of `others` where these have none.
     pub(super) fn or(&self, others: &Self) -> Self {
         Self {
             retries: self.retries.or(others.retries),
@@ -144,7 +147,7 @@ impl TaskDefinition {
         AttemptPolicy::of(&self.spec, &self.options)
     }
 
-    /// Records choices of the submitter. Values that `change` leaves open stay as they are.
+    /// Records choices of the submitter. Values that `change` does not set stay as they are.
     pub fn choose(&mut self, change: impl FnOnce(&mut PolicyChoices)) {
         let (mut chosen, standard) = (PolicyChoices::of_submitter(&self.spec, &self.options), TaskSpec::new("", ""));
         change(&mut chosen);
@@ -162,10 +165,10 @@ impl TaskDefinition {
     }
 }
 
-/// The default retries of the undo task of a step. With their pauses, they outlast an outage of about eight hours.
+/// The default retries of the undo task of a step. With their delays, they outlast an outage of about eight hours.
 const PATIENT_RETRIES: u32 = 100;
 
-/// The longest of those pauses.
+/// The longest delay between these retries.
 const PATIENT_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 
 #[cfg(test)]

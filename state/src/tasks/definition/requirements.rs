@@ -27,13 +27,14 @@ pub struct Requirements {
     pub depth: Depth,
     /// The sessions of the workers that have declined the task, because they cannot run it. Only the master sets them.
     pub declined_by: BTreeSet<SessionId>,
-    /// The [submitter](crate::Options::submitter) of the task, or an empty string. No worker needs it.
+    /// The [submitter](crate::Options::submitter) of the task, or an empty string. It separates the queues, but no
+    /// worker has to match it.
     pub submitter: String,
-    /// The tenant of the task, or an empty string. No worker needs it. It is a late field, so that the queues of all
-    /// tenants of a submitter are side by side.
+    /// The tenant of the task, or an empty string. No worker has to match it either. It is declared after the
+    /// submitter, so that the queues of one submitter's tenants are adjacent.
     pub tenant: String,
-    /// The job of the task. Each job has its own queues, so that the master can pass over one that is at its limit.
-    /// The job of a step has no limit, and there can be very many. So its members share their queues.
+    /// The job of the task. Each job has its own queues, so that the master can skip a job that is at its limit. The
+    /// jobs of steps have no limit and can be very numerous, so their members share queues.
     pub job: Option<JobId>,
 }
 
@@ -41,7 +42,7 @@ pub struct Requirements {
 pub type RequirementsPrefix<'a> = (&'a str, Option<(&'a str, &'a str)>);
 
 impl Requirements {
-    /// The number of queues up to which all of them are visited, whatever their tasks need.
+    /// If there are at most this many queues, all of them are visited, whatever their tasks require.
     pub const VISITED_MAX: usize = 64;
 
     /// The greatest number of tenants of one submitter that are visited at a time, if there are many queues.
@@ -99,7 +100,7 @@ impl Requirements {
             && self.declined_by == other.declined_by
     }
 
-    /// Returns true if such tasks have a submitter or a tenant, and so a share of their own.
+    /// Returns true if such tasks have a submitter or a tenant, and so their own fair share of the cluster.
     #[must_use]
     pub fn has_share(&self) -> bool {
         !self.submitter.is_empty() || !self.tenant.is_empty()
@@ -148,9 +149,9 @@ impl Requirements {
         self.labels.iter().map(label_group)
     }
 
-    /// Returns one entry for each kind and first label in a sorted list of `len` entries, or none if the list is so
-    /// short that all entries are visited. `seek` returns the first entry of the list that is not less than its
-    /// argument.
+    /// Returns one entry for each kind and first label in a sorted list of `len` entries. Returns none if the list is
+    /// so short that all entries are visited anyway. `seek` returns the first entry of the list that is not less than
+    /// its argument.
     pub fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
         let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
         std::iter::successors(first, move |requirements| {
@@ -164,7 +165,7 @@ impl Requirements {
         })
     }
 
-    /// Returns the beginnings of all requirements that workers with these offers can meet.
+    /// Returns the prefixes (kind and first label) of all requirements that workers with these offers can meet.
     pub fn beginnings<'a>(offers: impl Iterator<Item = &'a WorkerOffer>) -> BTreeSet<RequirementsPrefix<'a>> {
         let mut beginnings = BTreeSet::new();
         for offer in offers {
@@ -176,26 +177,26 @@ impl Requirements {
         beginnings
     }
 
-    /// Returns the least requirements with this beginning.
+    /// Returns the requirements that sort first among all with this prefix.
     #[must_use]
     pub fn first_with((kind, label): RequirementsPrefix<'_>) -> Self {
         let labels = label.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         Self { kind: kind.to_owned(), labels, ..Self::default() }
     }
 
-    /// Returns true if these requirements have this beginning.
+    /// Returns true if these requirements have this prefix.
     #[must_use]
     pub fn begins_with(&self, (kind, label): RequirementsPrefix<'_>) -> bool {
         let first = self.labels.first_key_value().map(label_group);
         self.kind == kind && first == label
     }
 
-    /// Returns the entries of a sorted list whose requirements have this beginning. `list` returns the entries from the
+    /// Returns the entries of a sorted list whose requirements have this prefix. `list` returns the entries from the
     /// given requirements on.
     ///
-    /// Of requirements that are [alike](Self::is_like), those of at most [`Self::TENANTS_VISITED`] tenants are
-    /// returned. They begin with this tenant, and continue with the first one after the last. Several entries can have
-    /// equal requirements.
+    /// Among requirements that are [alike](Self::is_like), it returns the entries of at most [`Self::TENANTS_VISITED`]
+    /// tenants. It starts at the given tenant, and wraps around after the last one. Several entries can have equal
+    /// requirements.
     pub fn visit<'a, T, I: Iterator<Item = (&'a Self, T)>>(
         beginning: RequirementsPrefix<'_>,
         tenant: &str,
@@ -219,7 +220,8 @@ impl Requirements {
         visited
     }
 
-    /// Takes the entries with this beginning, until very many requirements are alike. Returns one of them.
+    /// Collects the entries with this prefix. If it meets a long run of requirements that are alike, it stops and
+    /// returns one of them.
     fn take_short_runs<'a, T>(
         list: impl Iterator<Item = (&'a Self, T)>,
         beginning: RequirementsPrefix<'_>,

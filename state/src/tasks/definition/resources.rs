@@ -9,24 +9,24 @@ use serde::{Deserialize, Serialize};
 use crate::bounds::LABEL_BYTES;
 use crate::{Refusal, RefusalCode, Refused};
 
-/// Whole amounts by name: `cpus`, `memory` in bytes, `gpus`, and names of the user's own. A missing amount is zero.
+/// Whole amounts by name: `cpus`, `memory` in bytes, `gpus`, and custom names. A missing amount is zero.
 ///
 /// Sums and differences saturate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Resources {
-    /// The number of processors.
+    /// The number of CPUs.
     pub cpus: u64,
     /// The memory, in bytes.
     pub memory: u64,
     /// The number of GPUs.
     pub gpus: u64,
-    /// The other amounts. None is zero.
+    /// The custom resources. No amount is zero.
     custom: BTreeMap<String, u64>,
 }
 
 impl Resources {
-    /// The greatest number of names of the user's own.
+    /// The greatest number of custom resources.
     pub const MAX_NAMES: usize = 16;
 
     /// The greatest length of a name, in bytes.
@@ -63,7 +63,7 @@ impl Resources {
         standard.into_iter().filter(|(_, amount)| *amount > 0).chain(self.custom())
     }
 
-    /// Returns the same as a map, as JSON has them.
+    /// Returns the amounts that are not zero as a map, which is their form in JSON.
     #[must_use]
     pub fn to_map(&self) -> BTreeMap<String, u64> {
         self.iter().map(|(name, amount)| (name.to_owned(), amount)).collect()
@@ -75,7 +75,7 @@ impl Resources {
         (self.cpus, self.memory, self.gpus) == (0, 0, 0) && self.custom.is_empty()
     }
 
-    /// Returns true if no amount is less than that in `asked`.
+    /// Returns true if each amount is at least the amount in `asked`.
     #[must_use]
     pub fn covers(&self, asked: &Self) -> bool {
         self.cpus >= asked.cpus && self.memory >= asked.memory && self.covers_devices(asked)
@@ -83,8 +83,8 @@ impl Resources {
 
     /// Returns the amounts that a task gets if it asks for these.
     ///
-    /// Each size has a queue of its own, so computed memory is rounded up by at most an eighth. Sizes that people type
-    /// stay as they are: whole GiB, and bytes or MiB with two significant digits.
+    /// Each size has its own queue, so computed memory is rounded up by at most an eighth. Sizes that people type stay
+    /// as they are: whole GiB, and bytes or MiB with two significant digits.
     #[must_use]
     pub fn rounded(&self) -> Self {
         let memory = self.memory.min(Self::MAX_AMOUNT);
@@ -119,7 +119,7 @@ impl Resources {
         Err(Refusal::new(code).into())
     }
 
-    /// Returns the standard resource that a name means, in any spelling. No name of the user's own has such a spelling.
+    /// Returns the standard resource that a name means, in any spelling. A custom resource cannot have such a name.
     #[must_use]
     pub fn standard_name(name: &str) -> Option<&'static str> {
         let spellings = [("cpu", CPUS), (CPUS, CPUS), ("mem", MEMORY), (MEMORY, MEMORY), ("gpu", GPUS), (GPUS, GPUS)];
@@ -137,13 +137,13 @@ impl Resources {
         format!("{}{unit}", hundredths as f64 / 100.0)
     }
 
-    /// Returns the amounts with names of the user's own.
+    /// Returns the amounts of the custom resources.
     #[doc(hidden)]
     pub fn custom(&self) -> impl Iterator<Item = (&str, u64)> {
         self.custom.iter().map(|(name, amount)| (name.as_str(), *amount))
     }
 
-    /// Returns true if the GPUs and the amounts with names of the user's own suffice.
+    /// Returns true if the GPUs and the custom resources suffice.
     #[doc(hidden)]
     pub fn covers_devices(&self, asked: &Self) -> bool {
         self.gpus >= asked.gpus && asked.custom.iter().all(|(name, amount)| self.custom.get(name) >= Some(amount))

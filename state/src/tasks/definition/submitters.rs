@@ -1,7 +1,8 @@
 //! The submitter of a task or job: the name of the token that has asked for the work.
 //!
-//! The node that knows the token names it in the request. The state passes it on to the members of a job, to the runs
-//! of a schedule, and to the children, hooks, undo tasks and replays of a task. The master shares slots by it (M7).
+//! The node that has checked the token writes its name into the request. The state passes it on to the members of a
+//! job, to the runs of a schedule, and to the children, hooks, undo tasks and replays of a task. The master divides the
+//! slots fairly among submitters (M7 in `docs/internals/rules.md`).
 
 use crate::bounds::COMMAND_BYTES;
 use crate::tasks::Tasks;

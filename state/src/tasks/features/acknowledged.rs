@@ -1,12 +1,17 @@
-//! Acknowledged tasks: ended tasks whose submitter has used the outcome. Their records give way when room is short.
+//! Acknowledged tasks: finished tasks whose submitter has confirmed that it has received the outcome.
 //!
-//! The once key of such a record stays for a while, as a **spent key**. A copy of the submission may still be in flight,
-//! for example at a frozen node, and must not record the task again.
+//! Suppose that a client runs an endless stream of tasks. If each record stayed for its whole retention period
+//! (`keep`), the records would fill the quota. So the client acknowledges each result that it has used, and these
+//! records are evicted early when memory is short.
+//!
+//! The idempotency key of an evicted record stays for a while, as a **spent key**. A duplicate of the submission may
+//! still be in flight, for example at a frozen node, and must not record the task again.
 //!
 //! # Invariants
 //!
-//! * Only acknowledged records give way before their `keep` time: the oldest first, and those of dead tasks last (D22).
-//! * The once key of a task that runs at most once lasts for the whole `keep` time.
+//! * Only acknowledged records are evicted during their retention period: the oldest first, and dead tasks last (D22 in
+//!   `docs/internals/rules.md`).
+//! * The idempotency key of an at-most-once task lasts for the whole retention period.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +26,7 @@ use crate::tasks::{Delivery, Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};
 use crate::{Answer, Refused, TaskStage};
 
-/// The acknowledged tasks, and the once keys of those that have given way.
+/// The acknowledged tasks, and the idempotency keys of the evicted ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Acknowledged {
     tasks: OrdSet<(EvictionRank, TaskId)>,
@@ -32,14 +37,14 @@ pub(in crate::tasks) struct Acknowledged {
     digest: Sum,
 }
 
-/// The order in which records give way.
+/// The order in which records are evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EvictionRank {
     /// The task is done or cancelled.
     Settled,
     /// An operator may want to inspect or replay the task.
     Dead,
-    /// A follower needs the record, so it does not give way.
+    /// A task that depends on this one needs the record, so it is not evicted.
     Pinned,
 }
 
@@ -50,8 +55,8 @@ impl EvictionRank {
         if stage.is_dead() { Self::Dead } else { Self::Settled }
     }
 
-    /// Returns the size of all data above which such records give way, in bytes. Up to half of the quota, no share
-    /// refuses anything.
+    /// Returns the total size of all data above which records of this rank are evicted, in bytes. While the data takes
+    /// at most half of the quota, no request is refused for its share of the quota.
     fn limit(self, quota: Quota) -> u64 {
         match self {
             Self::Settled => quota.0 / 2,
@@ -93,14 +98,15 @@ impl Acknowledged {
         self.tasks.into_iter().map(|(_, id)| Item::Acknowledged(id)).chain(spent)
     }
 
-    /// Takes a task out of the order. Returns false if it is not acknowledged.
+    /// Removes a task from the eviction order. Returns false if it is not acknowledged.
     fn unrank(&mut self, id: TaskId) -> bool {
         EvictionRank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
     }
 }
 
 impl Tasks {
-    /// Acknowledges those of these tasks that have ended and stopped. Answers with the number of new acknowledgements.
+    /// Acknowledges the tasks in the list that have finished and stopped. Answers with the number of new
+    /// acknowledgements.
     pub(crate) fn acknowledge(&mut self, tasks: &[TaskId], pressure: Pressure) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let new = tasks.iter().filter(|&&id| self.add_acknowledged(id) || self.acknowledge_archived(id, pressure));
@@ -122,7 +128,7 @@ impl Tasks {
         is_new
     }
 
-    /// Moves an acknowledged task to its place in the order, after its pins have changed.
+    /// Updates the eviction rank of an acknowledged task, after it was pinned or unpinned.
     pub(in crate::tasks) fn rank_again(&mut self, id: TaskId) {
         if self.acknowledged.unrank(id) {
             let rank = self.rank(id, self.records[&id].stage());
@@ -131,7 +137,7 @@ impl Tasks {
         }
     }
 
-    /// Notes if an acknowledged task gives way. It then counts for no prefix.
+    /// Records whether an acknowledged task can be evicted. If so, it does not count against the quota of its prefix.
     fn set_yielding(&mut self, id: TaskId, is_yielding: bool) {
         self.records.set_yielding(id, is_yielding);
         if is_yielding {
@@ -139,13 +145,14 @@ impl Tasks {
         }
     }
 
-    /// Returns the acknowledged task whose record must give way next, if all other data takes so many bytes.
+    /// Returns the acknowledged task that must be evicted next, if any. `others` is the size of all data but tasks, in
+    /// bytes.
     pub(in crate::tasks) fn next_acknowledged(&self, quota: Quota, others: u64) -> Option<TaskId> {
         let &(rank, id) = self.acknowledged.tasks.get_min()?;
         (self.bytes() + others > rank.limit(quota) && !self.awaits_archive(id)).then_some(id)
     }
 
-    /// Keeps the once key of a removed record until `end`. Returns false if the key is invalid or in use.
+    /// Keeps the idempotency key of a removed record until `end`. Returns false if the key is invalid or in use.
     pub(in crate::tasks) fn add_spent_key(&mut self, id: TaskId, key: Arc<str>, end: ClusterTime) -> bool {
         let is_used = self.records.once_keys().contains_key(&key) || self.acknowledged.spent.contains_key(&(end, id));
         if is_used || check_key(&key).is_err() {
@@ -173,7 +180,7 @@ impl Tasks {
         if self.pins.has(id) { EvictionRank::Pinned } else { EvictionRank::of(stage) }
     }
 
-    /// Keeps the once key of a record that has given way, if it still had one.
+    /// Keeps the idempotency key of an evicted record as a spent key, if the record still had one.
     pub(in crate::tasks) fn spend_key(&mut self, record: &Record, now: ClusterTime) {
         let (Some(key), Some(end)) = (record.taken_key(), record.end()) else { return };
         let end = match record.spec().delivery {
@@ -191,6 +198,6 @@ fn weight(key: &str) -> u64 {
 /// Memory of a spent key in addition to its text, in bytes.
 const SPENT_BYTES: u64 = 112;
 
-/// The longest life of a spent key: twice the minute for which clients repeat a submission. With the whole `keep` time,
-/// the keys of an endless job would fill the cluster.
+/// The lifetime of a spent key of an at-least-once task: twice the minute for which clients retry a submission. If keys
+/// stayed for the whole retention period, the keys of an endless job would fill the cluster.
 pub(in crate::tasks) const SPENT_KEEP: Duration = Duration::from_secs(120);

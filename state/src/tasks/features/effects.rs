@@ -1,9 +1,12 @@
 //! Effects: changes of keys and counters that a task makes together with its result.
 //!
-//! An attempt reports its effects with its result. Both are judged only by task and fence (F13). The effects are
-//! applied in the step that records the result. That happens at most once per task, so the effects are applied once
-//! even if several attempts ran to completion. If one effect is refused, none is applied and the task fails without a
-//! retry, because another attempt would produce the same effects (F9). A task with steps pauses instead (W10).
+//! For example, a task that imports a file returns its result and adds 1 to the counter `imported`.
+//!
+//! An attempt reports its effects with its result, and both are accepted if the fencing token is the task's current one
+//! (F13 in `docs/internals/rules.md`). The effects are applied in the step that records the result. That happens at
+//! most once per task, so the effects are applied once even if several attempts ran to completion. If one effect is
+//! refused, none is applied and the task fails without a retry, because another attempt would produce the same effects
+//! (F9). A task with steps pauses instead (W10).
 //!
 //! # Invariants
 //!
@@ -107,12 +110,13 @@ pub(crate) struct Metadata<'a> {
     pub(crate) quota: Quota,
     /// Size of everything except keys and counters, in bytes.
     pub(crate) others: u64,
-    /// True if an attempt ends whose prefix has no room for its result (D55).
+    /// True if the task's prefix is so far over its quota that the result cannot be stored (D55).
     pub(crate) is_overdrawn: bool,
 }
 
 impl Metadata<'_> {
-    /// Does the same as [`Self::perform`] at the end of an attempt. The state stores the error, so it never changes.
+    /// Applies effects like [`Self::perform`], at the end of an attempt. The state stores the error message, so its
+    /// wording never changes.
     pub(crate) fn perform_at_end(&mut self, effects: &[TaskEffect], step: &mut Step<'_>) -> Result<(), String> {
         if self.is_overdrawn && !effects.iter().all(|effect| matches!(effect, TaskEffect::Delete(_))) {
             return Err(NO_ROOM_FOR_RESULT.into());

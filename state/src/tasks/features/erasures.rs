@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * An erased task has no record, and its id is never used again (D48).
-//! * The list of ranges only grows, so a reader continues after those that it has.
+//! * An erased task has no record, and its id is never used again (D48 in `docs/internals/rules.md`).
+//! * The list of ranges only grows, so a reader can continue after the ranges that it has read.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,8 @@ pub(in crate::tasks) struct ErasedTasks {
 struct IdRange(TaskId, TaskId);
 
 impl Tasks {
-    /// Erases those of these tasks that have ended and are not needed. It needs no room, so a full cluster can erase.
+    /// Erases the tasks in the list that have finished and are not needed. It is never refused for the quota, so a full
+    /// cluster can erase.
     pub(crate) fn erase(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let used = TaskId(1)..=self.records.last_id();
@@ -73,7 +74,7 @@ impl State {
         &self.tasks.erased.set
     }
 
-    /// Returns the number of erased ranges. Each erasure of a further task raises it.
+    /// Returns the number of erased ranges. It grows whenever a further task is erased.
     #[doc(hidden)]
     pub fn erased_ranges(&self) -> u64 {
         self.tasks.erased.count()
@@ -99,7 +100,7 @@ impl ErasedTasks {
         self.ranges.into_rows().map(|(number, IdRange(first, last))| Item::Erased(number, first, last))
     }
 
-    /// Adds those of these ascending ids that are not erased yet.
+    /// Adds the ids that are not erased yet. They must be in ascending order.
     pub(super) fn push_all(&mut self, ids: &[TaskId]) {
         let new = Vec::from_iter(ids.iter().copied().filter(|id| !self.set.contains(*id)));
         for run in new.chunk_by(|id, next| id.next() == *next) {

@@ -1,14 +1,16 @@
 //! Failure hooks: tasks that the state submits when a task, a run of a schedule or a job has failed.
 //!
-//! The task of a hook has a small notice of the failure as an option. It pins the dead task, whose input and output its
-//! worker reads with [`Query::FailedTask`](crate::Query::FailedTask).
+//! Suppose that a task `import` has the hook `alert`. When `import` fails permanently, the state submits `alert`, with
+//! a small notice of the failure as an option. That task pins the record of the dead task, so that its worker can read
+//! the input and the output with [`Query::FailedTask`](crate::Query::FailedTask).
 //!
 //! # Invariants
 //!
-//! * The command that ends a task also submits its hook. A task ends once, so no fault repeats or loses a hook (N6).
-//! * The task of a hook is never refused, neither for the quota nor because its kind is draining (N2). The hook of a task
-//!   needs no other bound, because the quota has counted it as a part of that task.
-//! * It has no hook, schedule or job, so its own failure starts no hook (N3).
+//! * The command that ends a task also submits its hook. A task ends once, so no fault repeats or loses a hook (N6 in
+//!   `docs/internals/rules.md`).
+//! * The task of a hook is never refused, neither for the quota nor because its kind is draining (N2). The hook of a
+//!   task needs no other bound, because the quota has counted it as a part of that task.
+//! * The task of a hook has no hook, schedule or job, so its own failure starts no further hook (N3).
 
 use std::collections::BTreeMap;
 
@@ -26,11 +28,12 @@ use crate::{
     TaskStage, TaskState,
 };
 
-/// The dead hooks of tasks, with their kinds. They follow from the records. Schedules and jobs name their own.
+/// The hook tasks that have failed themselves, with their kinds. This index is derived from the records. Schedules and
+/// jobs track their own failed hooks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct DeadHooks(OrdMap<TaskId, String>);
 
-/// Hooks of tasks that have one kind, are dead, and were not replayed.
+/// The hook tasks of one kind that are dead and were not replayed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct FailedHooks {
@@ -43,7 +46,7 @@ pub struct FailedHooks {
 }
 
 impl DeadHooks {
-    /// Adds a task, if it is the dead hook of a task.
+    /// Adds a task to the index, if it is dead and is the hook of another task.
     pub(in crate::tasks) fn note(&mut self, task: &Record) {
         if task.state().stage().is_dead() && task.options.hook_for().is_some_and(|it| it.names().next().is_none()) {
             self.0.insert(task.id(), task.spec().kind.clone());
@@ -64,7 +67,7 @@ impl Tasks {
         self.dead_hooks.note(&record);
         let Some(hook) = record.options.on_failure() else { return };
         let task = self.fire(&hook, self.notice_of(dead), step);
-        // A lost cluster may have seen the same failure.
+        // A lost cluster may have run the hook for the same failure.
         if hook.task.spec.delivery == Delivery::AtMostOnce && self.is_inherited(dead) {
             self.mark_in_doubt(task, InDoubtMark::Start);
         }
@@ -112,7 +115,7 @@ impl Tasks {
 }
 
 impl State {
-    /// Returns the task about which a hook tells, if it has a record and the hook may read it (N8).
+    /// Returns the failed task that a hook reports, if it has a record and the hook may read it (N8).
     #[doc(hidden)]
     pub fn failed_task(&self, hook: TaskId, part: TaskPart) -> Option<TaskDetails> {
         let hook = self.tasks.records.get(&hook)?.record();

@@ -1,18 +1,24 @@
-//! In-doubt marks: the irreversible work that a lost cluster may have done, or made needless, after its last known
-//! write.
+//! In-doubt marks: work that may already have been done before a restore or a recovery, and must not be repeated
+//! automatically.
 //!
-//! A restoration or a recovery records them. A pending task in doubt is **held**: it is in no queue of the master and in
-//! no line of a limit, until an operator releases or drops it. Its plan goes on meanwhile.
+//! Suppose that a backup is taken while the at-most-once task `charge-card` is pending. The cluster runs the task, and
+//! is then lost. A new cluster, the *successor*, is restored from the backup, in which the task is still pending. The
+//! successor cannot know whether the card was charged, so it marks the task as **in doubt**.
 //!
-//! Tasks that run at most once are in doubt themselves. Any other task may be a workflow that has gone on, which is the
-//! subject of `inherited`.
+//! A pending task with such a mark is **held** until an operator releases or drops it. It is in no queue of the master,
+//! and does not wait for the permits of any limit. Its start time, deadline and dependencies still apply meanwhile.
+//! [`InDoubtMark`] lists the other things that can be in doubt, such as the replay of a failed task.
+//!
+//! At-most-once tasks are marked one by one. Any other task may be a workflow that made progress in the lost cluster,
+//! which is the subject of `inherited`.
 //!
 //! # Invariants
 //!
 //! * No attempt of a held task is granted (F34 in `docs/internals/rules.md`).
 //! * A held task has no permits, so it delays only the tasks that wait for its end.
-//! * A held task never fails, because failed tasks are replayed without a warning. If its plan ends it, it is lost.
-//! * A purge passes over a held task, because it would free the once key of work that may be done.
+//! * A held task never fails, because failed tasks are replayed without a warning. If its deadline or a dependency ends
+//!   it, it becomes lost instead.
+//! * A purge skips a held task, because it would free the idempotency key of work that may have been done.
 //! * A released task does not end with the session of its submitter, because no session outlasts its cluster.
 //! * Only a state of [`Version::V8`](crate::version::Version::V8) or later has in-doubt marks.
 
@@ -45,9 +51,9 @@ pub enum HeldVerdict {
 /// A query about held tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HeldQuery {
-    /// The number of those whose kind begins with this. Answered with [`Answer::Count`].
+    /// The number of held tasks whose kind begins with this prefix. Answered with [`Answer::Count`].
     Count(String),
-    /// Those that meet conditions. Answered with [`Answer::Found`].
+    /// The held tasks that match a filter. Answered with [`Answer::Found`].
     Find {
         /// The conditions.
         filter: TaskFilter,
@@ -63,13 +69,13 @@ pub enum HeldQuery {
 pub(crate) enum InDoubtMark {
     /// The pending task itself. It is held.
     Start,
-    /// Its live attempt. Even if that never began, the next one may have run.
+    /// Its running attempt. Even if that attempt never began, the lost cluster may have run the next one.
     Attempt,
-    /// Its undo records. Those that run at most once become held tasks.
+    /// Its undo records. If such a record runs at most once, the task that it becomes is held.
     Undo,
-    /// The replay of an ended task, or the retry of a member of a job. It is held when it is submitted.
+    /// The replay of a finished task, or the retry of a job's member. The new task is held when it is submitted.
     Replay,
-    /// The further steps of this task and of all earlier ones. One record serves for any number of tasks.
+    /// The remaining steps of this task and of all older tasks. So one mark covers any number of tasks.
     AllSteps,
     /// The steps of a task that repeats one whose steps are in doubt.
     Steps,
@@ -136,7 +142,7 @@ impl InDoubtMarks {
         self.remove(InDoubtMark::Undo, task);
     }
 
-    /// Removes the in-doubt marks of a task whose record is gone.
+    /// Removes the in-doubt marks of a task whose record was removed.
     pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
         if !self.all.is_empty() {
             self.remove(InDoubtMark::Replay, task);
@@ -154,7 +160,7 @@ impl InDoubtMarks {
 }
 
 impl Tasks {
-    /// Returns the in-doubt marks that a successor of this state has.
+    /// Returns the marks that a new cluster gets if it is restored or recovered from this state.
     pub(crate) fn in_doubt_marks_of_successor(&self) -> impl Iterator<Item = (TaskId, InDoubtMark)> {
         let undone = self.undo.owners_of(Delivery::AtMostOnce).chain(self.workflows.owners_of(Delivery::AtMostOnce));
         let undone = undone.map(|id| (id, InDoubtMark::Undo));
@@ -179,10 +185,10 @@ impl Tasks {
         (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(mark)
     }
 
-    /// Records an in-doubt mark. Returns false if it is known, or does not fit the task.
+    /// Records an in-doubt mark. Returns false if it exists already, or does not fit the state of the task.
     ///
-    /// The master is not told. So only a state without a master, or a task without an attempt, may get an in-doubt
-    /// mark.
+    /// The master is not notified. So a mark may only be added while there is no master, or to a task that has had no
+    /// attempt.
     pub(crate) fn mark_in_doubt(&mut self, id: TaskId, mark: InDoubtMark) -> bool {
         let fits = match mark {
             InDoubtMark::Start => self.stage(id) == Some(TaskStage::Pending) && !self.stopping.has(id),
@@ -203,8 +209,8 @@ impl Tasks {
         true
     }
 
-    /// Releases or drops the held ones of these tasks. If that is too much for one step, the answer names the last task
-    /// that was handled.
+    /// Releases or drops the held tasks among `tasks`. If that is too much work for one command, the answer names the
+    /// last task that was handled, so that the client can continue after it.
     pub(crate) fn decide_held(
         &mut self,
         verdict: HeldVerdict,
@@ -272,7 +278,7 @@ impl Tasks {
     }
 }
 
-/// The first place after the held tasks among all in-doubt marks.
+/// A bound that sorts after the marks of all held tasks, and before all other marks.
 const END_OF_HELD: (InDoubtMark, TaskId) = (InDoubtMark::Attempt, TaskId(0));
 
 const DROPPED: &str = "dropped by an operator, because it may have run before a restore or a recovery";

@@ -1,13 +1,16 @@
-//! Lineages: the tasks that have done one work, one after the other (D45).
+//! Lineages: chains of tasks that have tried the same work, one after the other (D45 in `docs/internals/rules.md`).
 //!
-//! An ended task records its **successor**: its replay, its retry, or a new task with its freed once key and its kind.
-//! The records of a lineage may go in any order, because the link closes over the gap.
+//! Suppose that t1 fails and is replayed as t5, which fails and is replayed as t9. These three form a lineage. Each
+//! finished task records its **successor**: its replay, its retry, or a new task of the same kind that reuses its freed
+//! idempotency key. So a second replay of t1 creates no further task.
+//!
+//! The records of a lineage may be removed in any order. If t5 is removed, t1 is linked to t9.
 //!
 //! # Invariants
 //!
 //! * A task has at most one successor, which is younger. Only a task without one runs again.
 //! * A link lasts as long as the record of the older task. It ends earlier only if all later tasks were cancelled
-//!   without a trace, and their records are gone.
+//!   without any effect, and their records are removed.
 
 use std::sync::Arc;
 
@@ -29,23 +32,24 @@ use crate::version::Version;
 pub(in crate::tasks) struct Lineages {
     successors: Table<Successor>,
     predecessors: OrdMap<TaskId, TaskId>,
-    /// The tasks that do not hold the once key of their work, by that key.
+    /// The tasks that do not hold the idempotency key of their original submission, such as replays, by that key.
     aliases: OrdSet<(Arc<str>, TaskId)>,
 }
 
-/// The task that has taken up the work of an ended one.
+/// The task that has taken over the work of a finished task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Successor {
     task: TaskId,
     trace: Trace,
 }
 
-/// The trace that the removed records of later tasks have left in a link. The greatest one counts.
+/// A summary of the later tasks whose records were removed from a lineage. If there are several, the greatest variant
+/// counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 enum Trace {
-    /// No record is gone, or only those of tasks whose cancellation has left nothing.
+    /// No record was removed, or only records of tasks that were cancelled without any effect.
     Nothing,
-    /// A task may have had an effect, so the link must stay.
+    /// A removed task may have had an effect, so the link must stay.
     Effect,
     /// The successor itself is done, and its record is gone.
     Done,
@@ -66,7 +70,7 @@ impl Lineages {
         std::iter::successors(Some(task), |task| self.successor(*task))
     }
 
-    /// Lets the key of its work find a task, if the task does not hold that key.
+    /// Makes a task findable by the idempotency key of its original submission, if the task does not hold that key.
     pub(in crate::tasks) fn add_alias(&mut self, record: &Record) {
         self.aliases.extend(alias_of(record));
     }
@@ -75,7 +79,7 @@ impl Lineages {
         !self.aliases.is_empty()
     }
 
-    /// Closes the gap that a removed record leaves.
+    /// Removes a task from its lineage, and links its predecessor to its successor.
     pub(in crate::tasks) fn forget(&mut self, record: &Record) {
         if let Some(alias) = alias_of(record) {
             self.aliases.remove(&alias);
@@ -85,7 +89,8 @@ impl Lineages {
         let Some(&before) = self.predecessors.get(&task) else { return };
         let own = match record.state().stage() {
             TaskStage::Done if next.is_none() => Trace::Done,
-            // Steps may have been undone under the keys of the older task, and a job has decided about its member.
+            // A cancelled task with steps or in a job has had an effect: it may have undone steps under the keys of the
+            // older task, and a job has decided about its member.
             TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
             _ => Trace::Effect,
         };
@@ -119,7 +124,7 @@ impl Lineages {
 }
 
 impl Tasks {
-    /// Records that a task takes up the work of an ended one, unless either has such a link already.
+    /// Records that `new` is the successor of `old`, unless either has such a link already.
     pub(in crate::tasks) fn link(&mut self, old: TaskId, new: TaskId) {
         self.add_successor(old, Successor { task: new, trace: Trace::Nothing });
     }
@@ -145,14 +150,15 @@ impl Tasks {
         (last, if trace == Some(Trace::Done) { Some(TaskStage::Done) } else { self.stage(last) })
     }
 
-    /// Returns the last task of the newest work that was submitted with this once key. It may have no record.
+    /// Returns the last task of the newest lineage that was submitted with this idempotency key. It may have no record.
     pub(in crate::tasks) fn newest_with_key(&self, key: &str) -> Option<TaskId> {
         let aliased = || {
             let (found, task) = self.lineages.aliases.get_prev(&(Arc::from(key), TaskId(u64::MAX)))?;
             (**found == *key).then_some(task)
         };
         let holder = self.records.once_keys().get(key).filter(|task| self.records.contains_key(*task));
-        // A task that a signal has started may be younger than the holder, and is not its successor (W24).
+        // A task that a signal has started may be younger than the task that holds the key, without being its successor
+        // (W24).
         let alias = aliased().filter(|_| holder.is_none() || self.version >= Version::V10);
         holder.into_iter().chain(alias).filter_map(|task| self.lineages.on_from(*task).last()).max()
     }

@@ -1,6 +1,7 @@
 //! The features around the [life](super::life) of a task.
 //!
-//! A feature owns a table with private fields. It changes that table, and then lets `life` settle the task.
+//! Each feature owns a table with private fields. After it has changed that table, it calls `settle` in `life`, which
+//! moves the task to the queue in which it now belongs.
 //!
 //! | module | table |
 //! |---|---|
@@ -14,13 +15,13 @@
 //! | `stopping` | the attempts that may outlast their grant |
 //! | `undo` | the tasks that undo an attempt |
 //! | `reports` | the checkpoints and the progress of attempts |
-//! | `runners` | the outside workers of attempts |
-//! | `lineages` | the tasks that have taken up the work of ended ones |
+//! | `runners` | the external workers of attempts |
+//! | `lineages` | the replays and retries that have taken over the work of finished tasks |
 //! | `unmet` | the tasks that dead tasks waited for |
 //! | `acknowledged` | the records whose outcome a client has used |
 //! | `erasures` | the tasks of which no node may keep anything |
 //! | `uploads` | the files that clients send with commands |
-//! | `pauses` | the orders to start nothing |
+//! | `pauses` | the paused task types and the drained workers |
 //! | `effects` | none: the writes that come with a result |
 
 pub(super) mod acknowledged;

@@ -1,15 +1,15 @@
-//! Orders of an operator to start no attempts: of some kinds of task, or on some workers.
+//! Pauses and drains: an operator's orders to start no attempts of some kinds of task, or on some workers.
 //!
-//! The master gets these orders with the queues of waiting tasks, after each log entry. So it skips the queues of
-//! paused kinds without a look at their tasks.
+//! The master gets these orders together with the queues of waiting tasks, after each log entry. So it can skip the
+//! queues of paused kinds without looking at their tasks.
 //!
 //! # Invariants
 //!
 //! * No attempt of a paused kind is granted, and none to a drained worker. Attempts that were granted before continue.
-//! * A waiting task of a paused kind has no permits, so other kinds with the same limits go on.
-//! * A draining kind accepts no new tasks. A submission that finds its task by a once key is answered as usual.
+//! * A waiting task of a paused kind has no permits, so other kinds with the same limits continue.
+//! * A draining kind accepts no new tasks. A submission that finds its task by an idempotency key is answered as usual.
 //! * A worker stays drained when its process restarts, until an operator ends that.
-//! * A drained node drains only those of its outside workers that cannot move to another node.
+//! * A drained node drains only the external workers that cannot move to another node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,9 +35,9 @@ pub enum PauseOperation {
     PauseKind(String),
     /// No task of this kind is accepted. Those that exist continue.
     DrainKind(String),
-    /// Ends both for this kind of task.
+    /// Ends the pause or the drain of this kind of task.
     ResumeKind(String),
-    /// The worker on this node and the outside workers there get no attempts. The id may also be that of one outside
+    /// The worker on this node and the external workers there get no attempts. The id may also name one external
     /// worker.
     DrainWorker(NodeId),
     /// The worker on this node gets attempts again.
@@ -67,7 +67,8 @@ pub struct PauseView {
 pub struct Pauses {
     kinds: OrdMap<Arc<str>, KindPause>,
     workers: OrdSet<NodeId>,
-    /// The prefixes that have taken too much beyond their quotas (D55). Only the master's copy has them.
+    /// The prefixes whose tasks get no attempts, because they are too far over their quotas (D55 in
+    /// `docs/internals/rules.md`). Only the master's copy has them.
     halted: Vec<Arc<str>>,
     digest: Sum,
 }
@@ -150,7 +151,7 @@ impl Pauses {
             PauseOperation::ResumeKind(kind) => self.set_kind(kind, None)?,
             PauseOperation::DrainWorker(node) => {
                 if self.workers.len() >= MAX_NODES {
-                    // A cluster has hardly more nodes than this, so some of them may be gone.
+                    // A cluster rarely has more nodes than this, so some of the drained ones probably no longer exist.
                     self.retain_workers(has_session);
                 }
                 self.insert_worker(*node);
@@ -183,12 +184,12 @@ impl Pauses {
         })
     }
 
-    /// Forgets an outside worker whose session has ended, because its id is not used again.
+    /// Forgets an external worker whose session has ended, because its id is not used again.
     pub(crate) fn forget_worker(&mut self, worker: NodeId) {
         self.retain_workers(|other| other != worker);
     }
 
-    /// Forgets all workers, because the nodes of a new cluster are others.
+    /// Forgets all drained workers after a restore or a recovery, because the new cluster has other nodes.
     pub(crate) fn forget_workers(&mut self) {
         self.retain_workers(|_| false);
     }

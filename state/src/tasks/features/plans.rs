@@ -1,19 +1,23 @@
 //! Plans of tasks: the time at which a task may start, its deadline, and the tasks that it waits for.
 //!
-//! A task is **held back** while it waits for its start or for other tasks. It is pending then, but in none of the queues
-//! from which the master takes tasks. `Expire` releases it, and ends the tasks whose deadline has passed. So no master
-//! needs to know of plans.
+//! A task is **held back** while it waits for its start time or for other tasks. It is then pending, but in none of the
+//! queues from which the master takes tasks. The command `Expire` releases it, and also ends the tasks whose deadline
+//! has passed. So the master does not need to know about plans.
 //!
-//! Starts and deadlines are times of the cluster's clock, or dates. The plans store how far the date is ahead of the
-//! cluster's clock, so they know the date at every command. It comes from the `calendar`, or in version 3 from `SetDate`.
+//! If t2 must run after t1, then t2 is a *follower* of t1, and t1 is a *need* of t2. When t1 finishes, `Expire` *tells*
+//! its followers, a limited number at a time.
+//!
+//! Start times and deadlines are either cluster times or wall-clock dates. The plans store how far the date is ahead of
+//! cluster time, so they know the date at every command. That offset comes from the `calendar`, or in version 3 from
+//! `SetDate`.
 //!
 //! # Invariants
 //!
 //! * Starts, deadlines and followers have indexes, so no step visits all tasks with a plan.
 //! * A task waits only for older tasks, so there are no cycles.
-//! * The record of a task remains until all tasks that wait for its end have been told, so every way to end counts.
-//!   Only an operator can remove it earlier, and only if the task is dead. A missing record thus means that there is
-//!   no result. `pins` keeps the record for longer.
+//! * The record of a task remains until all its followers have been told of its end, however it has ended. Only an
+//!   operator can remove it earlier, and only if the task is dead. So a missing record means that there is no result.
+//!   `pins` keeps the record for longer.
 
 pub(in crate::tasks) mod pins;
 
@@ -41,7 +45,7 @@ pub enum When {
     At(UnixTime),
 }
 
-/// The conditions under which a task starts and counts.
+/// The conditions for the start of a task, and its deadline.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TaskPlan {
     /// The task does not start before this time.
@@ -52,7 +56,7 @@ pub struct TaskPlan {
     pub after: BTreeSet<TaskId>,
     /// True if they may end in any way. Otherwise the task fails if one of them ends without a result.
     pub any_end: bool,
-    /// The limits under which the task runs. It takes its permits when it may start otherwise.
+    /// The limits under which the task runs. It takes its permits once all other conditions are met.
     pub limits: TaskLimits,
 }
 
@@ -93,13 +97,13 @@ pub(in crate::tasks) struct Plans {
     /// Tasks that wait only for their start.
     starts: OrdSet<(Moment, TaskId)>,
     deadlines: OrdSet<(Moment, TaskId)>,
-    /// Each task with a task that it waits for.
+    /// Pairs of a task and a task that it waits for.
     needs: OrdSet<(TaskId, TaskId)>,
     /// The same pairs, with the other task first.
     followers: OrdSet<(TaskId, TaskId)>,
     /// Ended tasks with followers that have not been told.
     ended: OrdSet<TaskId>,
-    /// The time in milliseconds by which the date is ahead of the cluster's clock, if a node has told it.
+    /// The time in milliseconds by which the date is ahead of cluster time, if a node has reported the date.
     ahead_ms: Option<u64>,
     digest: Sum,
 }
@@ -147,8 +151,9 @@ impl Plans {
         self.needs.len()
     }
 
-    /// Returns true if a step that began with so many of these pairs must leave the rest of its work to the next one. The
-    /// end of a single task can remove [`MAX_AFTER`] of them.
+    /// Returns true if the current step has removed so many dependencies that it must leave the rest of its work to the
+    /// next step. `before` is their number when the step began. The end of a single task can remove [`MAX_AFTER`] of
+    /// them.
     pub(in crate::tasks) fn has_removed_many(&self, before: usize) -> bool {
         self.needs.len() + MAX_ENDED_AT_ONCE < before
     }
@@ -184,12 +189,12 @@ impl Plans {
         deadline.and_then(|deadline| self.cluster_time(deadline)).is_some_and(|deadline| deadline <= now)
     }
 
-    /// Returns true if tasks have ended whose followers have not all been told.
+    /// Returns true if some followers have not been told yet that the task they wait for has finished.
     pub(in crate::tasks) fn has_news(&self) -> bool {
         !self.ended.is_empty()
     }
 
-    /// Returns the time at which an `Expire` has something to do.
+    /// Returns the time at which an `Expire` has work to do.
     pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
         if self.conditions.is_empty() {
             return None;
@@ -235,7 +240,7 @@ impl Plans {
         Some(PlanView { start: time(start), deadline: time(deadline), after, any_end })
     }
 
-    /// Returns a point in time by the cluster's clock. A date has none until a node has told the present date.
+    /// Converts a point in time to cluster time. Returns `None` for a date until a node has reported the present date.
     pub(in crate::tasks) fn cluster_time(&self, moment: Moment) -> Option<ClusterTime> {
         match moment {
             Moment::Cluster(time) => Some(time),
@@ -403,7 +408,7 @@ impl Tasks {
         is_sound
     }
 
-    /// Takes over the date from a snapshot image: the milliseconds by which it is ahead of the cluster's clock.
+    /// Restores the date from a snapshot image: the milliseconds by which it is ahead of the cluster's clock.
     pub(crate) fn restore_date(&mut self, ahead_ms: u64) -> bool {
         let is_first = self.plans.ahead_ms.is_none();
         self.plans.set_date(UnixTime(ahead_ms), ClusterTime(0));
@@ -460,7 +465,7 @@ impl Tasks {
         self.settle(id);
     }
 
-    /// Tells one of the tasks that wait for an ended task.
+    /// Tells one follower of a finished task about its end.
     fn tell_follower(&mut self, ended: TaskId, step: &mut Step<'_>) {
         let follower =
             others(&self.plans.followers, ended).next().expect("it has followers as long as it is in the set");
@@ -482,7 +487,7 @@ impl Tasks {
     }
 }
 
-/// The place of the first date in an index. The times of the cluster's clock come before it.
+/// The lowest key of a date in an index. All cluster times sort before it.
 const FIRST_DATE: (Moment, TaskId) = (Moment::Date(UnixTime(0)), TaskId(0));
 
 /// Returns the second tasks of all pairs with this first one.

@@ -1,9 +1,11 @@
-//! Reports of an attempt that outlast its worker: its checkpoint, its progress, and the [`Notes`] with all others.
+//! The reports of an attempt that the cluster stores, so that they outlast its worker: its checkpoint, its progress,
+//! and [`Notes`] with all other reports.
 //!
 //! # Invariants
 //!
-//! * A report counts only if its fence is that of the task's live or stopping attempt. So an attempt that was replaced
-//!   overwrites no report of its successor (D15). The output of a cancelled task needs the fence of its last attempt.
+//! * A report counts only if its fencing token belongs to the task's live or stopping attempt. So an attempt that was
+//!   replaced overwrites no report of its successor (D15 in `docs/internals/rules.md`). The output of a cancelled task
+//!   needs the fence of its last attempt.
 //! * A checkpoint stays until its task is done or restarts, or its record is removed.
 //! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
 //!   and the output of a cancelled task and the cause of a failed one with its record. The progress outlasts a
@@ -36,11 +38,12 @@ pub enum AttemptReport {
     Progress(Progress),
     /// The oldest task for whose end the attempt waits. Since [`Version::V8`](crate::version::Version::V8).
     Awaits(Option<TaskId>),
-    /// A flaw of the result that follows, in words. Since [`Version::V8`](crate::version::Version::V8).
+    /// A warning about the result that the attempt reports next. Since [`Version::V8`](crate::version::Version::V8).
     Warning(String),
     /// The output until the task was cancelled. Since [`Version::V8`](crate::version::Version::V8).
     Output(Bytes),
-    /// The pause after the failure that follows. Since [`Version::V8`](crate::version::Version::V8).
+    /// The retry delay for the failure that the attempt reports next. Since
+    /// [`Version::V8`](crate::version::Version::V8).
     RetryAfter(Duration),
 }
 
@@ -55,7 +58,7 @@ pub struct Progress {
 /// The reports of all tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Reports {
-    /// Each with the revision of its write.
+    /// The checkpoints, each with the revision of its write.
     checkpoints: OrdMap<TaskId, (Revision, Bytes)>,
     progress: OrdMap<TaskId, Progress>,
     notes: Table<Notes>,
@@ -77,7 +80,7 @@ numbered! {
         2, V8 => pub(in crate::tasks) warning: Option<String>,
         /// Its output until it was cancelled.
         3, V8 => pub(in crate::tasks) output: Option<Bytes>,
-        /// The pause that its live attempt has asked for, if it fails.
+        /// The retry delay that its live attempt has requested, in case it fails.
         4, V8 => pub(in crate::tasks) retry_after: Option<Duration>,
         /// True if it is a member of a job, and a client has saved its output.
         5, V9 => pub(in crate::tasks) is_delivered: bool,
@@ -105,7 +108,8 @@ impl AttemptReport {
 }
 
 impl Progress {
-    /// Creates a progress from the part of the work that is done, if it is known, and from words, which may be cut.
+    /// Creates a progress report from the fraction that is done, if it is known, and a description, which may be
+    /// truncated.
     #[must_use]
     pub fn new(fraction: Option<f64>, text: &str) -> Self {
         Self { fraction: fraction.map(f64::to_bits), text: cut(text, TEXT_MAX).to_owned() }
@@ -143,7 +147,7 @@ impl Reports {
         }
     }
 
-    /// Removes the reports of an ended task.
+    /// Removes the reports of a finished task.
     pub(in crate::tasks) fn forget(&mut self, task: TaskId) {
         self.forget_checkpoint(task);
         self.set_notes(task, Notes::new());
@@ -164,12 +168,14 @@ impl Reports {
         self.notes.get(&task).cloned().unwrap_or_default()
     }
 
-    /// Notes that a client has saved the output of an ended task. It needs no room, because it frees disks.
+    /// Notes that a client has saved the output of a finished task. It is not checked against the quota, because it
+    /// frees disk space.
     pub(in crate::tasks) fn deliver(&mut self, task: TaskId) {
         self.set_notes(task, Notes { is_delivered: true, ..self.notes_of(task) });
     }
 
-    /// Notes the cause of the failure that follows. It is small, and needs no room.
+    /// Notes the cause of the failure that the attempt reports next. It is small, so it is not checked against the
+    /// quota.
     pub(in crate::tasks) fn note_failure(&mut self, task: TaskId, cause: FailureCause) {
         self.set_notes(task, Notes { failure: Some(cause), ..self.notes_of(task) });
     }
@@ -270,7 +276,7 @@ impl Tasks {
                 self.reports.set_notes(id, notes);
             }
             _ if self.stage(id) != Some(TaskStage::Assigned) => {}
-            // These are small, and each attempt has one at most. So they need no room.
+            // These are small, and each attempt has at most one of each. So they are not checked against the quota.
             AttemptReport::Progress(progress) => {
                 self.reports.set_progress(id, Progress::new(progress.fraction(), &progress.text));
             }
@@ -313,7 +319,7 @@ impl Tasks {
         Some(Value { value, created: revision, modified: revision, owner: None, expires: None })
     }
 
-    /// Returns the last attempts of those of these tasks that have a progress.
+    /// Returns the last attempts of the tasks in the list that have a progress.
     pub(crate) fn progress_of(&self, tasks: &[TaskId]) -> Vec<(Attempt, Progress)> {
         let known = tasks.iter().take(MAX_PAGE).filter_map(|&task| {
             let progress = self.reports.progress.get(&task)?.clone();

@@ -1,4 +1,7 @@
-//! The outside workers that have got attempts. The record of a task names only their nodes.
+//! The *runners* of attempts: the external workers that have run them.
+//!
+//! If an external worker fetches a task through node A, the task's record names only A. This table adds the worker's id
+//! and name.
 //!
 //! # Invariants
 //!
@@ -15,7 +18,7 @@ use crate::table::{Row, Table};
 use crate::tasks::Tasks;
 use crate::types::{Attempt, Fence, NodeId, SessionId, TaskId};
 
-/// The outside worker that has got an attempt.
+/// The external worker that has got an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Runner {
     /// The id of the worker.
@@ -43,7 +46,7 @@ impl Row for Runner {
 }
 
 impl Runners {
-    /// Returns the outside worker of an attempt, if it had one.
+    /// Returns the external worker of an attempt, if it had one.
     pub(in crate::tasks) fn worker_of(&self, task: TaskId, number: u32) -> Option<NodeId> {
         self.attempts.get(&(task, number)).map(|runner| runner.worker)
     }
@@ -82,13 +85,13 @@ impl Runners {
 }
 
 impl Tasks {
-    /// Records that an outside worker has got an attempt.
+    /// Records that an external worker has got an attempt.
     pub(crate) fn set_runner(&mut self, attempt: Attempt, runner: Runner) {
         self.runners.remove(attempt.task, 0..=attempt.number.saturating_sub(MAX_PAST as u32));
         self.runners.set(attempt, runner);
     }
 
-    /// Records the node through which the attempts of an outside worker go on.
+    /// Records the node through which the attempts of an external worker continue after it has moved.
     pub(crate) fn move_attempts(&mut self, session: SessionId, via: NodeId) {
         for (attempt, _) in self.attempts_under(session) {
             let known = self.runners.attempts.get(&(attempt.task, attempt.number));
@@ -107,7 +110,7 @@ impl Tasks {
         granted.chain(self.stopping.under(session).map(|stopping| (stopping.attempt, stopping.fence))).collect()
     }
 
-    /// Returns the outside workers of a task, by the numbers of their attempts.
+    /// Returns the external workers of a task, by the numbers of their attempts.
     pub(crate) fn runners_of(&self, task: TaskId) -> Vec<(u32, Runner)> {
         let entries = self.runners.attempts.range((task, 0)..=(task, u32::MAX));
         entries.map(|(&(_, number), runner)| (number, runner.clone())).collect()

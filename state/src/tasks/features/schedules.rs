@@ -1,14 +1,16 @@
 //! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
 //!
-//! The dates of a schedule are its **ticks**. Each tick submits one task. The state holds the next tick of each schedule.
-//! `ticks` decides about those that are due. Each proposal names the tick that the state expects.
+//! The scheduled times of a schedule are called its **ticks**, or its dates. Each tick submits one task, a *run*. The
+//! state stores the next tick of each schedule, and the module `ticks` handles the ticks that are due. Each proposal
+//! names the tick that the state should expect, so a repeated proposal has no effect.
 //!
 //! # Invariants
 //!
-//! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick than
-//!   the expected one changes nothing.
-//! * The tasks of one schedule never run at the same time, unless its overlap is [`Overlap::Parallel`]. A run may begin
-//!   between two attempts of another one, unless that one has reserved the key of the schedule with a step (W13).
+//! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick
+//!   than the expected one changes nothing.
+//! * The tasks of one schedule never run concurrently, unless its overlap is [`Overlap::Parallel`]. A run may begin
+//!   between two attempts of another run, unless that run has reserved the key of the schedule by reaching a step (W13
+//!   in `docs/internals/rules.md`).
 //! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
 
 mod details;
@@ -53,16 +55,16 @@ use crate::{
     UploadHash,
 };
 
-/// A task and the dates on which it is submitted.
+/// A task and the times at which it is submitted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Schedule {
     /// The dates.
     pub timing: Timing,
-    /// The task. Each tick submits it with a once key of its own.
+    /// The task. Each tick submits it with an idempotency key of its own.
     pub task: TaskSpec,
-    /// The effect of a tick while the task of an earlier one has not ended.
+    /// The behaviour if a tick is due while the task of an earlier tick has not finished.
     pub overlap: Overlap,
-    /// The effect of ticks that come late, because the cluster had no master or no quorum.
+    /// The behaviour for ticks that are late, because the cluster had no master or no quorum.
     pub missed: Missed,
     /// The limits under which the task runs.
     pub limits: TaskLimits,
@@ -77,9 +79,9 @@ numbered! {
         /// The task. Its plan has only limits, and times that count from the submission of each run.
         pub task: TaskDefinition,
     } and {
-        /// The effect of a tick while the task of an earlier one has not ended.
+        /// The behaviour if a tick is due while the task of an earlier tick has not finished.
         1, V3 => pub overlap: Overlap,
-        /// The effect of ticks that come late.
+        /// The behaviour for ticks that are late.
         2, V3 => pub missed: Missed,
         /// The task that each failed or lost run submits.
         3, V8 => pub on_failure: Option<Box<Hook>>,
@@ -98,11 +100,11 @@ pub enum Timing {
         /// The name of the time zone.
         zone: String,
     },
-    /// One date after the other, with this time between them.
+    /// Times at this fixed interval.
     Every(Duration),
 }
 
-/// The effect of a tick while the task of an earlier one has not ended.
+/// The behaviour if a tick is due while the task of an earlier tick has not finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Overlap {
     /// The tick submits no task, unless it was missed and the schedule has [`Missed::All`].
@@ -110,11 +112,11 @@ pub enum Overlap {
     Skip,
     /// The task starts when the earlier one has ended.
     Queue,
-    /// The task runs beside the earlier one.
+    /// The task runs concurrently with the earlier one.
     Parallel,
 }
 
-/// The effect of ticks that come late.
+/// The behaviour for ticks that are late.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Missed {
     /// The last one of them submits a task.
@@ -140,7 +142,7 @@ pub enum ScheduleOperation {
     },
     /// Removes a schedule. Its tasks continue. Answered with [`Answer::Ok`].
     Remove(String),
-    /// Lets a schedule submit no tasks. Answered with [`Answer::Ok`].
+    /// Pauses a schedule, so that it submits no tasks. Answered with [`Answer::Ok`].
     Pause(String),
     /// Lets a paused schedule continue. Answered with [`Answer::Ok`].
     Resume {
@@ -149,11 +151,11 @@ pub enum ScheduleOperation {
         /// Its next tick.
         next: UnixTime,
     },
-    /// Submits the task of a schedule at once. It runs beside no other one, unless the schedule allows that. Answered
-    /// with [`Answer::Submitted`].
+    /// Submits the task of a schedule immediately. It does not overlap with another run, unless the schedule allows
+    /// that. Answered with [`Answer::Submitted`].
     Run(String),
-    /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if the
-    /// schedule expects another tick. Only in version 3 of the cluster.
+    /// Submits the tasks of ticks that are due. Answered with [`Answer::Submitted`], or with [`Refused::Conflict`] if
+    /// the schedule expects another tick. Only in version 3 of the cluster.
     Tick {
         /// The name.
         name: String,
@@ -173,8 +175,8 @@ pub enum ScheduleOperation {
         /// Its first tick.
         next: UnixTime,
     },
-    /// Acts like [`ScheduleOperation::Define`] if the schedule exists with this edition. Another edition is refused with
-    /// [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50). Since [`Version::V9`].
+    /// Acts like [`ScheduleOperation::Define`] if the schedule exists with this edition. Another edition is refused
+    /// with [`RefusalCode::SCHEDULE_CHANGED`], so no caller undoes the change of another (D50). Since [`Version::V9`].
     Replace {
         /// The name.
         name: String,
@@ -213,7 +215,7 @@ pub(crate) struct Schedules {
     pub(crate) records: OrdMap<Arc<str>, Arc<ScheduleRecord>>,
     /// The next ticks of the schedules that neither are paused nor wait.
     pub(crate) ticks: OrdSet<(UnixTime, Arc<str>)>,
-    /// The schedules that wait.
+    /// The schedules whose next tick is blocked, with the event that each waits for.
     holds: OrdSet<(TickBlocker, Arc<str>)>,
     bytes: u64,
     by_prefix: PrefixBytes,
@@ -233,27 +235,28 @@ numbered! {
         4, V3 => pub(crate) skipped: u64,
         5, V4 => pub(crate) tally: Tally,
         6, V7 => pub(crate) last_skip: Option<LastSkip>,
-        /// The time at which it was taken over from a lost cluster, while its dates are in doubt.
+        /// The time at which a restored or recovered cluster took it over. It is set as long as the lost cluster may
+        /// have run its next tick.
         7, V8 => pub(crate) inherited: Option<ClusterTime>,
         8, V8 => pub(crate) runs: RunSummary,
     }
 }
 
-/// The tasks, and the room for more of them.
+/// The context in which ticks submit their tasks: the tasks, and the quota that is left for new ones.
 pub(crate) struct TickSubmitter<'a, 'b> {
     pub(crate) tasks: &'a mut Tasks,
     pub(crate) pauses: &'a Pauses,
     /// The number of bytes that may be added.
     pub(crate) room: u64,
-    /// The share of all tasks.
+    /// The part of the quota that tasks may take.
     pub(crate) share: QuotaShare,
     pub(crate) ceilings: Ceilings<'a>,
     pub(crate) step: &'a mut Step<'b>,
 }
 
 impl Timing {
-    /// Returns the first tick after a date, or `None` if there is none. `cron` does this for an expression and the name of
-    /// a time zone.
+    /// Returns the first tick after a date, or `None` if there is none. `cron` does this for an expression and the name
+    /// of a time zone.
     #[must_use]
     pub fn after(&self, date: UnixTime, cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>) -> Option<UnixTime> {
         match self {
@@ -262,8 +265,8 @@ impl Timing {
         }
     }
 
-    /// Returns a date after which [`Timing::after`] finds the first tick that comes after both `begin` and `tick`, a known
-    /// tick. An interval keeps its rhythm.
+    /// Returns a date after which [`Timing::after`] finds the first tick that comes after both `begin` and `tick`, a
+    /// known tick. An interval keeps its rhythm.
     pub(crate) fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
         match self {
             Self::Every(span) if tick < begin => {
@@ -339,7 +342,7 @@ impl ScheduleDefinition {
         }
         self.task.check()?;
         self.on_failure.as_deref().map_or(Ok(()), Hook::check)?;
-        // A tick adds to the task, and must not be refused for that.
+        // A tick adds data to the task, and must not be refused for that. So the task is checked with these additions.
         let TaskDefinition { spec, plan, options } = self.task(name, None, None);
         if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
             return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
@@ -434,7 +437,7 @@ impl Schedules {
             ScheduleOperation::Run(name) => {
                 let mut record = self.record(name)?;
                 let submitted = to.submit(name, record.schedule.task(name, None, None))?;
-                // Later ticks take care of the task that still runs.
+                // If an earlier task still runs, it stays the last task, so that later ticks take it into account.
                 if record.running(to.tasks).is_none() {
                     record.last_task = Some(submitted.task);
                     self.insert(name.as_str().into(), record);
@@ -582,7 +585,7 @@ pub const MAX_TICKS: usize = 100;
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// The difference between two clocks from which on one of them was wrong, in milliseconds. `cron` has the same limit.
+/// If two clocks differ by at least this many milliseconds, one of them was wrong. `cron` has the same limit.
 pub(crate) const AHEAD_MS: u64 = 3 * 3_600_000;
 
 /// A tick that is later than this is missed, in milliseconds.

@@ -1,11 +1,13 @@
 //! Attempts that have lost their grant, and whose process may still run.
 //!
-//! A cancellation, a deadline or a time limit ends an attempt in the log at once, but its handler needs time to return.
-//! The attempt is **stopping** until its worker confirms the end, or until the worker's session has ended. By then the
-//! worker has stopped the attempt by its own clock (F26), unless the task survives outages (D26).
+//! A cancellation, a deadline or a time limit ends an attempt in the log immediately, but its handler needs time to
+//! return. The attempt is **stopping** until its worker confirms the end, or until the worker's session has ended. By
+//! then the worker has stopped the attempt by its own clock (F26 in `docs/internals/rules.md`), unless the task
+//! survives outages (D26).
 //!
-//! Evidence of a worker's death is no proof. So an attempt that evidence takes back is stopping, too, if it has permits,
-//! resources or undo records, or if a step of it or of an ancestor has an undo task. Other tasks run again at once (D5).
+//! Evidence of a worker's death, such as a refused connection, is not proof. So an attempt that is revoked on evidence
+//! is stopping, too, if it has permits, resources or undo records, or if one of its own or its ancestors' steps has an
+//! undo task. Other tasks run again immediately (D5).
 //!
 //! # Invariants
 //!
@@ -48,7 +50,7 @@ pub(in crate::tasks) struct StoppingAttempts {
     digest: Sum,
 }
 
-/// The knowledge about the process of an attempt whose grant ends.
+/// The state's knowledge about the process of an attempt whose grant ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::tasks) enum ProcessStatus {
     /// Nothing has to wait for it.
@@ -122,7 +124,8 @@ impl Tasks {
         }
     }
 
-    /// Records that an attempt is stopping, if its process may still run. Its grant ends next. Returns true if so.
+    /// Records that an attempt is stopping, if its process may still run, and returns true in that case. The caller
+    /// then ends its grant.
     pub(in crate::tasks) fn begin_stop(
         &mut self,
         (id, grant): (TaskId, Assigned),
@@ -171,7 +174,7 @@ impl Tasks {
         is_sound
     }
 
-    /// Lets everything go on that has waited for the stop.
+    /// Ends the stop of an attempt, and resumes everything that has waited for it.
     fn end_stop(&mut self, id: TaskId, step: &mut Step<'_>) {
         let StoppingAttempt { fence, not_before, .. } = self.stopping.remove(id).expect("the caller has found it");
         step.changes.push(ClusterChange::Stopped { task: id, fence });

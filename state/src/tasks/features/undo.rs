@@ -1,4 +1,5 @@
-//! Undo records: tasks that undo the side effects of an attempt, if the attempt ends without a result.
+//! Undo records: compensations, which reverse the side effects of an attempt if it ends without a result. For example,
+//! a handler records "cancel the booking" before it books a hotel.
 //!
 //! A handler adds such a record before each side effect. If the result of the attempt is recorded, the records are
 //! removed in the same step. If the attempt ends in any other way, the last record becomes a task. When that task has
@@ -13,7 +14,7 @@
 //!   attempt has.
 //! * A record counts for at least as many bytes as the task that it becomes, apart from the key that it gets from a
 //!   closing task. So undo tasks are never refused.
-//! * An undo task has neither undo records nor a once key. So no task waits for itself.
+//! * An undo task has neither undo records nor an idempotency key. So no task waits for itself.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -48,7 +49,7 @@ pub(in crate::tasks) struct Undo {
     digest: Sum,
 }
 
-/// The present undo task of a task, and what follows.
+/// The undo task that is currently running for a task, and the time of that task's next attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Undoing {
     /// The undo task.
@@ -196,7 +197,8 @@ impl Tasks {
         if self.undo.tasks.contains_key(&id) {
             return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));
         }
-        // Undo tasks wait for the stop of the attempt before them, and the end of a session proves none of a survivor.
+        // Undo tasks wait until the attempt has stopped. If a task survives outages, the end of its session does not
+        // prove that.
         let survives = self.records.get(&id).is_some_and(|stored| !stored.record().options.survive_outage().is_zero());
         if survives || !undo.options.survive_outage.is_zero() {
             return Err(Refusal::new(RefusalCode::UNDONE_SURVIVOR).into());
@@ -260,8 +262,8 @@ impl Tasks {
         if is_undone && !is_on(Bug::RunsBesideUndo) { ClusterTime::NEVER } else { not_before }
     }
 
-    /// Continues after the end and the closing of a task, if it was an undo task: with the next undo record, or with the next attempt
-    /// of the original task.
+    /// Continues after an undo task has finished and closed: submits the next undo record, or allows the next attempt
+    /// of the original task. Does nothing for other tasks.
     pub(in crate::tasks) fn follow_undo(&mut self, by: TaskId, step: &mut Step<'_>) {
         if self.workflows.is_closing(by) {
             return;
@@ -323,7 +325,7 @@ pub(in crate::tasks) fn weight(undo: &TaskDefinition) -> u64 {
     2 * PLAN_BYTES + spec_weight(&undo.spec) + undo.options.size() as u64 + Requirements::of_definition(undo).bytes()
 }
 
-/// The wait in version 3 before an attempt is undone that its worker may still run, because the task was cancelled or its time is
-/// over. A worker that is cut off from the cluster runs it until its session has ended, which takes 15 seconds in the
-/// slowest profile.
+/// In version 3, the wait before undoing an attempt that may still be running, because its task was cancelled or has
+/// timed out. A worker that is cut off from the cluster runs the attempt until its session has ended, which takes 15
+/// seconds in the slowest profile.
 pub(in crate::tasks) const UNDO_PAUSE: Duration = Duration::from_secs(20);

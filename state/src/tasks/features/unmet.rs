@@ -1,4 +1,7 @@
-//! The tasks that an ended task still waited for, if it can be replayed. Its replay needs them to keep the order.
+//! The unmet dependencies of dead tasks, which their replays need to keep the order.
+//!
+//! Suppose that t2 waits for t1, and fails because t1 has failed. Its plan ends with it. But when both are replayed,
+//! the replay of t2 must wait for the replay of t1. So this table remembers that t2, the *follower*, still needed t1.
 //!
 //! # Invariants
 //!
@@ -29,7 +32,7 @@ pub(crate) struct Unmet {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct UnmetNeeds {
     tasks: Table<Unmet>,
-    /// Each needed task with each task whose entry names it.
+    /// Pairs of a needed task and a dead task that waited for it.
     followers: OrdSet<(TaskId, TaskId)>,
 }
 
@@ -96,7 +99,8 @@ impl Tasks {
         Some(PlanView { after, any_end, ..PlanView::default() })
     }
 
-    /// Returns some of the dead tasks without a replay that waited for the work of this one, or for each other.
+    /// Returns some of the dead tasks that waited for this task or its predecessors, directly or indirectly, and that
+    /// have no replay.
     pub(in crate::tasks) fn dead_followers(&self, id: TaskId) -> Vec<TaskId> {
         let (mut found, mut needs, mut visits) = (BTreeSet::new(), vec![id], 0..VISITS_MAX);
         while let Some(need) = needs.pop() {

@@ -6,7 +6,8 @@
 //! # Invariants
 //!
 //! * One content has one upload, however many clients announce it.
-//! * An upload stays while the record of a task or a schedule names it, or its lease lasts. Then it is removed (O8).
+//! * An upload stays while the record of a task or a schedule names it, or its lease lasts. Then it is removed (O8 in
+//!   `docs/internals/rules.md`).
 //! * An upload takes its id from the sequence of task ids. Nodes therefore name and erase its file like an output.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +74,7 @@ pub enum UploadKey {
 pub(in crate::tasks) struct Uploads {
     rows: Table<Upload>,
     hashes: OrdMap<TaskId, UploadHash>,
-    /// The number of task records that name a hash. They may name one that has no upload.
+    /// The number of task records that name each hash. A record may name a hash that has no upload.
     holders: OrdMap<UploadHash, u64>,
     /// The uploads that no task record names, by the end of their leases.
     unheld: OrdSet<(ClusterTime, UploadHash)>,
@@ -98,7 +99,7 @@ impl Upload {
 }
 
 impl Announcement {
-    /// Joins the owner and the uploads.
+    /// Creates an announcement.
     #[must_use]
     pub fn new(owner: String, uploads: BTreeMap<UploadHash, u64>) -> Self {
         Self { owner, uploads }
@@ -185,7 +186,7 @@ impl Tasks {
         self.erased.push_all(&Vec::from_iter(released.into_keys()));
     }
 
-    /// Takes over the number of ids that uploads have taken, from a snapshot image. Returns false if it is invalid.
+    /// Restores the number of ids that uploads have taken, from a snapshot image. Returns false if it is invalid.
     pub(in crate::tasks) fn restore_upload_ids(&mut self, count: u64) -> bool {
         std::mem::replace(&mut self.uploads.ids_taken, count) == 0 && count <= self.records.last_id().0
     }
@@ -213,8 +214,9 @@ impl Uploads {
         }
     }
 
-    /// Notes that a record which names these uploads was removed. Other causes than these two may strike while a client
-    /// is still submitting, so they leave the upload to its lease.
+    /// Notes that a record that names these uploads was removed. Only an erasure or a removal from a job releases the
+    /// upload immediately. Any other removal may happen while a client is still submitting, so the upload then stays
+    /// until its lease ends.
     pub(in crate::tasks) fn release(&mut self, hashes: &[UploadHash], cause: Removal) {
         let is_released = matches!(cause, Removal::Erase | Removal::Discard);
         for hash in hashes {

@@ -1,12 +1,12 @@
-//! Rules by which a task changes its state: grants, results, taken-back attempts and cancellation.
+//! The state changes of a task: an attempt is granted, reports its outcome or is revoked, or the task is cancelled.
 //!
-//! An outcome is judged only by task and fence (F13). If the fence is that of the task's live grant, the outcome
-//! counts, even if it is late or was sent through a new master. A repetition of the recorded outcome is acknowledged
-//! again. All other outcomes are refused for good.
+//! Only the task and the fencing token decide whether an outcome is accepted (F13 in `docs/internals/rules.md`). If the
+//! token belongs to the task's live grant, the outcome counts, even if it is late or was sent through a new master. A
+//! duplicate of the recorded outcome is acknowledged again. All other outcomes are refused permanently.
 //!
 //! # Invariants
 //!
-//! * A task has at most one live grant. Each grant has a fence of its own, greater than all earlier ones.
+//! * A task has at most one live grant. Each grant has its own fence, greater than all earlier ones.
 //! * A task that may run only once is granted again only if the last attempt certainly never started (F8).
 //! * A task that has ended never changes its state.
 
@@ -142,7 +142,8 @@ impl Tasks {
         self.end_stops(session, step);
     }
 
-    /// Judges the outcome of an attempt. Its effects are applied only if this report is the one that records the result.
+    /// Accepts or refuses the outcome of an attempt. Its effects are applied only if this report is the one that
+    /// records the result.
     pub(crate) fn finish(
         &mut self,
         (id, fence): (TaskId, Fence),
@@ -249,7 +250,8 @@ impl Tasks {
         let is_overdue = self.plans.is_overdue(id, step.time);
         let record = self.records.open(id, None).expect("the caller has found it");
         record.set_fate(grant.fence, AttemptVerdict::Judged);
-        // A result that cannot be stored fails the task without a retry, because another attempt would produce the same result.
+        // A result that cannot be stored fails the task without a retry, because another attempt would produce the same
+        // result.
         let (message, retry, output) = match outcome {
             _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
             Outcome::Done { output, effects } => {
@@ -397,7 +399,7 @@ impl Tasks {
     ) {
         let (has_result, is_dead) = (matches!(state, TaskState::Done { .. }), state.stage().is_dead());
         let by_worker = ender == Ender::Worker;
-        // Version 3 learns of no stop, and waits for a fixed time instead.
+        // In version 3, workers do not confirm that an attempt has stopped, so the task waits for a fixed time instead.
         let may_still_run = self.version < Version::V4 && !by_worker && !matches!(state, TaskState::Lost { .. });
         if let Some(grant) = grant {
             self.begin_stop((id, grant), ender.process(), ClusterTime::NEVER, step);

@@ -1,4 +1,5 @@
-//! The rule for attempts that a worker declines, because its machine lacks something that the task needs (D54).
+//! The rule for attempts that a worker declines, because its machine lacks something that the task needs (D54 in
+//! `docs/internals/rules.md`).
 //!
 //! For example, a command needs its working directory, and one node has not mounted it. The attempt never started, so
 //! it uses no retry, and even an at-most-once task gets another one. The task fails when no other worker is left to
@@ -29,7 +30,7 @@ pub struct Decline {
     pub worker: NodeId,
     /// The worker's session. A decline does not outlast it, because a restarted machine may have been repaired.
     pub session: SessionId,
-    /// True if the worker runs the task when it gets the task again.
+    /// True if the worker would run the task if it got the task again.
     pub could_run: bool,
 }
 
@@ -110,5 +111,6 @@ const MAX_PAUSED_ON: usize = MAX_DECLINES / 2;
 /// The number of declines after which a worker runs a task if it can.
 const MAX_PASSED_ON: usize = 3;
 
-/// The pause after a worker has declined a task again. That happens while the master cannot reach the other workers.
+/// The delay after the same worker has declined a task again. That happens while the master cannot reach the other
+/// workers.
 const REPEAT_PAUSE: Duration = Duration::from_secs(1);

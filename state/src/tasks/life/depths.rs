@@ -1,5 +1,5 @@
 //! Changes of a pending task's depth. A task that an attempt waits for moves below that attempt, as if it were its
-//! child, so that it can use the slot that the attempt lends (D41).
+//! child, so that it can use the slot that the attempt lends (D41 in `docs/internals/rules.md`).
 
 use crate::tasks::Tasks;
 use crate::types::TaskId;
@@ -14,7 +14,8 @@ impl Tasks {
         }
     }
 
-    /// Gives a task at least this depth, if it waits for its first attempt. The master has its own copy of any other.
+    /// Gives a task at least this depth, if it waits for its first attempt. Other tasks are not changed, because the
+    /// master has its own copy of them.
     pub(in crate::tasks) fn deepen(&mut self, id: TaskId, depth: Depth, step: &mut Step<'_>) {
         let pending = self.records.get(&id).filter(|stored| stored.stage() == TaskStage::Pending);
         if pending.map(|stored| stored.record()).is_none_or(|it| it.attempts > 0 || it.options.depth() >= depth) {

@@ -1,8 +1,12 @@
-//! The time at which the record of an ended task goes.
+//! Decides when the record of a finished task is removed.
 //!
-//! A record expires after its `keep` time. If its submitter has chosen none, a dead task only loses its once key then,
-//! and its record is **retained for replay** (D46). The stored flag for this is [`Options::is_lingering`]. Retained and
-//! acknowledged records are evicted when space is short. Done and cancelled tasks may move to the `archive` instead.
+//! A record expires after its retention period (`keep`), which is an hour by default. But a task that fails on Friday
+//! night should still be replayable on Monday. So if the submitter has chosen no period, a dead task only loses its
+//! idempotency key at that time, and its record is **retained for replay** (D46 in `docs/internals/rules.md`). The
+//! stored flag for this is [`Options::is_lingering`].
+//!
+//! Retained and acknowledged records are evicted when memory is short. Done and cancelled tasks may move to the
+//! `archive` instead.
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
@@ -13,11 +17,11 @@ use crate::{Options, TaskStage};
 
 impl Tasks {
     /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
-    /// tasks wait for the end of a task and have not been told of it.
+    /// some tasks have not been told yet that a task they wait for has finished.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
         let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
         let Some(&(_, id)) = first else { return false };
-        // Most tasks are done, and this spares them the unpacking of their records.
+        // Most tasks are done, and this check avoids unpacking their records.
         let may_be_needed =
             self.stage(id) != Some(TaskStage::Done) || self.serves_dead_follower(id) || self.reports_undelivered(id);
         if may_be_needed && self.may_retain_for_replay(&self.records[&id].record()) {
@@ -29,17 +33,19 @@ impl Tasks {
         true
     }
 
-    /// Returns the task whose record must give way next, if all other data takes so many bytes.
+    /// Returns the task whose record must be evicted next, if any. `others` is the size of all data but tasks, in
+    /// bytes.
     pub fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
-        // Acknowledged results fill up to a half, and must not push out the failures of the night.
+        // Acknowledged results may fill half of the quota. The higher threshold here keeps them from displacing last
+        // night's failures.
         let is_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
         let retained = self.queues.first_retained().filter(|_| is_short()).and_then(|oldest| self.fairer_than(oldest));
         self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room))
     }
 
-    /// Returns the retained record that is evicted instead of the oldest one of the whole cluster. It is the oldest of the
-    /// prefix whose retained records exceed half of its quota the most, so one team's failures cannot push out the few of
-    /// another. All names without a quota count as one prefix with a quota of zero.
+    /// Chooses the retained record to evict. Without quotas of prefixes, this is `oldest`. Otherwise it is the oldest
+    /// record of the prefix whose retained records exceed half of its quota the most, so that one team's many failures
+    /// cannot displace another team's few. All names without a quota count as one prefix with a quota of zero.
     fn fairer_than(&self, oldest: TaskId) -> Option<TaskId> {
         if self.version < Version::V11 || self.prefix_quotas.is_empty() {
             return Some(oldest);
@@ -54,7 +60,7 @@ impl Tasks {
         self.records.sizes().retained
     }
 
-    /// Removes a limited number of records, if room is short.
+    /// Evicts a limited number of records, if memory is short.
     pub fn give_way(&mut self, quota: Quota, others: u64, now: ClusterTime) {
         if self.next_to_give_way(quota, others).is_none() {
             return;
@@ -66,7 +72,7 @@ impl Tasks {
             let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
             let record = self.remove(id, Removal::Room).expect("it was chosen because it may be removed");
             self.spend_key(&record, now);
-            // Steps are removed later, so the sums do not show yet what they free.
+            // Steps are removed later, so the sums do not show yet how much memory they free.
             steps += if record.options.is_retained_for_replay() { self.workflows.bytes_of(id) as u64 } else { 0 };
             if steps > margin {
                 break;

@@ -1,11 +1,11 @@
-//! The answer to "may this task start?".
+//! Holds: the reasons why a pending task may not start.
 
 use crate::ClusterChange;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::{Record, Tasks};
 use crate::types::TaskId;
 
-/// A reason why a pending task gets no grant, although its time has come.
+/// A reason why a pending task is not granted, although the time of its next attempt has come.
 ///
 /// A task whose last attempt is stopping or being undone needs none: it is pending until
 /// [`NEVER`](crate::types::ClusterTime::NEVER).
@@ -19,7 +19,7 @@ pub(in crate::tasks) enum Hold {
     Sleep,
     /// It waits for the permits of its limits.
     Permit,
-    /// Its job lets no further member start. It stays queued, because the master passes over the queues of such a job.
+    /// Its job lets no further member start. It stays in its queue, because the master skips the queues of such a job.
     Job,
 }
 
@@ -44,7 +44,8 @@ impl Tasks {
         matches!(self.hold(id), Some(Hold::Plan | Hold::InDoubt | Hold::Sleep))
     }
 
-    /// Puts a pending task where its holds want it: aside, in the lines of its limits, or in a queue of the master.
+    /// Moves a pending task according to its holds: out of all queues, into the lines of its limits, or into a queue of
+    /// the master.
     pub(super) fn settle_pending(&mut self, task: &Record) -> Option<ClusterChange> {
         let id = task.id();
         if !self.is_set_aside(id) {

@@ -1,11 +1,11 @@
-//! The rule for attempts that are lost with their workers (D47).
+//! The rule for attempts that are lost with their workers (D47 in `docs/internals/rules.md`).
 //!
-//! The first losses of a task are free, because workers fail for many reasons. Each further one counts as a failure and
-//! uses a retry, because the task may be the cause. An outside program is cheaper than a machine, so more of its losses
-//! are free.
+//! The first losses of a task do not count against it, because workers fail for many reasons. Each further loss counts
+//! as a failure and uses a retry, because the task may be the cause. The crash of an external worker's process does
+//! less harm than the loss of a machine, so more of these losses are free.
 //!
-//! The state applies the rule to a dead machine. The node of a lost program applies it itself, because only a reported
-//! failure can carry the reason of the loss.
+//! The state applies the rule when a machine dies. When an external worker is lost, its node applies the rule and
+//! reports a failure, because only a reported failure can carry the reason.
 //!
 //! A machine that has only lost contact looks dead, too. When its process returns, the loss is *excused*: it no longer
 //! counts against the task (D56).
@@ -20,12 +20,12 @@ use crate::{ClusterChange, HistoryEvent, ReleaseCause, Step};
 /// The loss of an attempt that may have begun.
 #[derive(Clone, Copy, Debug)]
 pub enum AttemptLoss {
-    /// The session of the worker has ended without a word.
+    /// The worker's session has ended without a leave message.
     Machine {
         /// The number of such losses, including this one.
         deaths: u32,
     },
-    /// An external worker has given the attempt up, or is silent.
+    /// An external worker has given up the attempt, or has stopped responding.
     Program {
         /// The number of attempts, including this one.
         tries: u32,
@@ -44,11 +44,11 @@ impl AttemptLoss {
 }
 
 impl Tasks {
-    /// Withdraws the death that was counted for an attempt, and the retry that it has used.
+    /// Excuses a lost attempt: stops counting it as a worker death, and returns the retry that it has used.
     pub(crate) fn excuse(&mut self, id: TaskId, fence: Fence, step: &mut Step<'_>) {
         let Some(record) = self.records.read(id).filter(|it| !it.state().is_final() && it.deaths > 0) else { return };
         let Some(line) = record.death_line(fence) else { return };
-        // A task that freezes one machine after the other is the likely cause, although all of them recover.
+        // If a task freezes one machine after another, it is the likely cause, even though all of them recover.
         if record.failure_history(&self.runners).is_some_and(|it| it.spared >= EXCUSED_MAX && it.lost_on.len() > 1) {
             return;
         }
@@ -69,11 +69,12 @@ pub(super) fn is_poisonous(deaths: u32, version: Version) -> bool {
     deaths >= if version < Version::V9 { MAX_DEATHS } else { POISON_DEATHS }
 }
 
-/// The first try at which the loss of a program counts.
+/// The number of the first attempt whose loss at an external worker counts as a failure.
 const FIRST_COUNTED_TRY: u32 = 10;
 
-/// The number of uncounted losses among a task's recent attempts from which losses at several workers are not excused.
+/// If a task has this many uncounted losses among its recent attempts, on more than one worker, further losses are not
+/// excused.
 const EXCUSED_MAX: u32 = 8;
 
-/// The number of machines that a task with endless retries can kill.
+/// The number of worker deaths at which a task fails, even if it has unlimited retries.
 const POISON_DEATHS: u32 = 32;

@@ -43,8 +43,8 @@ use crate::types::{ClusterTime, TaskId};
 use crate::{ClusterChange, TaskStage, TaskState};
 
 impl Tasks {
-    /// Moves a task to the queue that its holds or its retention reasons allow. Returns the change for the master,
-    /// which needs none about a task that is new, restored or has ended.
+    /// Moves a task to the queue that its holds or its retention reasons require. Returns the change to report to the
+    /// master. The caller can drop it if the task is new, restored or finished.
     pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
         let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
         let Some(end) = record.end() else { return self.settle_pending(&record) };
@@ -56,7 +56,8 @@ impl Tasks {
         None
     }
 
-    /// Gives a task another state. The caller has opened its record and changed the rest of it, and tells the master.
+    /// Gives a task another state. The caller must have unpacked its record with `open` and made all other changes to
+    /// it, and notifies the master.
     fn transit(&mut self, id: TaskId, state: TaskState) {
         self.collect_ending(id, &state);
         let stage = state.stage();
@@ -81,7 +82,8 @@ impl Tasks {
             self.plans.remove(id);
             self.close(id, end, is_replayable);
         } else if stage == TaskStage::Pending {
-            // Each attempt needs its own permits, but a stopping one still uses them (D14).
+            // Each attempt needs its own permits, but a stopping one still uses them (D14 in
+            // `docs/internals/rules.md`).
             if !self.stopping.has(id) && !self.is_set_aside(id) {
                 self.permits.set_aside(id);
             }
@@ -98,7 +100,8 @@ impl Tasks {
         is_queued.then(|| ClusterChange::Undone(Box::new(self.records[&id].record().for_master(&self.runners))))
     }
 
-    /// Frees what an ended task has held, unless its attempt is stopping. Its record expires at `end`.
+    /// Frees the permits and other things that a finished task has held, unless its attempt is stopping. Its record
+    /// expires at `end`.
     pub(super) fn close(&mut self, id: TaskId, end: ClusterTime, is_replayable: bool) {
         if self.stopping.has(id) {
             return;
@@ -120,7 +123,7 @@ impl Tasks {
         self.pins.on_end(id);
     }
 
-    /// Changes a record in a way that may give it another place in its queue.
+    /// Changes a record in a way that may move it within its queue.
     pub(super) fn requeue(&mut self, id: TaskId, change: impl FnOnce(&mut Record)) {
         self.records.edit(id, |record| {
             match record.end() {
@@ -133,7 +136,7 @@ impl Tasks {
         self.settle(id);
     }
 
-    /// Adds a new or restored record, before any feature knows it. Returns false if its once key was taken.
+    /// Adds a new or restored record, before any feature knows it. Returns false if its idempotency key was taken.
     pub(super) fn enter(&mut self, record: Record) -> bool {
         self.join_line(&record);
         self.lineages.add_alias(&record);

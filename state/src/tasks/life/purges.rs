@@ -1,4 +1,4 @@
-//! Orders of an operator that end or remove many tasks, a limited number at a time.
+//! Purges: an operator's requests to cancel or remove many tasks. Each command handles a limited number.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -28,8 +28,8 @@ pub struct Purge {
 }
 
 impl Tasks {
-    /// Cancels the first waiting tasks that meet the conditions, except for held ones, those with steps, which are
-    /// half done, and the undo tasks of steps with their replays. Their records expire soon.
+    /// Cancels the first pending tasks that match the filter, and lets their records expire soon. It skips held tasks,
+    /// tasks with steps (which are half done), and the undo tasks of steps and their replays.
     pub(crate) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
         purge.filter.check()?;
         let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
@@ -79,7 +79,7 @@ impl Tasks {
         Ok(Answer::Purged { count: purged, next })
     }
 
-    /// Removes the records of the first done or cancelled tasks that meet the conditions, with their once keys.
+    /// Removes the records of the first done or cancelled tasks that meet the conditions, with their idempotency keys.
     pub(crate) fn remove_ended(&mut self, purge: &Purge) -> Result<Answer, Refused> {
         purge.filter.check()?;
         let later = self.records.range((Bound::Excluded(purge.after), Bound::Unbounded));
@@ -99,7 +99,7 @@ impl Tasks {
         Ok(Answer::Purged { count: meant.len() as u64, next })
     }
 
-    /// Removes the records of those of these tasks that are dead, unless they are in use.
+    /// Removes the records of the tasks in the list that are dead, unless they are in use.
     pub(crate) fn forget(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let mut count = 0;
@@ -111,5 +111,6 @@ impl Tasks {
     }
 }
 
-/// The number of records that one command visits to remove waiting tasks. A longer step would delay heartbeats (F28).
+/// The number of records that one command visits to remove waiting tasks. A longer step would delay heartbeats (F28 in
+/// `docs/internals/rules.md`).
 const PURGED_MAX: usize = 1_024;

@@ -1,4 +1,7 @@
-//! The indexes in which the master and `Expire` find tasks. Only [`life`](super) changes them.
+//! The queues in which the master and `Expire` find tasks. Only [`life`](super) changes them.
+//!
+//! A pending task is in `waiting` before its first attempt, and in `returned` between attempts, unless something holds
+//! it back. A running task is in `granted`, and a finished one in `expiring`, unless its record is still needed.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -15,7 +18,7 @@ pub(in crate::tasks) struct Queues {
     granted: OrdMap<SessionId, OrdSet<TaskId>>,
     granted_resources: OrdMap<(SessionId, TaskId), Resources>,
     expiring: OrdSet<(ClusterTime, TaskId)>,
-    /// The subset of them that is retained for replay.
+    /// The tasks in `expiring` that are retained for replay.
     retained: OrdSet<(ClusterTime, TaskId)>,
 }
 
@@ -35,12 +38,12 @@ impl Queues {
         &self.granted
     }
 
-    /// Returns the resources of those of them that have some.
+    /// Returns the resources of the assigned tasks that have any.
     pub(in crate::tasks) fn granted_resources(&self) -> &OrdMap<(SessionId, TaskId), Resources> {
         &self.granted_resources
     }
 
-    /// Returns the ended tasks whose records can expire, by that time.
+    /// Returns the finished tasks whose records can expire, by that time.
     pub(in crate::tasks) fn expiring(&self) -> &OrdSet<(ClusterTime, TaskId)> {
         &self.expiring
     }
@@ -99,7 +102,7 @@ impl Queues {
         }
     }
 
-    /// Shows a pending task to the master, or hides it. Returns true if that is a change.
+    /// Makes a pending task visible to the master, or hides it. Returns true if that is a change.
     pub(super) fn set_queued(&mut self, task: &Record, is_queued: bool) -> bool {
         if self.is_queued(task) == is_queued {
             return false;
@@ -113,12 +116,12 @@ impl Queues {
         true
     }
 
-    /// Lets the record of an ended task expire at this time.
+    /// Lets the record of a finished task expire at this time.
     pub(super) fn expire_at(&mut self, end: ClusterTime, id: TaskId) {
         self.expiring.insert((end, id));
     }
 
-    /// Takes an ended task out of the queues, so that its record neither expires nor gives way.
+    /// Takes a finished task out of the queues, so that its record neither expires nor is evicted.
     pub(super) fn keep(&mut self, end: ClusterTime, id: TaskId) {
         self.expiring.remove(&(end, id));
         self.retained.remove(&(end, id));

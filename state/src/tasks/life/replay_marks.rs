@@ -1,6 +1,8 @@
-//! Replays until cluster version 8, in which only the once key of a replay shows that its dead task was replayed.
+//! Replays up to cluster version 8, which has no links from dead tasks to their successors.
 //!
-//! The record of the replay must therefore outlast that of the dead task.
+//! In those versions, the only sign that t42 was replayed is another task with the idempotency key `KIND/replay/t42`.
+//! That key is the *mark*. The record of the replay must therefore outlast the record of the dead task, or t42 could be
+//! replayed twice.
 
 use std::time::Duration;
 
@@ -11,14 +13,14 @@ use crate::version::Version;
 use crate::{TaskDefinition, TaskStage, replay_key};
 
 impl Tasks {
-    /// Returns true if the once key of this task is the only sign that a stored dead task was replayed.
+    /// Returns true if the idempotency key of this task is the only sign that a stored dead task was replayed.
     pub(in crate::tasks) fn marks_replay(&self, id: TaskId) -> bool {
         self.marked_by(id).is_some_and(|dead| dead < id && self.records.contains_key(&dead))
     }
 
-    /// Pins a record whose time has come, if it is the replay of a pinned task.
+    /// Pins a record that is about to expire, if it is the replay of a pinned task.
     pub(super) fn pin_replay(&mut self, id: TaskId) {
-        // This spares most clusters the unpacking of the record.
+        // This check lets most clusters skip unpacking the record.
         if !self.pins.is_empty()
             && let Some(follower) = self.marked_by(id).and_then(|dead| self.pins.first_follower(dead))
         {
@@ -26,7 +28,7 @@ impl Tasks {
         }
     }
 
-    /// Makes the next task of a member the replay of the old one, if the record of that one must stay.
+    /// Marks the new task of a retried member as the replay of the old task, if the old record must stay.
     pub(in crate::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
         if self.version >= Version::V9 || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
             return;
@@ -37,7 +39,7 @@ impl Tasks {
         }
     }
 
-    /// Gives a purged replay the `keep` time of its dead task back, and returns that time.
+    /// Restores the retention period of a purged replay to its dead task's period, and returns that period.
     pub(super) fn revive_purged(&mut self, id: TaskId) -> Option<Duration> {
         let keep_of = |task| self.records.get(&task).map(|stored| stored.record().spec().keep);
         let keep = keep_of(self.marked_by(id)?)
@@ -46,7 +48,7 @@ impl Tasks {
         Some(keep)
     }
 
-    /// Turns the marks into links, when version 9 begins. Visits all once keys.
+    /// Converts the marks into links to successors, when version 9 begins. Visits all idempotency keys.
     pub(in crate::tasks) fn link_marked_replays(&mut self) {
         for (key, id) in self.records.once_keys().clone() {
             if let Some(dead) = key.rsplit_once(REPLAY).and_then(|(kind, _)| self.named_by_replay(kind, &key)) {

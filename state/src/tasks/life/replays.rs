@@ -1,6 +1,8 @@
-//! Replays of dead tasks, in the order of their dependencies (D45).
+//! Replays of dead tasks, in the order of their dependencies (D45 in `docs/internals/rules.md`).
 //!
-//! A task that died while it waited for other tasks has a replay that waits for them again, or for their successors.
+//! Suppose that t2 has failed because t1, which it waited for, has failed. If both are replayed, the replay of t2 waits
+//! for the replay of t1. In general, a replay waits for the unmet dependencies of its dead task, which are called its
+//! *needs*, or for their successors.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +21,15 @@ numbered! {
     /// A request to replay tasks, a limited number at a time.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     pub struct Replay {
-        /// At most 1,024 tasks, in the order of their [origins](Options::origin). Each then comes after those that it needs.
+        /// At most 1,024 tasks, in the order of their [origins](Options::origin). Each then comes after those that it
+        /// needs.
         pub tasks: Vec<TaskId>,
-        /// Their kinds, and those of their hooks. The client must be allowed to submit them.
+        /// Their kinds, and the kinds of their hooks. The client must be allowed to submit them.
         pub kinds: BTreeSet<String>,
         /// The way in which they were chosen.
         pub choice: ReplayChoice,
     } and {
-        /// The number of the tasks about which earlier answers have told.
+        /// The number of tasks that earlier requests have handled already.
         1, V9 => pub answered: u32,
         /// The new options.
         2, V9 => pub changes: TaskChanges,
@@ -38,7 +41,8 @@ numbered! {
         5, V9 => pub trace: Option<String>,
         /// Its header `tracestate`.
         6, V9 => pub trace_state: Option<String>,
-        /// The beginning of all names that the client may use. A needed task of another kind counts as expired.
+        /// The prefix of all names that the client may use. A needed task whose kind lacks this prefix counts as
+        /// expired.
         7, V9 => pub prefix: String,
         /// Finished steps that keep their values, although the replay would run them again.
         8, V10 => pub kept_steps: Vec<String>,
@@ -51,9 +55,11 @@ numbered! {
 pub enum ReplayChoice {
     /// The caller has named each task. It is replayed even if a task that it needs has no result and no replay.
     Named,
-    /// Likewise, but children and closing tasks are left out instead of being refused, and so are tasks that need them.
+    /// Like `Named`, but children and closing tasks are skipped instead of being refused, and so are tasks that need
+    /// them.
     Listed,
-    /// The tasks meet conditions. Each that needs a task without a result and without a replay is left out, too.
+    /// The tasks were found by a search. A task is also skipped if it needs a task that has neither a result nor a
+    /// replay.
     Found,
 }
 
@@ -69,7 +75,7 @@ pub enum Replayed {
     Child(TaskId),
     /// It was left out, because its children or its undo tasks have not ended.
     Closing,
-    /// The task that replays it, and a needed task without whose result that one runs.
+    /// The task that replays it, and a needed task whose result the replay has to do without.
     Without(Submitted, TaskId),
     /// It was left out, because this task has its key and has not finished. Since cluster version 10.
     Rival(TaskId),
@@ -91,7 +97,8 @@ impl Replay {
 }
 
 impl Tasks {
-    /// Replays the next tasks of a request. It is refused only if the first of them is, or if a named one cannot be replayed.
+    /// Replays the next tasks of a request. It is refused only if the first of them is, or if a named one cannot be
+    /// replayed.
     pub(crate) fn replay(
         &mut self,
         request: &Replay,
@@ -155,7 +162,8 @@ impl Tasks {
             && hook.iter().all(|hook| request.kinds.contains(&hook.task.spec.kind))
     }
 
-    /// Returns the replay of a task and a needed task that it lacks, or the reason why it gets no new one.
+    /// Returns the definition of a task's replay, and a needed task whose result it will lack. Fails with the reason if
+    /// the task gets no new replay.
     fn replay_of(
         &self,
         dead: TaskId,
@@ -184,7 +192,8 @@ impl Tasks {
         Ok((task, lacks))
     }
 
-    /// Returns the tasks for which a replay waits instead of these, and the first one whose result it lacks.
+    /// Returns the tasks for which a replay must wait in place of the `unmet` ones, and the first needed task whose
+    /// result it will lack.
     fn awaited_again(
         &self,
         unmet: &PlanView,

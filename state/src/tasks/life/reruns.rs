@@ -1,7 +1,8 @@
-//! The one way to run work again: a new task takes the place of an ended one.
+//! Runs finished work again: a new task takes the place of a finished one.
 //!
-//! A **replay** repeats a dead task, which has failed for good or was lost. Its once key names that task, so a client
-//! can also send it as a submission. A **retry** repeats members of a job. Both end in [`Tasks::run_again`].
+//! A **replay** repeats a dead task, which has failed permanently or was lost. Its idempotency key names that task, so
+//! a client can also send it as an ordinary submission. A **retry** repeats members of a job. Both call
+//! [`Tasks::run_again`].
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::{
 };
 
 impl TaskStage {
-    /// Returns true if the task has failed for good or was lost.
+    /// Returns true if the task has failed permanently or was lost.
     #[must_use]
     pub fn is_dead(self) -> bool {
         matches!(self, Self::Failed | Self::Lost)
@@ -63,8 +64,9 @@ impl Tasks {
         require(!replayed.iter().any(|&(_, dead)| self.jobs.is_stopping(dead)), RefusalCode::JOB_BUSY, 0)
     }
 
-    /// Refuses the replay of a child, whose parent gets its outcome, and that of a task that is still closing. Also
-    /// refuses a replay beside a task that signals have started for the same key (W24).
+    /// Refuses to replay a child, because its parent handles its outcome, or a task that is still closing. Also refuses
+    /// a replay while a task that a signal has started for the same key is unfinished (W24 in
+    /// `docs/internals/rules.md`).
     pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
         let parent = self.jobs.parent_of(dead);
         require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
@@ -73,7 +75,7 @@ impl Tasks {
         require(!self.workflows.is_closing(dead), RefusalCode::REPLAYED_EARLY, dead.0)
     }
 
-    /// Records the replay of a dead task. A stopped job goes on with it.
+    /// Records the replay of a dead task. If the task is a member of a stopped job, the job resumes.
     pub(super) fn record_replay(
         &mut self,
         dead: TaskId,
@@ -87,7 +89,7 @@ impl Tasks {
         self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
     }
 
-    /// Records the task that repeats an ended one. It takes over the steps, the place in the job, the in-doubt mark,
+    /// Records the task that repeats a finished one. It takes over the steps, the place in the job, the in-doubt mark,
     /// and the depth of a hook.
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
@@ -113,8 +115,8 @@ impl Tasks {
         id
     }
 
-    /// Returns the definition of an ended task for the one that repeats it, with the options of these owners. It keeps the
-    /// limits, and has no once key, start or deadline.
+    /// Returns the definition with which a finished task runs again. It has the limits, and the options of the owners
+    /// up to `kept`, but no idempotency key, start time or deadline.
     pub(in crate::tasks) fn repetition_of(
         &self,
         old: TaskId,
@@ -130,14 +132,15 @@ impl Tasks {
         task
     }
 
-    /// Returns the `keep` time of a recorded task, or that of its predecessor if a purge has set its own to zero.
+    /// Returns the retention period of a recorded task. If a purge has set it to zero, returns its predecessor's
+    /// period.
     pub(in crate::tasks) fn keep_before_purge(&self, id: TaskId) -> Duration {
         let mut records = self.lineages.back_from(id).map(|task| self.records[&task].record());
         let unpurged = records.find(|it| !it.spec().keep.is_zero() || it.state().stage() != TaskStage::Cancelled);
         unpurged.map_or(Duration::ZERO, |it| it.spec().keep)
     }
 
-    /// Returns the task that has taken up the work of this one.
+    /// Returns the task that has taken over the work of this one, such as its replay.
     pub(in crate::tasks) fn successor_of(&self, record: &Record) -> Option<TaskId> {
         if !record.state().stage().is_final() {
             return None;
@@ -146,7 +149,7 @@ impl Tasks {
         self.lineages.successor(record.id()).or_else(marked)
     }
 
-    /// Returns the task that the once key of a replay names, if it has a record and this kind.
+    /// Returns the task that the idempotency key of a replay names, if it has a record and this kind.
     pub(super) fn named_by_replay(&self, kind: &str, key: &str) -> Option<TaskId> {
         replayed_task(kind, Some(key)).filter(|dead| self.is_of_kind(*dead, kind))
     }
@@ -155,7 +158,8 @@ impl Tasks {
         self.records.get(&task).is_some_and(|stored| stored.record().spec().kind == kind)
     }
 
-    /// Returns the first task of the work of a recorded task. A replay of version 8 does not know it.
+    /// Returns the original task of which a recorded task is a replay or a retry, or the task itself. A replay from
+    /// version 8 does not store its origin, so this follows the lineage.
     pub(in crate::tasks) fn origin_of(&self, id: TaskId) -> Resumed {
         let mut first = Resumed { task: id, once_key: None };
         for task in self.lineages.back_from(id) {
@@ -164,7 +168,8 @@ impl Tasks {
                 return origin.clone();
             }
             first = Resumed { task, once_key: record.spec().once_key.clone() };
-            // Origins give the order of replays, and a new submission may need tasks that are younger than its predecessor.
+            // Origins determine the order of replays, and a new submission may need tasks that are younger than its
+            // predecessor. So such a submission is its own origin.
             if record.options().replay_of.is_none() && self.unmet_of(task).is_some() {
                 break;
             }

@@ -1,15 +1,20 @@
-//! Resubmissions: a new task with the freed once key and the kind of dead work is its successor (D45).
+//! Resubmissions: a new task that has the kind and the freed idempotency key of a dead task becomes its successor (D45
+//! in `docs/internals/rules.md`).
 //!
-//! A key names its work, whatever the input is. The new task inherits nothing. The link is made at the later of two
-//! events, the submission and the death. A live replay gets none, because it may still succeed, and the replays of its
-//! followers must then use its result.
+//! Suppose that the task with the key `invoice-7` has failed, and the application later submits `invoice-7` again. An
+//! operator who then replays all dead tasks must not run it a third time. The key identifies the work, whatever the
+//! input is. The new task inherits nothing from the dead one.
+//!
+//! The link is made at the submission or at the failure, whichever is later. A replay that is still unfinished gets no
+//! link, because it may succeed, and the replays of the tasks that depend on it must then use its result.
 
 use crate::TaskSpec;
 use crate::tasks::Tasks;
 use crate::types::TaskId;
 
 impl Tasks {
-    /// Returns the dead task that a new one makes needless. The key of a replay with another input names one, too.
+    /// Returns the dead task that a new task supersedes. This is also the task that the key of a replay names, if the
+    /// input differs.
     pub(super) fn superseded_by(&self, spec: &TaskSpec) -> Option<TaskId> {
         let key = spec.once_key.as_deref()?;
         let is_same = |old: &TaskId| self.is_replayable(*old) && self.is_of_kind(*old, &spec.kind);
@@ -17,7 +22,7 @@ impl Tasks {
         self.named_by_replay(&spec.kind, key).or_else(resubmitted)
     }
 
-    /// Links a replay that has just died to the work that was submitted while it was alive.
+    /// Links a replay that has just failed or was lost to a resubmission that was made while it ran.
     pub(super) fn yield_to_resubmission(&mut self, dead: TaskId) {
         if let Some(younger) = self.resubmission_of(dead) {
             self.link(dead, younger);

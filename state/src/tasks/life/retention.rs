@@ -2,35 +2,35 @@
 //!
 //! # Invariants
 //!
-//! * Only [`Tasks::remove`] removes a record, and only that of an ended task.
+//! * Only [`Tasks::remove`] removes a record, and only if its task has finished.
 
 use crate::TaskStage;
 use crate::tasks::{Record, Tasks};
 use crate::types::TaskId;
 use crate::version::Version;
 
-/// A reason why the record of an ended task is still needed.
+/// A reason why the record of a finished task is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RetentionReason {
     /// Its last attempt may still run.
     Stopping,
     /// Its children or its undo tasks have not ended.
     Closing,
-    /// It is the present task of a member of a job.
+    /// It is the current task of a member of a job.
     Job,
-    /// A task that follows it, or its hook, may read its outcome (D30, N8).
+    /// A task that depends on it, or its hook, may read its outcome (D30, N8 in `docs/internals/rules.md`).
     Pin,
-    /// A task that follows it has not been told of its end.
+    /// A task that depends on it has not been told of its end.
     UntoldFollower,
     /// Only its replay can make up for the failed undo of a step.
     FailedUndo,
-    /// A dead task has waited for it, and the replay of that task needs to know how its work has gone on.
+    /// A dead task has waited for it, and the replay of that task needs to know the outcome of its work.
     DeadFollower,
-    /// Its once key is the only sign that a stored task was replayed. Only until cluster version 8.
+    /// Its idempotency key is the only sign that a stored task was replayed. Only until cluster version 8.
     ReplayMark,
     /// The undo task of one of its steps has failed, and the replay of that task reads the step's value (W27).
     UndoneValue,
-    /// It recognises the repetitions of its queued signals (W27).
+    /// It is needed to recognise duplicates of its queued signals (W27).
     SignalIds,
     /// It is reported for signals that it has not received (W25).
     Undelivered,
@@ -39,11 +39,11 @@ enum RetentionReason {
 /// A cause for the removal of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::tasks) enum Removal {
-    /// Its time has come.
+    /// Its retention period has ended.
     Expiry,
-    /// Room is short.
+    /// It is evicted, because memory is short.
     Room,
-    /// It moves to the archive before its time.
+    /// It moves to the archive before its retention period ends.
     Archive,
     /// Its job is removed, or its member has a new task.
     Discard,
@@ -82,7 +82,7 @@ impl Removal {
 }
 
 impl Tasks {
-    /// Returns true if this cause may remove the record of an ended task.
+    /// Returns true if this cause may remove the record of a finished task.
     pub(in crate::tasks) fn may_remove(&self, id: TaskId, cause: Removal) -> bool {
         !cause.prevented_by().iter().any(|reason| match reason {
             RetentionReason::Stopping => self.stopping.has(id),
@@ -110,7 +110,7 @@ impl Tasks {
         self.version >= Version::V9 && self.unmet.names(id) && has_gone_on()
     }
 
-    /// Removes the record of an ended task with its rows in all tables, unless a retention reason prevents it.
+    /// Removes the record of a finished task with its rows in all tables, unless a retention reason prevents it.
     pub(in crate::tasks) fn remove(&mut self, id: TaskId, cause: Removal) -> Option<Record> {
         if !self.may_remove(id, cause) {
             return None;

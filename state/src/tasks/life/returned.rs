@@ -1,8 +1,9 @@
-//! The pending tasks that have had an attempt, for a new master.
+//! The *returned* tasks, which are pending again after an attempt, as a new master reads them.
 //!
-//! There can be as many as tasks that wait for their first attempt. The master needs more of each one: where it has
-//! failed, and when it may run again. So the master reads them piece by piece while it works. Until it has read all, it
-//! holds the records of the moment at which it began. They share their memory with the state.
+//! There can be as many of them as of tasks that wait for their first attempt. But the master needs more facts about
+//! each: where it has failed, and when it may run again. Reading all of them first would delay a failover, so the
+//! master reads them in parts while it works. Until it has read all, it keeps a copy of the records from the moment at
+//! which it began. The copy shares its memory with the state.
 
 use std::hash::{Hash, Hasher};
 

@@ -1,4 +1,4 @@
-//! The beginning of a task: the checks of a submission, and the new record.
+//! Checks a submission, and creates the records of its tasks.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::tasks::{Record, Tasks, definition};
 use crate::types::TaskId;
 use crate::{ClusterChange, PackedOptions, Pauses, Refused, Step, Submitted, TaskDefinition, TaskPlan, TaskSpec};
 
-/// Tasks that are recorded together, with the plans and options of some of them by their places.
+/// Tasks that are recorded together, with the plans and options of some of them by index.
 #[derive(Clone, Copy, Debug)]
 pub struct Submission<'a> {
     /// The tasks, in order.
@@ -25,8 +25,8 @@ impl Submission<'_> {
 }
 
 impl Tasks {
-    /// Records all of these tasks or none. `room` is the number of bytes that may be added, and `share` is that of all
-    /// tasks.
+    /// Records all of these tasks or none. `room` is the number of bytes that may be added, and `share` is the part of
+    /// the quota that tasks may take.
     pub(crate) fn submit(
         &mut self,
         submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
@@ -43,8 +43,8 @@ impl Tasks {
             .collect())
     }
 
-    /// Does the same for one task that the state has made, unless its kind is draining. `replayed` is the dead task
-    /// that it replays.
+    /// Checks and records one task that the state itself has created, unless its kind is draining. `replayed` is the
+    /// dead task that it replays.
     pub(in crate::tasks) fn submit_one(
         &mut self,
         TaskDefinition { spec, plan, options }: TaskDefinition,
@@ -64,7 +64,7 @@ impl Tasks {
         Ok(submitted)
     }
 
-    /// Refuses a task that [`Self::submit_one`] would refuse. It replays no other.
+    /// Refuses a task that [`Self::submit_one`] would refuse. The task must not be a replay.
     pub(in crate::tasks) fn check_one(
         &self,
         TaskDefinition { spec, plan, options }: TaskDefinition,
@@ -77,7 +77,7 @@ impl Tasks {
         self.check_submission(Submission { tasks, plans, options }, &[], room, share)
     }
 
-    /// Refuses tasks that are invalid or do not fit. `replayed` has the places of the replays, with their dead tasks.
+    /// Refuses tasks that are invalid or do not fit. `replayed` has the indexes of the replays, with their dead tasks.
     fn check_submission(
         &self,
         submission @ Submission { tasks: specs, plans, options }: Submission<'_>,
@@ -114,12 +114,12 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns true if no once key leads from this task to a recorded one.
+    /// Returns true if this task is not a duplicate of a recorded one, judging by its idempotency key.
     pub(crate) fn is_fresh(&self, spec: &TaskSpec) -> bool {
         self.earlier(spec).is_none()
     }
 
-    /// Returns the task with the once key of this one, or the successor of the task that it would replay.
+    /// Returns the task with the idempotency key of this one, or the successor of the task that it would replay.
     pub(crate) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
         let key = spec.once_key.as_deref()?;
         self.records
@@ -130,7 +130,7 @@ impl Tasks {
             .or_else(|| self.started_with_key(key))
     }
 
-    /// Records a task that has passed its checks, unless its once key is taken.
+    /// Records a task that has passed its checks, unless its idempotency key is taken.
     pub(in crate::tasks) fn record(
         &mut self,
         spec: &TaskSpec,
@@ -141,7 +141,7 @@ impl Tasks {
         self.record_after(self.replayed_by(spec), spec, plan, options, step)
     }
 
-    /// Does the same for a caller that knows which dead task it replays, if any.
+    /// Records a task like [`Self::record`], for a caller that knows which dead task it replays, if any.
     fn record_after(
         &mut self,
         replayed: Option<TaskId>,
@@ -161,7 +161,7 @@ impl Tasks {
         Submitted { task, fresh: true }
     }
 
-    /// Records a task that repeats no other.
+    /// Records a task that is not a replay.
     fn record_first(
         &mut self,
         spec: &TaskSpec,

@@ -1,10 +1,10 @@
 //! The tasks that wait for their first attempt, by what they need from a worker.
 //!
 //! The master places tasks from a copy of these queues. The copy shares its memory with the original, so it costs
-//! nothing, and a new master begins at once, however many tasks wait.
+//! nothing, and a new master can begin immediately, however many tasks wait.
 //!
-//! Tasks that their plan holds back are in no queue, but the memory of their queues counts already. So their release
-//! takes no more room than their submission.
+//! Tasks that wait for a start time or for other tasks are *held back*. They are in no queue, but the memory of their
+//! future queues counts already. So their release needs no more quota than their submission did.
 //!
 //! # Invariants
 //!
@@ -49,16 +49,17 @@ pub struct WaitingTasks {
     /// The number of tasks in the queues with resources and a time limit.
     with_time_limit: usize,
     bytes: u64,
-    /// The orders to start no attempts. Only the master's copy has them.
+    /// The paused kinds and drained workers. Only the master's copy has them.
     pauses: Pauses,
-    /// The room of the jobs that have a limit or a stop. Only the master's copy has it.
+    /// The number of further members that may start, for each job that is limited or stopped. Only the master's copy
+    /// has it.
     jobs: OrdMap<JobId, i64>,
     /// The version of the cluster. Only the master's copy has it.
     version: Version,
     slot_bound: SlotBound,
-    /// The tasks without permits whose requirements are blocked. Only the master's copy has them.
+    /// The tasks that have no permits because no worker can run them. Only the master's copy has them.
     blocked: BlockedTasks,
-    /// The contested limits. Only the master's copy has them.
+    /// The limits whose permits other tasks could use (see `standby`). Only the master's copy has them.
     contests: Option<Arc<Contests>>,
 }
 
@@ -230,13 +231,13 @@ impl WaitingTasks {
         self.queues.get(requirements)
     }
 
-    /// Adds the orders to start no attempts, for the master.
+    /// Adds the paused kinds and drained workers, for the master.
     #[must_use]
     pub(crate) fn with(self, pauses: Pauses) -> Self {
         Self { pauses, ..self }
     }
 
-    /// Adds the room of jobs, for the master.
+    /// Adds the number of further members that each job may start, for the master.
     pub(in crate::tasks) fn with_jobs(self, jobs: OrdMap<JobId, i64>) -> Self {
         Self { jobs, ..self }
     }
@@ -280,7 +281,8 @@ impl WaitingTasks {
         self.version >= Version::V8
     }
 
-    /// Returns the number of further members of a job that may start. Below zero, so many must end first.
+    /// Returns the number of further members of a job that may start. A negative number means that this many members
+    /// must finish first.
     pub fn room_of(&self, job: JobId) -> i64 {
         self.jobs.get(&job).copied().unwrap_or(i64::MAX)
     }
@@ -291,13 +293,14 @@ impl WaitingTasks {
         requirements.job.is_none_or(|job| self.room_of(job) > 0)
     }
 
-    /// Returns the orders to start no attempts.
+    /// Returns the paused kinds and drained workers.
     #[must_use]
     pub fn pauses(&self) -> &Pauses {
         &self.pauses
     }
 
-    /// Returns one set of requirements for each beginning that [`Self::for_workers`] finds only with an offer.
+    /// Returns one set of requirements for each kind and first label that [`Self::for_workers`] finds only with a
+    /// matching offer.
     pub fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
         let seek = move |from: Requirements| {
             self.queues.range::<_, Requirements>(from..).next().map(|(requirements, _)| &**requirements)
@@ -305,8 +308,8 @@ impl WaitingTasks {
         Requirements::searched(self.queues.len(), seek)
     }
 
-    /// Returns all queues whose tasks workers with these offers can run, and perhaps others. Those of paused kinds are
-    /// left out.
+    /// Returns all queues whose tasks workers with these offers can run, and perhaps others. The queues of paused kinds
+    /// are left out.
     ///
     /// If there are many queues, only those are visited whose first label one of the workers has. So queues that no
     /// worker can serve cost nothing. Of very many tenants, some are visited, from `tenant` on: see

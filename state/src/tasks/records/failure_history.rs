@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::types::{ClusterTime, NodeId};
 use crate::{Decline, GpuSet, HistoryEvent, HistoryLine, LiveTask, ReleaseCause};
 
-/// The sites at which earlier attempts of a task failed or were lost, and the numbers of these attempts.
+/// The workers and GPUs on which earlier attempts of a task failed or were lost, and the counts of these attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct FailureHistory {
     /// Attempts that failed or timed out.
@@ -32,14 +32,14 @@ pub struct FailureHistory {
 /// The worker of an attempt, and its GPUs if the grant has named them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Site {
-    /// The node, or the id of an outside worker.
+    /// The node, or the id of an external worker.
     pub worker: NodeId,
     /// The GPUs.
     pub gpus: GpuSet,
 }
 
 impl Site {
-    /// Returns the places that a failure here counts against: each GPU, or else the worker.
+    /// Returns the places that are blamed for a failure at this site: each GPU, or else the worker.
     pub fn places(self) -> impl Iterator<Item = Self> {
         let gpus = self.gpus.positions().map(move |position| Self { gpus: GpuSet::from_iter([position]), ..self });
         gpus.chain(self.gpus.is_empty().then_some(self))

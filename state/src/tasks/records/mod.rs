@@ -1,13 +1,14 @@
-//! The records of all tasks, with their once keys, counts, sizes and hash.
+//! The records of all tasks, with their idempotency keys, counts, sizes and hash.
 //!
-//! The **backlog** consists of the tasks that have not ended, and of ended tasks that are stored only for the minimum
-//! time. It grows and shrinks with the load, and has a limit of its own, separate from that of the data that clients
-//! want to keep. All records together have a share of the quota (`Shares` in `bounds`).
+//! The **backlog** consists of the tasks that have not ended, and of finished tasks that are stored only for the
+//! minimum time. It grows and shrinks with the load, and has its own limit, separate from the limit of the data that
+//! clients want to keep. All records together have a share of the quota (`QuotaShares` in `bounds`).
 //!
 //! # Invariants
 //!
 //! * A record changes only through [`Records`], so all sums agree with the records.
-//! * A once key is taken at least until the `keep` time of its task has ended, unless an operator removes the task.
+//! * An idempotency key is taken at least until the retention period of its task has ended, unless an operator removes
+//!   the task.
 
 pub(super) mod counts;
 pub(super) mod failure_history;
@@ -38,7 +39,7 @@ pub(super) struct Records {
     all: OrdMap<TaskId, StoredTask>,
     recent: RecentRecords,
     last_id: TaskId,
-    /// The once keys that are taken.
+    /// The idempotency keys that are taken.
     keys: OrdMap<Arc<str>, TaskId>,
     counts: Counts,
     kinds: KindCounts,
@@ -54,7 +55,7 @@ pub(super) struct RecordSizes {
     pub(super) weights: Weights,
     /// The records that count for the quota.
     pub(super) charged: u64,
-    /// Those of them in the backlog.
+    /// The part of `charged` that is in the backlog.
     pub(super) backlog: u64,
     /// The records that are retained for replay. They are evicted in favour of all other data, so they count for no
     /// quota.
@@ -71,7 +72,7 @@ impl Records {
         self.recent.get(id).map(Cow::Borrowed).or_else(|| self.all.get(&id).map(StoredTask::record))
     }
 
-    /// Returns the once keys that are taken. A key can outlast the record of its task.
+    /// Returns the idempotency keys that are taken. A key can outlast the record of its task.
     pub(super) fn once_keys(&self) -> &OrdMap<Arc<str>, TaskId> {
         &self.keys
     }
@@ -104,13 +105,13 @@ impl Records {
         self.counts = Counts { results_recorded, results_refused, attempts, ..self.counts };
     }
 
-    /// Uses up all ids until this one.
+    /// Marks all ids up to this one as used.
     pub(super) fn advance_to(&mut self, id: TaskId) {
         assert!(id > self.last_id, "a number names one task");
         self.last_id = id;
     }
 
-    /// Adds a record that has no hash yet. Returns false if its once key was taken.
+    /// Adds a record that has no hash yet. Returns false if its idempotency key was taken.
     pub(super) fn add(&mut self, mut record: Record) -> bool {
         record.seal(&mut self.digest);
         self.counts.change(record.state(), |count| *count += 1);
@@ -120,8 +121,8 @@ impl Records {
         earlier.is_none()
     }
 
-    /// Returns the record of a task that has not ended, unpacked for a change that ends with [`Self::set_state`].
-    /// `unpacked` is a copy that the caller has unpacked for reading.
+    /// Returns the record of an unfinished task, unpacked for a change. The change must end with [`Self::set_state`].
+    /// `unpacked` is a copy that the caller has already unpacked for reading, if it has one.
     pub(super) fn open(&mut self, id: TaskId, unpacked: Option<Record>) -> Result<&mut Record, Refused> {
         let stored = self.all.get_mut(&id).ok_or(Refused::NotFound)?;
         if stored.is_packed_and_pending() {
@@ -147,7 +148,8 @@ impl Records {
         record.options = options;
     }
 
-    /// Gives an [open](Self::open) record another state. `follow` gets it with its old state, before it is packed.
+    /// Gives an [open](Self::open) record another state. `follow` is called with the record and its old state, before
+    /// the record is packed.
     pub(super) fn set_state<T>(
         &mut self,
         id: TaskId,
@@ -186,7 +188,7 @@ impl Records {
         self.put(record);
     }
 
-    /// Removes the record of an ended task, and frees its once key.
+    /// Removes the record of a finished task, and frees its idempotency key.
     pub(super) fn erase(&mut self, id: TaskId) -> Record {
         let record = self.take(id);
         self.prefixes.forget(id);
@@ -198,7 +200,7 @@ impl Records {
         record
     }
 
-    /// Takes a once key for a task that has no record.
+    /// Takes an idempotency key for a task that has no record.
     pub(super) fn take_key(&mut self, key: Arc<str>, id: TaskId) {
         self.keys.insert(key, id);
     }
@@ -211,10 +213,10 @@ impl Records {
         self.counts.results_refused += 1;
     }
 
-    /// Weighs all records by other rules.
+    /// Recomputes the sizes of all records by other rules.
     pub(super) fn weigh(&mut self, weights: Weights) {
         let old = std::mem::replace(&mut self.sizes.weights, weights);
-        // The records of ended tasks weigh the same by all rules.
+        // The records of finished tasks have the same size by all rules.
         for stored in self.all.values().take_while(|_| old != weights).filter(|it| !it.stage().is_final()) {
             self.sizes.resize_live(stored.weight(old), stored.weight(weights));
         }

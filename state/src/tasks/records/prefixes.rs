@@ -1,7 +1,8 @@
-//! The sizes of records by the prefixes of their kinds, and the finished records of each prefix.
+//! The sizes of task records for each prefix with a quota, and the finished records of each prefix.
 //!
-//! A record that gives way counts for no prefix. It goes only when the whole cluster is short of room, and would block
-//! its team until then.
+//! A record that can be evicted, because it is acknowledged or retained for replay, does not count against its prefix.
+//! It is evicted only when the whole cluster is short of memory, and would otherwise use up its team's quota until
+//! then.
 
 use std::sync::Arc;
 
@@ -18,9 +19,9 @@ use crate::types::{ClusterTime, TaskId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PrefixSizes {
     sums: PrefixBytes,
-    /// The tasks of these prefixes whose records give way because they are acknowledged.
+    /// The tasks of these prefixes whose records can be evicted, because they are acknowledged.
     yielding: OrdSet<TaskId>,
-    /// The records that count for a prefix, and are of a sort that can move to the archive.
+    /// The records that count against a prefix, and could move to the archive.
     results: RecordsByPrefix,
     /// The records that are retained for replay. Those without a prefix have the index after the last prefix.
     retained: RecordsByPrefix,
@@ -77,7 +78,7 @@ impl PrefixSizes {
         if index.is_none() || self.yielding.contains(&record.id()) {
             return PrefixSum::default();
         }
-        // A record that expires soon is not worth a file, and the member of a job stays as long as its job.
+        // A record that expires soon is not worth archiving, and the member of a job stays as long as its job.
         let is_result =
             !record.state().stage().is_dead() && record.spec().keep > MIN_KEEP && record.options.job().is_none();
         PrefixSum { sum: self.sums.get_mut(kind), list: is_result.then_some(&mut self.results).zip(position) }
@@ -150,7 +151,7 @@ impl Records {
         }
     }
 
-    /// Notes if the record of an acknowledged task gives way.
+    /// Records whether the record of an acknowledged task can be evicted.
     pub(in crate::tasks) fn set_yielding(&mut self, id: TaskId, is_yielding: bool) {
         if self.prefixes.sums.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! Unpacked copies of the newest pending records. Most tasks are granted soon, and then need not be decoded and hashed.
+//! A cache of the newest pending records in their unpacked form. Most tasks are granted soon, and then need not be
+//! decoded and hashed again.
 //!
 //! # Invariants
 //!
@@ -17,7 +18,7 @@ use crate::types::TaskId;
 pub(super) struct RecentRecords(BTreeMap<TaskId, Arc<Record>>);
 
 impl RecentRecords {
-    /// Keeps a record unless it is large. The oldest task gives way if there are too many.
+    /// Caches a record unless it is large. The oldest task is evicted if there are too many.
     pub(super) fn insert(&mut self, record: Arc<Record>) {
         if record.weight() <= MAX_WEIGHT {
             self.0.insert(record.id(), record);

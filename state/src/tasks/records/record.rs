@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * The outcome of an attempt is decided once. After that, the attempt's fence has no effect.
-//! * History, stored attempts and texts are bounded, however many attempts a task has.
+//! * History, stored attempts and messages are bounded, however many attempts a task has.
 
 mod command;
 pub(in crate::tasks) mod endings;
@@ -42,14 +42,15 @@ pub(crate) struct Record {
     pub(in crate::tasks) attempts: u32,
     /// Attempts that failed or timed out. They count as used retries.
     pub(in crate::tasks) failures: u32,
-    /// Attempts whose worker died. From the third on, they are failures, too (D47).
+    /// Attempts whose worker died. From the third on, they are failures, too (D47 in `docs/internals/rules.md`).
     pub(in crate::tasks) deaths: u32,
     /// The last attempts, oldest first.
     past: VecDeque<Past>,
     history: VecDeque<HistoryLine>,
     /// Number of history lines ever written, including removed ones.
     lines: u64,
-    /// They are encoded after the record, and only if there are any, so that other records keep their form.
+    /// The options. They are encoded after the record, and only if there are any, so that other records keep their
+    /// encoding.
     #[serde(skip)]
     pub(in crate::tasks) options: PackedOptions,
     // Hashes of the parts that are long or rarely change, so that a change does not hash the whole record again.
@@ -63,7 +64,7 @@ pub(crate) struct Record {
     digest: u64,
 }
 
-/// One attempt, which is found by its fence.
+/// An attempt that the record remembers. It is found by its fencing token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Past {
     number: u32,
@@ -71,7 +72,7 @@ struct Past {
     fate: AttemptVerdict,
 }
 
-/// The result of judging an attempt.
+/// The status of an attempt's outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::tasks) enum AttemptVerdict {
     /// The attempt is live: its worker may run it and report an outcome.
@@ -120,8 +121,8 @@ impl Record {
             if self.spec.kind == EXEC && version >= Version::V9 {
                 self.keep_input_start();
             }
-            // The input of a successful task is never needed again. The input of a failed task is kept, because a later
-            // version may run the task again. So is that of a member of a job, for a retry and a resumed upload.
+            // The input of a successful task is never needed again. The input of a failed task is kept, because the
+            // task may be replayed. So is the input of a job's member, for a retry and a resumed upload.
             self.set_input(Bytes::new());
             self.options.clear_headers();
         }
@@ -156,7 +157,7 @@ impl Record {
         self.past.push_back(Past { number, fence, fate: AttemptVerdict::Held });
     }
 
-    /// Sets the fate of an attempt.
+    /// Sets the verdict of an attempt.
     pub(in crate::tasks) fn set_fate(&mut self, fence: Fence, fate: AttemptVerdict) {
         if let Some(past) = self.past.iter_mut().rev().find(|past| past.fence == fence) {
             past.fate = fate;
@@ -200,7 +201,8 @@ impl Record {
         sum.add(self.digest);
     }
 
-    /// Sets the hash of a record that was unpacked. The hashes of its parts are still missing; `reopen` computes them before a change.
+    /// Sets the hash of a record that was unpacked. The hashes of its parts are still missing; `reopen` computes them
+    /// before a change.
     pub(in crate::tasks) fn sealed(self, digest: u64) -> Self {
         Self { digest, ..self }
     }
@@ -262,12 +264,13 @@ impl Record {
         self.options.schedule_for(self.spec.once_key.as_deref())
     }
 
-    /// Returns its once key, while no other task can have it.
+    /// Returns its idempotency key, as long as the key is still reserved for it.
     pub(in crate::tasks) fn taken_key(&self) -> Option<&str> {
         self.spec.once_key.as_deref().filter(|_| !self.options.is_retained_for_replay())
     }
 
-    /// Returns the once key with which its work was submitted.
+    /// Returns the idempotency key of the original submission. For a replay or a retry, this is the key of the first
+    /// task.
     pub(in crate::tasks) fn key_of_work(&self) -> Option<&str> {
         self.options.origin().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
     }
@@ -297,7 +300,7 @@ impl Record {
         Requirements::of(&self.spec).with_options(&self.options)
     }
 
-    /// Returns its place in the queue of its need.
+    /// Returns its position in the queue for its requirements.
     pub(in crate::tasks) fn place(&self) -> QueuePosition {
         (Reverse(self.spec.priority), self.id)
     }
@@ -331,12 +334,12 @@ impl Record {
         )
     }
 
-    /// Returns true unless its submitter has chosen a `keep` time.
+    /// Returns true unless its submitter has chosen a retention period.
     pub(in crate::tasks) fn has_default_keep(&self) -> bool {
         self.spec.keep == STANDARD_KEEP && (self.options.is_empty() || !self.options.unpack().has_chosen_keep)
     }
 
-    /// Returns the number and the fate of the attempt with this fence, if it is still stored.
+    /// Returns the number and the verdict of the attempt with this fencing token, if it is still stored.
     pub(in crate::tasks) fn fate(&self, fence: Fence) -> Option<(u32, AttemptVerdict)> {
         self.past.iter().rev().find(|past| past.fence == fence).map(|past| (past.number, past.fate))
     }
@@ -455,7 +458,7 @@ impl Record {
         }
     }
 
-    /// Returns the spec with the defaults of the last worker, and those of an undo task.
+    /// Returns the spec with the defaults of the last worker applied, or the defaults for an undo task.
     fn spec_in_force(&self) -> Arc<TaskSpec> {
         if self.options.defaults().is_none() && !self.options.undoes_step() {
             return self.spec.clone();
@@ -464,7 +467,8 @@ impl Record {
         Arc::new(TaskSpec { retries, timeout, backoff, ..self.spec().clone() })
     }
 
-    /// Copies the first words of a command to the options, because its kind does not say what has run (D53).
+    /// Copies the beginning of a command line to the options, because the kind of a command does not say what has run
+    /// (D53).
     fn keep_input_start(&mut self) {
         self.options = Options { input_start: self.input_start(), ..self.options.unpack() }.into();
     }
@@ -512,12 +516,12 @@ pub(in crate::tasks) fn spec_weight(spec: &TaskSpec) -> u64 {
 /// The greatest size of a history line in addition to its text, in bytes.
 const LINE_BYTES: usize = 40;
 
-/// Cuts the text of a message or reason to the length that a record can store.
+/// Truncates the text of a message or reason to the length that a record can store.
 pub(in crate::tasks) fn kept_text(text: &str) -> String {
     cut(text, MAX_TEXT).into()
 }
 
-/// Cuts a text to the length that a history line can store.
+/// Truncates a string to the length that a history line can store.
 pub(in crate::tasks) fn kept_line(text: &str) -> String {
     cut(text, MAX_LINE).into()
 }

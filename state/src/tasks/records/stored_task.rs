@@ -26,15 +26,15 @@ pub(in crate::tasks) enum StoredTask {
     Packed(PackedTask),
 }
 
-/// A task record as bytes: its hash, the length of its once key together with its stage, and then the encoded record
-/// with its options, if it has any.
+/// A task record as bytes: its hash, the length of its idempotency key together with its stage, and then the encoded
+/// record with its options, if it has any.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PackedTask(Arc<[u8]>);
 
 /// The rules for the sizes of records. They must be the same on all replicas, so they change with the cluster version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) enum Weights {
-    /// Every task that has not ended counts as unpacked.
+    /// The rules of the first versions: every unfinished task counts as unpacked.
     #[default]
     First,
     /// The form in memory counts. The master's view of pending tasks counts beside the records.
@@ -51,7 +51,7 @@ impl Weights {
     pub(in crate::tasks) fn of_new(self, spec: &TaskSpec) -> u64 {
         match self {
             Self::Current if spec.payload.len() <= MAX_PACKED => {
-                // The once key counts once more, because the index of once keys has a copy.
+                // The idempotency key counts once more, because the index of idempotency keys has a copy.
                 QUEUED_BYTES + RECORD_BYTES + (spec.size() + spec.once_key.as_ref().map_or(0, String::len)) as u64
             }
             _ => spec_weight(spec),
@@ -96,7 +96,7 @@ impl StoredTask {
             Self::Packed(task) => task,
         };
         let RecordHeader { once_key, stage, .. } = task.head();
-        // The once key counts twice, because the index of once keys has a copy.
+        // The idempotency key counts twice, because the index of idempotency keys has a copy.
         let packed = task.0.len() as u64 + u64::from(once_key);
         match (stage, weights) {
             (TaskStage::Pending, Weights::Current) => QUEUED_BYTES + packed,
@@ -135,7 +135,7 @@ impl From<Arc<Record>> for StoredTask {
 /// The part of a packed record that is read without unpacking it.
 struct RecordHeader<'a> {
     digest: u64,
-    /// The length of the once key.
+    /// The length of the idempotency key.
     once_key: u16,
     stage: TaskStage,
     has_options: bool,
@@ -193,7 +193,7 @@ impl PackedTask {
     }
 }
 
-/// The position of the stage beside the length of the once key, which needs fewer bits.
+/// The position of the stage beside the length of the idempotency key, which needs fewer bits.
 const STAGE_SHIFT: u16 = 12;
 
 /// The bit above the stage.

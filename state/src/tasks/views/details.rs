@@ -41,7 +41,7 @@ numbered! {
         7, V8 => pub limit_wait: Option<LimitWait>,
         /// Its last attempt, if that has lost its grant and may still run. Only with [`TaskPart::View`].
         8, V8 => pub stopping: Option<StoppingAttempt>,
-        /// Its outside workers, by the numbers of their attempts. Only with [`TaskPart::View`].
+        /// Its external workers, by the numbers of their attempts. Only with [`TaskPart::View`].
         9, V8 => pub runners: Vec<(u32, Runner)>,
         /// The progress of its live attempt, or of a suspended one before it.
         10, V8 => pub progress: Option<(Attempt, Progress)>,
@@ -53,9 +53,9 @@ numbered! {
         13, V8 => pub is_held: bool,
         /// Its output until it was cancelled. Only with [`TaskPart::View`].
         14, V8 => pub cancelled_output: Option<Bytes>,
-        /// The limit of its job, if it waits and so many members run.
+        /// The concurrency limit of its job, if it is pending and the job has reached that limit.
         20, V8 => pub job_limit: Option<u32>,
-        /// True if a client has received its outcome and no follower needs it, so that it may give way.
+        /// True if a client has received its outcome and no follower needs it, so that it may be evicted.
         25, V8 => pub is_acknowledged: bool,
         /// The number of its steps.
         26, V8 => pub steps: u32,
@@ -65,9 +65,11 @@ numbered! {
         28, V8 => pub pause: Option<Box<StepPause>>,
         /// True if it has ended, but its children or its undo tasks have not.
         29, V8 => pub is_closing: bool,
-        /// The time until which it stays while there is room, if that is beyond its `keep` time. Only with [`TaskPart::View`].
+        /// The time until which it is retained for replay if memory allows, if that is beyond its retention period.
+        /// Only with [`TaskPart::View`].
         30, V9 => pub lingers_until: Option<ClusterTime>,
-        /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with [`TaskPart::View`].
+        /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with
+        /// [`TaskPart::View`].
         31, V9 => pub dead_followers: Vec<TaskId>,
         /// True if a client has saved the output of this member of a job, and no follower needs it.
         32, V9 => pub is_delivered: bool,
@@ -75,12 +77,12 @@ numbered! {
         33, V9 => pub also_awaited: Vec<String>,
         /// The number of its queued signals that no wait has taken.
         34, V9 => pub queued_signals: u32,
-        /// True if it pauses without an attempt each minute.
+        /// True if it is paused until an operator resumes it, instead of trying again each minute.
         35, V9 => pub needs_resume: bool,
         /// True if it waits, and its job is paused.
         36, V9 => pub is_job_paused: bool,
-        /// The first 256 bytes of its input. For a command, also a done one, those of the JSON array of its words.
-        /// Only with [`TaskPart::Row`] and [`TaskPart::View`].
+        /// The first 256 bytes of its input. For a command, even a done one, they come from the JSON array of its
+        /// words. Only with [`TaskPart::Row`] and [`TaskPart::View`].
         37, V9 => pub input_start: Option<Box<[u8]>>,
         /// True if its steps have children. Only with the same parts.
         38, V9 => pub has_children: bool,
@@ -88,7 +90,7 @@ numbered! {
         39, V9 => pub is_cleanup: bool,
         /// True if it was read from the archive.
         40, V10 => pub is_archived: bool,
-        /// True if only the archive retains it, after its `keep` time. Its output files and logs are not retained.
+        /// True if only the archive retains it, after its retention period. Its output files and logs are not retained.
         41, V10 => pub is_past_keep: bool,
         /// The number of the line from which this member of a job was made.
         50, V10 => pub line: Option<u64>,
@@ -100,7 +102,8 @@ numbered! {
 }
 
 impl TaskDetails {
-    /// Returns true if its files may make room for others. A done task is retained because a replay needs its output.
+    /// Returns true if its files may be evicted. A done task is retained only because a replay needs its output, so its
+    /// files stay.
     #[must_use]
     pub fn output_gives_way(&self) -> bool {
         let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
@@ -108,7 +111,7 @@ impl TaskDetails {
     }
 }
 
-/// The large part of a task that a query asks for. A message is too small for both input and output.
+/// The large part of a task that a query requests. A message is too small for both input and output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum TaskPart {
     /// None.
@@ -117,8 +120,8 @@ pub enum TaskPart {
     Input,
     /// The output, the history and the reasons for a wait.
     View,
-    /// The same as [`Self::Brief`], but only for a task that is held, sleeps, pauses, is closing, or has a progress or a
-    /// warning. The answer may show other tasks as missing. Nodes of release 0.8.0 ask for it.
+    /// The same as [`Self::Brief`], but only for a task that is held, sleeps, pauses, is closing, or has a progress or
+    /// a warning. The answer may show other tasks as missing. Nodes of release 0.8.0 ask for it.
     Notable,
     /// The beginning of the input, for a row of a list. Since [`Version::V9`].
     Row,

@@ -46,7 +46,7 @@ numbered! {
         5, V9 => pub roots: bool,
         /// Only tasks that wait for an operator after a restore or a recovery.
         6, V9 => pub held: bool,
-        /// Only tasks that were submitted with this once key, and their replays.
+        /// Only tasks that were submitted with this idempotency key, and their replays.
         20, V10 => pub key: Option<String>,
         /// Only the children, hooks, undo tasks and replays of these tasks, at most 1,000; an empty set means all. The
         /// record of a task that undoes an attempt does not name its source.
@@ -151,7 +151,7 @@ impl Tasks {
         self.records.get(&id).map(|stored| stored.record().view())
     }
 
-    /// Returns a page of tasks with ids above `after`, oldest first. The page is shorter than `limit` if results are
+    /// Returns a page of tasks with ids above `after`, oldest first. A page is shorter than `limit` if results are
     /// large, and empty only at the end.
     pub fn page(&self, after: TaskId, limit: u32) -> Vec<TaskView> {
         page(self.records.range((Bound::Excluded(after), Bound::Unbounded)), limit)
@@ -187,8 +187,8 @@ impl Tasks {
         filter.search_if(self.visited(filter, bounds), is_meant, range, limit)
     }
 
-    /// Returns the task with this once key, or the last one that a signal has started for it. A key that has outlived its
-    /// record finds none.
+    /// Returns the task with this idempotency key, or the last task that a signal has started for it. Finds nothing if
+    /// the key has outlived its record.
     pub(crate) fn find_by_key(&self, key: &str) -> Answer {
         let holder = || self.records.once_keys().get(key).copied();
         let id = self.started_with_key(key).or_else(holder).or_else(|| self.last_started(key));
@@ -196,8 +196,8 @@ impl Tasks {
         TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
     }
 
-    /// Returns the last task of the newest work that was submitted with this once key. If its record is gone, the answer
-    /// has only its id, as `next`.
+    /// Returns the last task of the newest work that was submitted with this idempotency key. If its record is gone,
+    /// the answer has only its id, as `next`.
     pub(crate) fn find_newest_by_key(&self, key: &str) -> Answer {
         let last = self.newest_with_key(key);
         match last.and_then(|id| Some((id, self.records.get(&id)?))) {
@@ -206,8 +206,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the tasks that a search has to visit. Assigned tasks are known by their workers, so that no search for them
-    /// passes a long backlog.
+    /// Returns the tasks that a search has to visit. Assigned tasks are found through the index of their workers, so a
+    /// search for them does not scan a long backlog.
     fn visited(
         &self,
         filter: &TaskFilter,

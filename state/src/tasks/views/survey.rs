@@ -1,4 +1,5 @@
-//! A survey of the work that may be stuck: the workers that waiting tasks need, and the schedules that skip runs.
+//! A survey of the work that may be stuck: the kinds and labels that waiting tasks demand from workers, and the
+//! schedules that skip runs.
 //!
 //! # Invariants
 //!
@@ -71,7 +72,7 @@ impl Tasks {
         for (need, queue) in queues.by_ref().take(VISITED_MAX) {
             add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
         }
-        // A task under a limit, like that of a schedule, enters no queue while no worker can run it.
+        // A task under a limit, such as the run of a schedule, enters no queue while no worker can run it.
         let mut blocked = self.permits.blocked(prefix);
         for (need, task) in blocked.by_ref().take(VISITED_MAX) {
             add(need, 1, task);

@@ -1,4 +1,4 @@
-//! The state's part of the reasons why tasks wait.
+//! The reasons why tasks wait, as far as the state knows them. The master adds the reasons that concern its workers.
 
 use crate::tasks::Tasks;
 use crate::tasks::life::holds::Hold;
@@ -7,7 +7,7 @@ use crate::waits::{Blocker, HoldCode, PendingTask, TaskHold, TaskWait, WaitEnd};
 use crate::{NodeSession, Requirements, State, TaskStage};
 
 impl State {
-    /// Returns those of these tasks that are pending, with their holds.
+    /// Returns the tasks in the list that are pending, with their holds.
     #[must_use]
     pub fn pending_tasks(&self, tasks: &[TaskId]) -> Vec<PendingTask> {
         tasks.iter().filter_map(|&id| self.pending_task(id)).take(TaskWait::MAX_TASKS).collect()

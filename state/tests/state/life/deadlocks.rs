@@ -6,7 +6,7 @@ use super::*;
 use state::coverage::sized;
 use state::dice::Dice;
 
-/// Returns a cluster with the limits `one` and `two`, which let so many tasks run at once.
+/// Returns a cluster with the limits `one` and `two`, which let this many tasks run concurrently.
 pub(super) fn limited() -> World {
     let mut world = World::dated();
     world.upgrade();

@@ -1,4 +1,4 @@
-//! Tests of the rules that version 4 has for the life of a task: options, dates, outside workers, reports, stops, and
+//! Tests of the rules that version 4 has for the life of a task: options, dates, external workers, reports, stops, and
 //! turns under a limit. Jobs and steps build on them.
 
 mod commands;

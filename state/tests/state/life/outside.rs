@@ -1,4 +1,4 @@
-//! The sessions of outside workers (D18).
+//! The sessions of external workers (D18).
 
 use super::*;
 

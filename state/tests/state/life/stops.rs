@@ -1,4 +1,4 @@
-//! Attempts that are stopping (D14), their checkpoints (D15), and the removal of ended tasks.
+//! Attempts that are stopping (D14), their checkpoints (D15), and the removal of finished tasks.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! The simple second implementation of rights and counters, based on lists.
+//! The simple second implementation of primitives and counters, based on lists.
 
 use bytes::Bytes;
 
@@ -7,7 +7,7 @@ use state::bounds::{MAX_CLAIM_VALUE, MAX_OUTCOME, check_key, check_size};
 use state::types::*;
 use state::*;
 
-/// All rights and counters.
+/// All primitives and counters.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct NaiveRights {
     pub(crate) claims: Vec<NaiveClaim>,
@@ -137,7 +137,8 @@ impl Naive {
         Err(Refused::Invalid(why.into()))
     }
 
-    /// Grants one waiting claim after the other, until the first one in line cannot hold the right together with the present holders.
+    /// Grants one waiting claim after the other, until the first one in line cannot hold the primitive together with
+    /// the present holders.
     fn advance(&mut self, right: &RightId) {
         let mut round = None;
         while let Some(next) = self.next(right, round) {
@@ -187,7 +188,8 @@ impl Naive {
         let mut rights: Vec<_> = gone.into_iter().map(|claim| claim.right).collect();
         rights.sort();
         rights.dedup();
-        // A right that is not granted again was last changed at the end of the session, and not by the grant of another right.
+        // A primitive that is not granted again was last changed at the end of the session, and not by the grant of
+        // another primitive.
         let revision = self.revision;
         for (right, modified) in &mut self.rights().modified {
             if rights.contains(right) {

@@ -1,4 +1,4 @@
-//! A simple second implementation of the tree: one map, in which children and folders are found by scanning.
+//! A simple second implementation of the tree: one map, in which children and directories are found by scanning.
 //!
 //! It follows the commands of the log, and compares their answers and changes with its own. The simulator of whole
 //! nodes includes this module, too. It knows no limits of size, and no preconditions of plain writes.

@@ -10,7 +10,7 @@ use state::{
     AccessList, CONTAINER_GRACE, Caller, Life, PathEvent, Permissions, Stat, TreeChange, Value, is_name, is_path,
 };
 
-/// A key, or a folder in the form of one.
+/// A key, or a directory in the form of one.
 #[derive(Clone, Default)]
 pub struct Node {
     /// The value.
@@ -21,12 +21,12 @@ pub struct Node {
     pub access: AccessList,
     pub(super) expires: Option<ClusterTime>,
     pub(super) written: ClusterTime,
-    /// True if the key counts its children. Folders and keys that are older than the root do not.
+    /// True if the key counts its children. Directories and keys that are older than the root do not.
     pub(super) is_recorded: bool,
 }
 
 impl NaiveTree {
-    /// Returns the root, all keys and all folders.
+    /// Returns the root, all keys and all directories.
     pub fn paths(&self) -> BTreeSet<&str> {
         let folders = self.nodes.keys().flat_map(|key| key.match_indices('/').map(|(end, _)| &key[..end]));
         self.nodes.keys().map(String::as_str).chain(folders).chain([""]).collect()
@@ -61,7 +61,7 @@ impl NaiveTree {
         self.nodes.get(key).is_none_or(|node| node.access.allows(&Caller::ANYONE, permission))
     }
 
-    /// Returns true if a path is a key, and not a folder.
+    /// Returns true if a path is a key, and not a directory.
     pub fn is_key(&self, key: &str) -> bool {
         self.nodes.contains_key(key)
     }

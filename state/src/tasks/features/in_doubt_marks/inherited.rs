@@ -1,7 +1,10 @@
-//! The workflows that a successor inherits from a lost cluster (W15).
+//! The workflows that a restored or recovered cluster inherits from the lost one (W15 in `docs/internals/rules.md`).
 //!
-//! They may have gone on there, with signals that are lost. Their steps run again under the same keys, but their undo
-//! tasks and their at-most-once children are held. A task without steps counts, too, because it may not have begun.
+//! Suppose that a backup shows a workflow that waits for an approval. The lost cluster may have received that signal
+//! and run further steps, and the new cluster knows of neither. The steps can run again, because they have the same
+//! idempotency keys. But the workflow's undo tasks and its at-most-once children are held for an operator.
+//!
+//! A task without steps is treated in the same way, because it may be a workflow that had not begun yet.
 
 use std::collections::BTreeMap;
 
@@ -13,13 +16,13 @@ use crate::version::Version;
 use crate::{Delivery, PackedOptions, TaskSpec};
 
 impl InDoubtMarks {
-    /// Returns the part of the hash that only marks successions.
+    /// Returns the part of the hash that comes from the [`InDoubtMark::AllSteps`] marks, which a restore itself adds.
     pub(in crate::tasks) fn succession_digest(&self) -> u64 {
         let marks = self.all.range((InDoubtMark::AllSteps, TaskId(0))..=(InDoubtMark::AllSteps, TaskId(u64::MAX)));
         marks.map(|mark| fingerprint(Tag::Doubt, mark)).fold(0, u64::wrapping_add)
     }
 
-    /// Returns the last task id from before the last succession.
+    /// Returns the greatest task id that was in use before the last restore or recovery.
     fn last_inherited(&self) -> Option<TaskId> {
         let &(mark, task) = self.all.get_prev(&(InDoubtMark::AllSteps, TaskId(u64::MAX)))?;
         (mark == InDoubtMark::AllSteps).then_some(task)
@@ -27,7 +30,7 @@ impl InDoubtMarks {
 }
 
 impl Tasks {
-    /// Returns true if one of these tasks, or its replay, can come to further steps.
+    /// Returns true if any task, or its replay, may still run a step.
     pub(crate) fn may_take_steps(&self) -> bool {
         self.version >= Version::V8 && self.records.counts().done < self.records.len() as u64
     }
@@ -37,7 +40,7 @@ impl Tasks {
         self.mark_in_doubt(self.records.last_id(), InDoubtMark::AllSteps);
     }
 
-    /// Counts the tasks with steps whose work is not over, by kind. Visits all tasks.
+    /// Counts the tasks with steps that are unfinished or closing, by kind. Visits all tasks.
     pub(crate) fn open_workflows(&self) -> BTreeMap<String, u64> {
         let mut counts = BTreeMap::new();
         for (&id, stored) in self.records.iter() {
@@ -48,7 +51,7 @@ impl Tasks {
         counts
     }
 
-    /// Returns true if a task or one of its ancestors may have gone on in a lost cluster.
+    /// Returns true if a task or one of its ancestors may have made progress in a lost cluster.
     pub(in crate::tasks) fn is_inherited(&self, id: TaskId) -> bool {
         let Some(last) = self.in_doubt.last_inherited() else { return false };
         self.path_to_root(id).any(|task| task <= last || self.in_doubt.has(InDoubtMark::Steps, task))
@@ -70,10 +73,11 @@ impl Tasks {
         }
     }
 
-    /// Returns the in-doubt mark of the task that repeats this one.
+    /// Returns the in-doubt mark for the replay or retry of the task `ended`.
     pub(in crate::tasks) fn in_doubt_mark_of_replay(&self, ended: TaskId) -> Option<InDoubtMark> {
         let is_inherited = self.is_inherited(ended);
-        // An operator drops the undo tasks of work that stands. A replay would repeat that work with new keys.
+        // An operator drops the undo tasks if the work should not be undone. A replay would repeat that work with new
+        // idempotency keys.
         if self.in_doubt.has(InDoubtMark::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
             Some(InDoubtMark::Start)
         } else {

@@ -1,8 +1,8 @@
 //! Jobs that wait for other jobs (J17 in `docs/internals/rules.md`).
 //!
-//! A waiting job has no room, like a paused one, so neither its wait nor its start visits a member. Each time that it
-//! is settled, it compares the jobs that it awaits with their statuses. The end of one of them only marks it as
-//! changed.
+//! Suppose that the job `report` must run after the job `import`. Until then, `report` may start zero members, like a
+//! paused job. So neither the wait nor its end has to visit the members. When `import` finishes, it only marks `report`
+//! as changed. Each changed job then checks the statuses of the jobs that it waits for.
 //!
 //! # Invariants
 //!
@@ -46,7 +46,7 @@ impl Jobs {
         Ok(awaited)
     }
 
-    /// Refuses the retry of a job that would stop again immediately.
+    /// Refuses the retry of a job that has a failed dependency, because it would stop again immediately.
     pub(super) fn check_dependencies(&self, id: JobId) -> Result<(), Refused> {
         require(self.failed_dependency(&self.records[&id]).is_none(), RefusalCode::FAILED_JOB_DEPENDENCY, 0)
     }
@@ -86,7 +86,7 @@ impl Jobs {
         self.awaited_for(task).filter_map(move |(id, _)| self.first_unfinished((*id, 1)))
     }
 
-    /// Returns true if the job of a task waits for another job.
+    /// Returns true if a task is unfinished, and its job waits for another job.
     pub(in crate::tasks) fn defers(&self, task: TaskId) -> bool {
         self.awaited_for(task).next().is_some()
     }
@@ -109,7 +109,8 @@ impl Jobs {
         match self.statuses.get(&id) {
             Some(status) if status.ended.is_none() => Dependency::Pending,
             _ if any_end => Dependency::Met,
-            // A removal takes the members out of the counts.
+            // The counts of a job that is being removed are meaningless, because the removal takes its members out of
+            // them.
             Some(status) if !status.is_removed && status.is_complete() && self.records[&id].awaited.is_empty() => {
                 Dependency::Met
             }

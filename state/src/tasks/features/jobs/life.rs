@@ -1,7 +1,8 @@
-//! The stop, the end and the removal of jobs.
+//! Stops, finishes and removes jobs.
 //!
-//! A stop is one change of the job's status, after which no member is granted. `Expire` then cancels the members in
-//! portions. A removal is a stop that also frees the name; `Expire` removes the members when the job has ended.
+//! Suppose that a client cancels a job with a million members. The command only changes the job's status, after which
+//! no member is granted. Later `Expire` commands cancel the members, a limited number at a time. A removal stops the
+//! job in the same way, and also frees its name. `Expire` removes the members once the job has finished.
 
 use super::records::{Job, MaintenanceStep, MemberPhase, Status};
 use super::{JobStop, Jobs, PORTION};
@@ -13,7 +14,8 @@ use crate::types::{ClusterTime, JobId, TaskId};
 use crate::{ClusterChange, FailureNotice, Step};
 
 impl Tasks {
-    /// Stops or ends the jobs that a command has changed, if their counts demand it, and reports the changes.
+    /// Reviews each job that the current command has changed: stops or finishes it if its counts require that, and
+    /// reports the change.
     pub(crate) fn settle_jobs(&mut self, step: &mut Step<'_>) {
         while let Some(&id) = self.jobs.changed.first() {
             self.settle_job(id, step);
@@ -22,7 +24,7 @@ impl Tasks {
         }
     }
 
-    /// Does a portion of the maintenance that is due at `time`.
+    /// Does a limited amount of the maintenance that is due at `time`.
     pub(crate) fn maintain_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
@@ -72,13 +74,13 @@ impl Tasks {
         }
     }
 
-    /// Tells the limits how many further members of a job may start (J13).
+    /// Tells the task limits how many further members of a job may start (J13 in `docs/internals/rules.md`).
     pub(super) fn share_room(&mut self, id: JobId) {
         let room = self.jobs.room.get(&id).filter(|_| self.jobs.statuses[&id].ended.is_none());
         self.permits.set_room(id, room.copied());
     }
 
-    /// Submits the hook of a job that is ending, if the job has failed (J9).
+    /// Submits the hook of a job that is finishing, if the job has failed (J9). Returns the hook's task.
     fn report_failure(&mut self, id: JobId, step: &mut Step<'_>) -> Option<TaskId> {
         let (job, status) = (self.jobs.records[&id].clone(), self.jobs.statuses[&id]);
         let hook = job.settings.on_failure.as_deref()?;
@@ -125,7 +127,7 @@ impl Jobs {
         }
     }
 
-    /// Takes back the stop and the end of a job, with their reasons.
+    /// Makes a stopped or finished job active again, and clears the reasons for its stop.
     pub(super) fn resume(&mut self, id: JobId) {
         let job = Job { failed_dependency: None, cancel_reason: String::new(), ..Job::clone(&self.records[&id]) };
         self.redefine(id, job);
@@ -153,7 +155,7 @@ fn reason_for_members(job: &Job, status: &Status) -> String {
     }
 }
 
-// The state stores these texts, so they never change.
+// The state stores these messages, so they never change.
 const CANCELLED: &str = "its job was cancelled";
 const PARENT_ENDED: &str = "its parent has ended";
 const PARENT_RESTARTED: &str = "its parent has restarted";

@@ -1,4 +1,7 @@
-//! The ties between the members of jobs and their tasks.
+//! Keeps the members of jobs in step with their tasks.
+//!
+//! A member is a numbered position in a job, and points to its current task. When that task changes its state, the
+//! member moves to another phase, and the job's counts change with it.
 
 use std::borrow::Cow;
 
@@ -30,7 +33,8 @@ impl Tasks {
             .is_some_and(|it| it.is_replayable(self.version) || it.options.job().is_some())
     }
 
-    /// Marks those of these tasks as delivered that are ended members of the job (J14).
+    /// Marks the tasks in the list as delivered, which means that a client has saved their outputs. Ignores tasks that
+    /// are not finished members of the job (J14 in `docs/internals/rules.md`).
     pub(super) fn deliver_members(&mut self, id: JobId, tasks: &[TaskId]) -> Result<(), Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         for task in tasks {
@@ -84,7 +88,7 @@ impl Tasks {
         self.records[&self.jobs.members[&key].task].record()
     }
 
-    /// Takes an ended member out of its job, and removes the record of its task unless another task needs it.
+    /// Takes a finished member out of its job, and removes the record of its task unless another task needs it.
     pub(super) fn discard_member(&mut self, key: MemberKey, pressure: Pressure) {
         let task = self.jobs.remove_member(key).task;
         if !self.remove_member(task, self.jobs.owner(key.0), pressure) {

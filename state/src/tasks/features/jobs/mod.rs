@@ -1,11 +1,21 @@
 //! Jobs: numbered sets of ordinary tasks, each with a name, settings and counts.
 //!
-//! A client opens a job, adds its **members** in parts, and closes it. The job ends when all members have ended and
-//! stopped. A retry gives a member a new task under the same number.
+//! A client opens a job, adds its **members** in parts, and closes it. For example, `tenure map` adds one member for
+//! each line of its input. The job ends when all members have finished and their attempts have stopped. A retry gives a
+//! member a new task under the same number.
 //!
-//! This file has the tables and their indexes, and `records` their rows. `upload` and `retry` execute the `requests` of
-//! clients, and `queries` answers with `views`. `members` ties tasks to jobs, and `life` stops, ends and removes jobs.
-//! `settings` changes a running job, `dependencies` lets it wait for other jobs, and `owned` has the jobs of steps.
+//! This file has the tables and their indexes.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `requests`, `views` | the types of requests and answers |
+//! | `records`, `sizes` | the stored rows, and the sums of their sizes |
+//! | `upload`, `retry`, `settings` | creating a job and adding members, retrying members, changing settings |
+//! | `queries` | reading jobs and members |
+//! | `members` | keeping members in step with their tasks |
+//! | `life` | stopping, finishing and removing jobs |
+//! | `dependencies` | jobs that wait for other jobs |
+//! | `owned` | the jobs that hold the children of a workflow's step |
 //!
 //! # Invariants
 //!
@@ -59,11 +69,11 @@ pub(in crate::tasks) struct Jobs {
     statuses: Table<Status>,
     members: Table<Member>,
     sizes: JobSizes,
-    /// The jobs of clients that are not being removed.
+    /// The jobs of clients by name, except jobs that are being removed.
     names: OrdMap<Arc<str>, JobId>,
-    /// The same for the jobs of steps.
+    /// The jobs of workflow steps by name, likewise.
     owned: OrdMap<Arc<str>, JobId>,
-    /// The jobs of removed steps that have not ended, by their owners.
+    /// The unfinished jobs of removed steps, each with the task that owned it.
     leftovers: OrdSet<(TaskId, JobId)>,
     /// The jobs that are awaited, each with a job that waits for it.
     dependents: OrdSet<(JobId, JobId)>,
@@ -71,7 +81,8 @@ pub(in crate::tasks) struct Jobs {
     by_phase: OrdSet<(JobId, MemberPhase, u64)>,
     /// The jobs by the time of their next maintenance step.
     due: OrdSet<(ClusterTime, JobId)>,
-    /// The [room](Status::room) of the jobs that have a limit, a pause, a dependency or a stop.
+    /// The [number of further members that may start](Status::room), for each job that is limited, paused, waiting or
+    /// stopped.
     room: OrdMap<JobId, i64>,
     /// The jobs that the present command has changed. It is empty between commands.
     changed: BTreeSet<JobId>,
@@ -120,7 +131,7 @@ impl Jobs {
         self.names.is_empty()
     }
 
-    /// Returns true if this is the present task of a member.
+    /// Returns true if this is the current task of a member.
     pub(in crate::tasks) fn has(&self, task: TaskId) -> bool {
         self.by_task.contains_key(&task)
     }
@@ -130,7 +141,7 @@ impl Jobs {
         self.by_task.get(&task).map(|((id, _), _)| *id)
     }
 
-    /// Returns the pending tasks of the job of a task, from that member on.
+    /// Returns the pending tasks in the job of a task, starting at that task's member number.
     pub(in crate::tasks) fn pending_from(&self, task: TaskId) -> impl Iterator<Item = TaskId> {
         self.by_task.get(&task).into_iter().flat_map(move |&((id, first), _)| {
             let pending = self.by_phase.range((id, MemberPhase::Pending, first)..=(id, MemberPhase::Pending, u64::MAX));
@@ -151,7 +162,7 @@ impl Jobs {
         self.of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
     }
 
-    /// Returns the limit of the task's job, if the task waits and the job has reached it.
+    /// Returns the concurrency limit of the task's job, if the task is pending and the job has reached that limit.
     pub(in crate::tasks) fn reached_limit(&self, task: TaskId) -> Option<u32> {
         let ((id, _), phase) = self.by_task.get(&task)?;
         let is_full = || self.holds_back(task) && !self.pauses(task) && !self.defers(task);
@@ -165,7 +176,7 @@ impl Jobs {
             .is_some_and(|((id, _), phase)| *phase == MemberPhase::Pending && self.records[id].settings.is_paused)
     }
 
-    /// Returns the number of the line from which a member was made.
+    /// Returns the number of the input line from which a member was created.
     pub(in crate::tasks) fn line_of(&self, member: &JobMembership) -> Option<u64> {
         Some(self.members.get(&member.key())?.source.as_ref()?.number)
     }
@@ -175,7 +186,7 @@ impl Jobs {
         self.records[&self.of(task)?].settings.priority
     }
 
-    /// Returns the room of the jobs that have a limit, a pause, a dependency or a stop. The copy is cheap.
+    /// Returns the number of further members that may start, for each job that restricts it. The copy is cheap.
     pub(in crate::tasks) fn room(&self) -> OrdMap<JobId, i64> {
         self.room.clone()
     }
@@ -185,7 +196,7 @@ impl Jobs {
         self.due.get_min().map(|(time, _)| *time)
     }
 
-    /// Returns the size of all rows and reserves, in bytes.
+    /// Returns the size of all rows and of the quota that jobs have reserved, in bytes.
     pub(in crate::tasks) fn bytes(&self) -> u64 {
         self.records.bytes() + self.statuses.bytes() + self.members.bytes()
     }
@@ -203,7 +214,7 @@ impl Jobs {
     }
 
     fn find(&self, job: &JobRef) -> Result<JobId, Refused> {
-        // A client may have taken the name before the step. Then the id tells them apart.
+        // A client's job may have taken the name before the step did. Then the id distinguishes the two jobs.
         let owned = self.owned.get(job.name.as_str()).copied();
         let named = owned.filter(|_| owned == job.id).or_else(|| self.names.get(job.name.as_str()).copied());
         let id = named.or(owned).ok_or(Refused::NotFound)?;
@@ -296,5 +307,6 @@ impl Jobs {
     }
 }
 
-/// The number of members that one step cancels, retries, prioritizes or removes. A longer step would delay heartbeats (F28).
+/// The number of members that one step cancels, retries, prioritizes or removes. A longer step would delay heartbeats
+/// (F28).
 const PORTION: usize = 1_024;

@@ -1,6 +1,8 @@
-//! The jobs that steps own. Their members are the children of a task (W6 in `docs/internals/rules.md`).
+//! The jobs that workflow steps own (W6 in `docs/internals/rules.md`).
 //!
-//! Clients read such a job by its name, like any other. It is in no list, and only its owner changes and removes it.
+//! When a step of a workflow starts 500 children, the state stores them as a job with 500 members, whose *owner* is the
+//! workflow's task. Clients can read such a job by its name, like any other. But it appears in no list of jobs, and
+//! only its owner changes and removes it.
 
 use std::sync::Arc;
 
@@ -13,7 +15,7 @@ use crate::types::{JobId, TaskId};
 use crate::{NewChildren, RefusalCode, Refused, Step};
 
 impl Tasks {
-    /// Adds those of these members that a job lacks, and closes it after the last one.
+    /// Adds the members that the job does not have yet, and closes the job after the last one.
     pub(in crate::tasks) fn add_to_owned_job(
         &mut self,
         (id, first): MemberKey,
@@ -33,8 +35,9 @@ impl Tasks {
 }
 
 impl Jobs {
-    /// Creates a job, unless it would refuse this first part. If its members come in several parts, it reserves room for all of them, as far as the first part
-    /// tells. Otherwise, many parents could each submit a half.
+    /// Creates the job of a step, unless the first part of its members would be refused. If the members come in several
+    /// parts, it reserves quota for all of them, estimated from the first part. Otherwise, many parents could each
+    /// submit half of their children, and none could finish.
     pub(in crate::tasks) fn create_owned(
         &mut self,
         owner: TaskId,
@@ -63,12 +66,12 @@ impl Jobs {
         self.records.get(&id)?.owner
     }
 
-    /// Returns the task whose step owns this one.
+    /// Returns the parent of a task that is the child of a step.
     pub(in crate::tasks) fn parent_of(&self, task: TaskId) -> Option<TaskId> {
         self.owner(self.of(task)?)
     }
 
-    /// Returns the present tasks of the members of a job.
+    /// Returns the current tasks of the members of a job.
     pub(in crate::tasks) fn tasks_of(&self, id: JobId) -> impl Iterator<Item = TaskId> {
         self.members.range((id, 0)..=(id, u64::MAX)).map(|(_, member)| member.task)
     }
@@ -92,7 +95,7 @@ impl Jobs {
         self.statuses.get(&id).is_some_and(|status| status.is_closed)
     }
 
-    /// Returns true if the end of its owner has stopped a job.
+    /// Returns true if a job was stopped because its owner has finished.
     pub(in crate::tasks) fn is_cut_short(&self, id: JobId) -> bool {
         self.statuses.get(&id).is_some_and(|status| status.stop.is_some())
     }
@@ -110,7 +113,7 @@ impl Jobs {
             && self.leftovers.get_next(&(owner, JobId(0))).is_some_and(|(found, _)| *found == owner)
     }
 
-    /// Returns the entry of a job with this status among the leftovers.
+    /// Returns the job's entry in the index `leftovers`, if it is being removed and has not finished.
     pub(super) fn leftover(&self, id: JobId, status: &Status) -> Option<(TaskId, JobId)> {
         if status.is_removed && status.ended.is_none() { Some((self.owner(id)?, id)) } else { None }
     }
@@ -128,7 +131,7 @@ impl Jobs {
     }
 }
 
-/// Turns the refusal of a job without room into that of a step.
+/// Turns a refusal for a job's quota into the refusal "the cluster is full", which a step expects.
 fn as_full(refused: Refused) -> Refused {
     match &refused {
         Refused::Coded(refusal) if matches!(refusal.code, RefusalCode::JOB_QUOTA | RefusalCode::JOB_BUSY) => full(),

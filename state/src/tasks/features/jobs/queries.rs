@@ -1,4 +1,4 @@
-//! Answers to queries about jobs. The cost of none grows with the size of a job.
+//! Answers queries about jobs. No query becomes more expensive with the size of a job.
 
 use std::ops::Bound;
 
@@ -37,13 +37,13 @@ impl Tasks {
         fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()
     }
 
-    /// Returns the first member of a job with its output, if it takes at most so many bytes of an answer.
+    /// Returns the first member of a job with its output, if it takes at most `most` bytes in an answer.
     pub(in crate::tasks) fn first_member(&self, id: JobId, most: usize) -> Option<MemberView> {
         let (member, bytes) = self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), true))?;
         (bytes <= most).then_some(member)
     }
 
-    /// Returns all members of a job with their inputs and outputs, if they take at most so many bytes of an answer.
+    /// Returns all members of a job with their inputs and outputs, if they take at most `room` bytes in an answer.
     pub(in crate::tasks) fn small_members(&self, id: JobId, mut room: usize) -> Option<Vec<MemberView>> {
         let mut member = |number| {
             let (member, bytes) = self.member_view((id, number), true);
@@ -85,7 +85,8 @@ impl Jobs {
         self.view_from((id, 1))
     }
 
-    /// Returns the job for a reader at this member. The reader does not wait for an earlier one that runs again.
+    /// Returns the job for a reader that has reached the member `from`. Earlier members do not count as unfinished,
+    /// because the reader does not wait for them if they run again.
     fn view_from(&self, (id, from): MemberKey) -> JobView {
         let job = &self.records[&id];
         let Job { name, created, signature, description, settings, kinds, expected, owner, submitter, .. } =

@@ -27,16 +27,18 @@ numbered! {
         4, V8 => pub(super) kinds: BTreeSet<String>,
         5, V8 => pub(super) expected: Option<u64>,
         6, V8 => pub(super) owner: Option<TaskId>,
-        /// The beginning of the kinds that its hook may read. It is decided when the hook is set (N8).
+        /// The prefix of the kinds whose tasks its hook may read. It is determined when the hook is set (N8 in
+        /// `docs/internals/rules.md`).
         7, V9 => pub(super) hook_prefix: Option<String>,
-        /// The first member that a new priority has not reached, and the last task from before that priority.
+        /// The progress of a priority change: the first member that it has not reached, and the last task id from
+        /// before the change.
         8, V9 => pub(super) priority_cursor: Option<(u64, TaskId)>,
         9, V10 => pub(super) submitter: Option<String>,
         /// The names of the jobs after which its creator wanted it to run.
         15, V10 => pub(super) after: BTreeSet<String>,
-        /// True if any end of these jobs is enough.
+        /// True if these jobs only have to finish, successfully or not.
         16, V10 => pub(super) any_end: bool,
-        /// Those of these jobs for which it still waits, with their names.
+        /// The jobs in `after` for which it still waits, with their names.
         17, V10 => pub(super) awaited: BTreeMap<JobId, String>,
         18, V10 => pub(super) failed_dependency: Option<String>,
         19, V10 => pub(super) cancel_reason: String,
@@ -55,14 +57,14 @@ pub(crate) struct Status {
     /// True if members have run since that time.
     pub(super) is_busy: bool,
     pub(super) pace: JobPace,
-    /// The number of members that have died since the last retry.
+    /// The number of members that have failed or were lost since the last retry.
     pub(super) failures: u64,
-    /// True if a member has died since the last end.
+    /// True if a member has failed or was lost since the job last finished.
     pub(super) has_new_failure: bool,
     pub(super) hook_task: Option<TaskId>,
     /// The last dead task of the hook, until a later one is done or the hook changes.
     pub(super) failed_hook: Option<TaskId>,
-    /// The quota for the members that are still expected, in bytes.
+    /// The quota that is reserved for the members that are still expected, in bytes.
     pub(super) reserve: u64,
     #[serde(skip)]
     pub(super) counts: JobCounts,
@@ -85,7 +87,7 @@ pub(crate) struct Member {
     pub(super) source: Option<Arc<SourceLine>>,
 }
 
-/// The stage of a member's task, with regard to stopping attempts.
+/// The state of a member's task. Unlike the task's stage, it takes stopping attempts into account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum MemberPhase {
     Pending,
@@ -122,7 +124,8 @@ pub(crate) enum JobItem {
 }
 
 impl Status {
-    /// Returns the number of further members that may start, if it is limited. Below zero, so many must end first.
+    /// Returns the number of further members that may start, if it is limited. A negative number means that this many
+    /// members must finish first.
     pub(super) fn room(&self, Job { settings, awaited, .. }: &Job) -> Option<i64> {
         let is_paused = settings.is_paused && !is_on(Bug::GrantsPausedJob);
         let limit = if self.stop.is_some() || is_paused || !awaited.is_empty() { 0 } else { settings.max_running? };
@@ -139,7 +142,8 @@ impl Status {
         matches!(self.stop, Some(JobStop::Cancelled | JobStop::Abandoned))
     }
 
-    /// Returns true if a stop has not reached all members yet. A retry would save the others from it.
+    /// Returns true if the job is stopped, but not all of its members are cancelled yet. A retry would save the rest
+    /// from being cancelled.
     pub(super) fn is_cancelling(&self) -> bool {
         (self.stop.is_some() && self.counts.pending > 0) || (self.is_cancelled() && self.counts.running > 0)
     }
@@ -186,7 +190,7 @@ impl Status {
         }
     }
 
-    /// Records the time of a change, and adds the time since the last one to the pace.
+    /// Records the time of a change, and adds the time since the last change to the sample of the job's speed.
     pub(super) fn advance(&mut self, now: ClusterTime) {
         let pace = &mut self.pace;
         if self.is_busy {
@@ -198,7 +202,7 @@ impl Status {
         (self.changed, self.is_busy) = (now, self.counts.running > 0);
     }
 
-    /// Takes the stop and the end back, for a retry.
+    /// Makes a stopped or finished job active again, for a retry.
     pub(super) fn resume(&mut self) {
         // Failures are often much faster than the work itself.
         if self.ended.take().is_some() {
@@ -254,7 +258,8 @@ impl Row for Member {
 /// The time after which an open job without work is abandoned.
 const IDLE_MAX: Duration = Duration::from_secs(24 * 3600);
 
-/// A sample that has reached both numbers is halved, so that the rate follows a change of the workers.
+/// A sample of a job's speed is halved when it has reached both numbers, so that the rate follows a change of the
+/// workers.
 const FULL_SAMPLE: JobPace = JobPace { finished: 1_000, busy: Duration::from_secs(60) };
 
 /// Memory of a job in addition to its content, in bytes.
@@ -263,5 +268,6 @@ const JOB_BYTES: u64 = 1024;
 /// Memory of a member and its indexes in addition to its summary and its task, in bytes.
 pub(super) const MEMBER_BYTES: u64 = 224;
 
-/// The quota that a member holds for its result, in bytes. Results may take twice the quota, so those of 1 KiB fit.
+/// The quota that a member reserves for its result, in bytes. Results may take twice the quota, so results of 1 KiB
+/// fit.
 pub(super) const RESULT_BYTES: u64 = 512;

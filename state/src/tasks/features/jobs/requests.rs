@@ -1,4 +1,8 @@
-//! Operations on jobs, and queries about them.
+//! The requests of clients about jobs: [`JobAction`] changes a job, and [`JobQuery`] reads jobs.
+//!
+//! A job is a named set of tasks, its *members*, which are numbered from 1. For example, a client that maps a command
+//! over 10,000 lines sends `Open`, then `Add` for each part of the lines, and then `Close`. Meanwhile it reads the
+//! results in order with `AwaitMembers`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -21,18 +25,19 @@ use crate::{Hook, Refused, TaskChanges, TaskDefinition, TaskPlan};
 pub struct JobRef {
     /// Its name.
     pub name: String,
-    /// Its id, if the client knows it. Another job with the same name is then refused: [`RefusalCode::JOB_REPLACED`].
+    /// Its id, if the client knows it. If a different job has the name by now, the request is refused with
+    /// [`RefusalCode::JOB_REPLACED`].
     pub id: Option<JobId>,
 }
 
 /// A change of a job. Answered with [`JobAnswer::Job`], unless the variant names another answer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum JobAction {
-    /// Creates the job. If it exists, this only compares the signature and the number of tasks.
+    /// Creates the job. If it exists already, this only checks that its signature and its number of tasks are the same.
     Open(Box<NewJob>),
     /// Changes these settings, all or none.
     Configure(Vec<JobSetting>),
-    /// Adds members, all or none. Those that exist are compared by kind and input.
+    /// Adds members, all or none. Members that exist already must have the same kind and input, and are skipped.
     Add {
         /// The number of the first one, counted from 1.
         first: u64,
@@ -44,16 +49,16 @@ pub enum JobAction {
         /// Their number, as the client has counted them.
         total: u64,
     },
-    /// Gives ended members new tasks, a limited number at a time. Answered with [`JobAnswer::Retried`].
+    /// Runs finished members again as new tasks, a limited number at a time. Answered with [`JobAnswer::Retried`].
     Retry(Box<JobRetry>),
     /// Cancels all members that have not ended.
     Cancel,
     /// Cancels the job, frees its name, and removes its records. Answered with [`Answer::Ok`].
     Remove,
-    /// Declares that the client has saved the outputs of at most 1,024 tasks, so that their files may give way. It
-    /// ignores all but the present tasks of ended members. Since [`Version::V9`].
+    /// Declares that the client has saved the outputs of at most 1,024 tasks, so that their files may be evicted. A
+    /// task is ignored unless it is the current task of a finished member. Since [`Version::V9`].
     Deliver(Vec<TaskId>),
-    /// The same as [`Self::Cancel`], with a reason that is cut to 256 bytes. Since [`Version::V10`].
+    /// The same as [`Self::Cancel`], with a reason that is truncated to 256 bytes. Since [`Version::V10`].
     CancelBecause(String),
 }
 
@@ -63,7 +68,7 @@ numbered! {
     pub struct NewJob {} and {
         /// The client's hash of everything that must not change when it resumes the job. At most 256 bytes.
         1, V8 => pub signature: String,
-        /// A text for lists, such as the command. It is cut to 256 bytes.
+        /// A description for lists of jobs, such as the command. It is truncated to 256 bytes.
         2, V8 => pub description: String,
         /// The settings that differ from the defaults.
         3, V8 => pub settings: Vec<JobSetting>,
@@ -75,7 +80,7 @@ numbered! {
         6, V10 => pub submitter: Option<String>,
         /// The names of existing jobs that must succeed before a member starts.
         15, V10 => pub after: BTreeSet<String>,
-        /// True if these jobs need only end.
+        /// True if these jobs only have to finish, successfully or not.
         16, V10 => pub any_end: bool,
     }
 }
@@ -89,15 +94,15 @@ impl NewJob {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JobSetting {
-    /// The number of members that run at the same time; at least 1.
+    /// The maximum number of members that run concurrently; at least 1.
     MaxRunning(Option<u32>),
-    /// The time for which the ended job is stored; at most 30 days.
+    /// The retention period of the finished job; at most 30 days.
     Keep(Option<Duration>),
     /// The number of failed or lost members at which the job stops; at least 1.
     MaxFailures(Option<u64>),
     /// The task that is submitted when the job fails.
     OnFailure(Option<Box<Hook>>),
-    /// True if no member shall start. Since [`Version::V9`].
+    /// True if no member should start. Since [`Version::V9`].
     Paused(bool),
     /// The priority of all members that have not ended, and of later ones. Since [`Version::V9`].
     Priority(i32),
@@ -109,11 +114,11 @@ pub enum JobSetting {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobTask {
-    /// The task. It has no once key, session or schedule, and waits for no other task.
+    /// The task. It has no idempotency key, session or schedule, and waits for no other task.
     pub definition: TaskDefinition,
-    /// Its command or input in short. It is cut to 256 bytes.
+    /// A short form of its command or input. It is truncated to 256 bytes.
     pub summary: String,
-    /// The line from which a client has made it.
+    /// The line of the input file from which the client created it.
     pub source: Option<SourceLine>,
 }
 
@@ -126,7 +131,7 @@ numbered! {
     } and {
         /// True if lost members run again, too.
         1, V8 => pub with_lost: bool,
-        /// Only these members, also if they are done. At most 1,024.
+        /// Only the members with these numbers, even if they are done. At most 1,024.
         2, V8 => pub numbers: Option<BTreeSet<u64>>,
         /// The `next` of the previous answer, or zero in the first request.
         3, V8 => pub after: u64,
@@ -134,14 +139,16 @@ numbered! {
         4, V8 => pub resources: BTreeMap<String, u64>,
         /// The new options of the members.
         5, V9 => pub changes: TaskChanges,
-        /// The tasks of the `numbers`, as the client knows them. A member with a newer task does not run again.
+        /// The tasks of the members in `numbers`, as the client last saw them. A member that has a newer task by now
+        /// does not run again.
         6, V9 => pub tasks: Option<BTreeSet<TaskId>>,
-        /// Uploads that the members receive after those that they have, so that these files replace earlier ones.
+        /// Uploads that the members receive in addition to their own. They come last, so their files replace earlier
+        /// ones.
         7, V10 => pub uploads: Vec<crate::UploadHash>,
     }
 }
 
-/// A query about jobs. The state answers at once; the replica does the waiting.
+/// A query about jobs. The state always answers immediately. For the `Await` queries, the replica does the waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JobQuery {
@@ -160,21 +167,21 @@ pub enum JobQuery {
     },
     /// Members in the order of their numbers. Answered with [`JobAnswer::Members`].
     Members(JobRef, MemberRange),
-    /// The same, as soon as the range has a member or the job has ended.
+    /// Like `Members`, but waits until the range has a member or the job has finished.
     AwaitMembers(JobRef, MemberRange),
 }
 
-/// The members on one page.
+/// The selection of members for one page of a list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberRange {
     /// The lowest number.
     pub from: u64,
-    /// The greatest number of members. A page is shorter if their results are large.
+    /// The maximum number of members in the answer. A page is shorter if their results are large.
     pub limit: u32,
     /// The condition.
     pub filter: MemberFilter,
-    /// False if the outputs shall be left empty.
+    /// False if the outputs should be left empty.
     pub with_outputs: bool,
 }
 
@@ -184,14 +191,14 @@ pub struct MemberRange {
 pub enum MemberFilter {
     /// All members.
     All,
-    /// Those before the first one that has not ended.
+    /// The members before the first unfinished one.
     Ended,
     /// Those that have failed or were lost.
     Dead,
 }
 
 impl JobRef {
-    /// Names a job.
+    /// Creates a reference to a job.
     #[must_use]
     pub fn new(name: impl Into<String>, id: Option<JobId>) -> Self {
         Self { name: name.into(), id }
@@ -199,6 +206,7 @@ impl JobRef {
 }
 
 impl JobRetry {
+    /// Returns `changes` together with the `resources` that a client of version 8 sends separately.
     pub(super) fn all_changes(&self) -> TaskChanges {
         let mut changes = self.changes.clone();
         changes.resources.extend(self.resources.clone());
@@ -251,7 +259,7 @@ impl JobSetting {
 }
 
 impl JobTask {
-    /// Joins a task and its command or input in short.
+    /// Creates a member from its task and a short form of its command or input.
     #[must_use]
     pub fn new(definition: TaskDefinition, summary: impl Into<String>) -> Self {
         Self { definition, summary: summary.into(), source: None }
@@ -263,8 +271,8 @@ impl JobTask {
         6 + self.definition.size() + self.summary.len() + self.source.as_ref().map_or(0, SourceLine::size)
     }
 
-    /// Returns the quota that it needs beyond what every member needs, in bytes. For most tasks, this is the length of
-    /// the kind, the input and the summary.
+    /// Returns the quota that this member needs in addition to the fixed amount for each member, in bytes. For most
+    /// tasks, this is the length of the kind, the input and the summary.
     #[must_use]
     pub fn weight(&self) -> u64 {
         let TaskDefinition { spec, plan, options } = &self.definition;
@@ -292,7 +300,7 @@ impl JobQuery {
 }
 
 impl MemberRange {
-    /// Returns a range whose members have their outputs.
+    /// Returns a range whose members are read with their outputs.
     #[must_use]
     pub fn new(from: u64, limit: u32, filter: MemberFilter) -> Self {
         Self { from, limit, filter, with_outputs: true }

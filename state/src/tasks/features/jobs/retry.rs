@@ -1,10 +1,16 @@
-//! New tasks for ended members, by a retry of the job or by the replay of one dead task (J7).
+//! Runs finished members of a job again, by a retry of the job or by the replay of one dead task (J7 in
+//! `docs/internals/rules.md`).
+//!
+//! For example, if member 7 has failed as task t42, a retry submits a new task t90 and makes it member 7. A large retry
+//! is done in *portions*: the client repeats its request until the answer names no further member.
 //!
 //! # Invariants
 //!
 //! * A member gets a new task only after the old one has ended and stopped.
-//! * The new task of a retry takes the place of the old record, so the quota refuses only texts that the retry adds.
-//! * If the old record must stay, the new task is its successor. So no replay repeats the member.
+//! * The new task of a retry replaces the old record, so the quota is checked only for the strings that the retry adds,
+//!   such as headers.
+//! * If the old record must stay, the new task becomes its successor. So a replay of the old task does not run the
+//!   member a second time.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +25,7 @@ use crate::types::{JobId, TaskId};
 use crate::{Options, PackedOptions, RefusalCode, Refused, Step, TaskChanges, TaskDefinition};
 
 impl Tasks {
-    /// Gives a portion of the chosen members new tasks, and lets the job go on.
+    /// Gives the next portion of the selected members new tasks, and resumes the job.
     pub(super) fn retry_members(
         &mut self,
         id: JobId,
@@ -33,7 +39,7 @@ impl Tasks {
         crate::bounds::check_size(retry.uploads.len(), crate::Upload::MAX_PER_TASK)?;
         require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
         let status = self.jobs.statuses[&id];
-        // A stop between two portions is newer than the retry.
+        // A stop between two portions is newer than the retry, so it takes precedence.
         if retry.after > 0 && status.stop.is_some() {
             return Ok(Retried { count: 0, next: None });
         }
@@ -43,7 +49,7 @@ impl Tasks {
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
             let mut task = self.repetition_of(old, OptionOwner::Submission, &changes);
-            // All releases must cut the same portion, and these options count for its size.
+            // All releases must end the portion at the same member, and these options count for its size.
             let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
             task.options = Options { job, depth, has_steps, resumes, ..task.options };
             task.options.uploads.retain(|hash| !retry.uploads.contains(hash));
@@ -69,7 +75,7 @@ impl Tasks {
         Ok(Retried { count: portion.len() as u64, next: portion.last().copied().filter(|_| !rest.is_empty()) })
     }
 
-    /// Refuses the next tasks of these members if their further texts do not fit into the quota.
+    /// Refuses the new tasks of these members if the strings that the retry adds do not fit into the quota.
     fn check_growth(
         &self,
         id: JobId,
@@ -102,7 +108,7 @@ impl Jobs {
         self.lasting_member(task).is_some_and(|(_, phase)| phase == MemberPhase::Stopping)
     }
 
-    /// Lets the job of a member without a result go on, for a replay of that member. Returns the member.
+    /// Resumes the job of a member that has finished without a result, for a replay of that member. Returns the member.
     pub(in crate::tasks) fn resume_for(&mut self, task: TaskId) -> Option<JobMembership> {
         let ((id, number), _) =
             self.lasting_member(task).filter(|(_, phase)| phase.is_final() && *phase != MemberPhase::Done)?;
@@ -124,7 +130,8 @@ impl Jobs {
         self.by_task.get(&task).copied().filter(|((id, _), _)| !self.statuses[id].is_removed)
     }
 
-    /// Returns the numbers of the next members of a retry: one more than a portion, if there are so many.
+    /// Returns the numbers of the next members to retry. It returns up to one more than a portion, which shows whether
+    /// more follow.
     fn chosen(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
         if let Some(numbers) = &retry.numbers {
             return self.ended_among(id, numbers, retry);

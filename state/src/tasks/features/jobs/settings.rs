@@ -1,7 +1,8 @@
 //! Changes of a job's settings.
 //!
-//! A pause is a limit of zero, so it visits no member (J15). A priority is part of each task and of its place in many
-//! queues, so a new one reaches the members in portions: the first at once, and the others with each `Expire` (J16).
+//! Pausing a job sets its concurrency limit to zero, so it visits no member (J15 in `docs/internals/rules.md`). A
+//! priority, however, is stored in each task and in its position in many queues. So a new priority reaches a limited
+//! number of members immediately, and further members with each `Expire` command (J16).
 
 use super::records::{Job, MemberPhase};
 use super::upload::Allowance;
@@ -29,7 +30,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Gives the priority of a job to at most so many further members that have not ended.
+    /// Gives the job's new priority to at most `most` further unfinished members.
     pub(super) fn prioritize(&mut self, id: JobId, most: usize, step: &mut Step<'_>) {
         let job = &self.jobs.records[&id];
         let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };

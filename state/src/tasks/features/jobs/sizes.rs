@@ -1,4 +1,5 @@
-//! The sums over jobs that decide about room: their reserves, and their sizes by the prefixes of their names.
+//! The sums that the quotas need about jobs: the space that jobs have reserved, and their sizes by the prefixes of
+//! their names.
 
 use super::Jobs;
 use super::records::{Member, MemberKey, Status};
@@ -40,7 +41,7 @@ impl Jobs {
         }
     }
 
-    /// Does the same for a member.
+    /// Applies `change` to every sum that includes this member.
     pub(super) fn count_member(&mut self, key: MemberKey, member: &Member, change: fn(&mut u64, u64)) {
         self.sizes.by_prefix.change(&self.records[&key.0].name, |sum| change(sum, member.weight(&key)));
     }

@@ -1,4 +1,5 @@
-//! The line of a file from which a member was made. A client that lacks the file can still name the member by it.
+//! The input line from which a member of a job was created. With it, a client that does not have the input file can
+//! still show which line a member belongs to.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -17,10 +18,10 @@ pub struct SourceLine {
 }
 
 impl SourceLine {
-    /// The greatest length of a text, in bytes. Any path fits.
+    /// The greatest length of a line, in bytes. Any path fits.
     pub const TEXT_MAX: usize = 4096;
 
-    /// Joins a number and a text.
+    /// Creates a line from its number and its text.
     #[must_use]
     pub fn new(number: u64, text: impl Into<Bytes>) -> Self {
         Self { number, text: text.into() }

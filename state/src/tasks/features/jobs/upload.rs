@@ -1,9 +1,13 @@
-//! The creation of jobs, and the upload of their members.
+//! Creates jobs, and adds their members. A client sends the members in parts, which is called the *upload* here.
+//!
+//! A client that announces 100,000 members should not be refused after half of them. So the job *reserves* quota for
+//! them when it is created, and each part uses up some of that reserve.
 //!
 //! # Invariants
 //!
-//! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it (J1, J2).
-//! * Members need no free quota as far as the reserve of their job covers them (J10).
+//! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it (J1, J2 in
+//!   `docs/internals/rules.md`).
+//! * Members need no free quota as long as the reserve of their job covers them (J10).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,24 +25,24 @@ use crate::types::JobId;
 use crate::version::Version;
 use crate::{ChildKey, Pauses, Refusal, RefusalCode, Refused, Requirements, Step, TaskDefinition};
 
-/// The facts outside of the tasks that decide what a job may add.
+/// The limits from the rest of the state that decide how much a job may add.
 #[derive(Clone, Copy)]
 pub(crate) struct Allowance<'a> {
     pub(crate) quota: Quota,
     /// The size of all data, in bytes.
     pub(crate) taken: u64,
-    /// The share of all tasks.
+    /// The part of the quota that tasks may take.
     pub(crate) share: QuotaShare,
     pub(crate) pauses: &'a Pauses,
     /// The tokens, if the request can set a hook that reads tasks.
     pub(crate) tokens: Option<&'a Tokens>,
     pub(crate) ceilings: Ceilings<'a>,
-    /// The ceiling of the job's name.
+    /// The quota of the prefix of the job's name, and its use.
     pub(crate) of_job: Option<Ceiling<'a>>,
 }
 
 impl<'a> Allowance<'a> {
-    /// Returns an allowance without tokens and ceilings.
+    /// Returns an allowance without tokens and without quotas of prefixes.
     pub(crate) fn new(quota: Quota, taken: u64, share: QuotaShare, pauses: &'a Pauses) -> Self {
         Self { quota, taken, share, pauses, tokens: None, ceilings: Ceilings::NONE, of_job: None }
     }
@@ -48,7 +52,8 @@ impl<'a> Allowance<'a> {
         self.share.left().min(self.quota.left(self.taken))
     }
 
-    /// Returns the prefix of the narrowest team that could have set the hook among these changes of a job.
+    /// If these changes set a hook, returns the longest prefix of any token that could have set it. The hook may read
+    /// only tasks with that prefix.
     pub(super) fn hook_prefix(self, job: &str, changes: &[JobSetting]) -> Option<String> {
         let hook = changes.iter().rev().find_map(JobSetting::hook)?;
         Some(self.tokens?.longest_prefix_for(&[job, &hook.task.spec.kind]).to_owned())
@@ -84,7 +89,7 @@ impl Jobs {
         let mut reserve = new.tasks.map_or(0, |tasks| job.charge(tasks, new.bytes).saturating_add(QUEUES_BYTES));
         self.check_room(reserve.saturating_add(job.bytes()), allowance)?;
         if version >= Version::V9 && !is_on(Bug::ReservesAllRoom) {
-            // An upload may never come, so as much room stays free as all reserves take.
+            // The members may never be sent, so reserves are limited: as much space stays free as all reserves take.
             reserve = reserve.min(allowance.free().saturating_sub(job.bytes() + self.sizes.reserved) / 2);
         }
         let id = JobId(step.grant().0);
@@ -115,7 +120,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// Refuses to add so many bytes if they do not fit, and names the quota with which they would.
+    /// Refuses to add `bytes` if they do not fit. The refusal names the quota with which they would fit.
     pub(super) fn check_room(&self, bytes: u64, allowance: Allowance<'_>) -> Result<(), Refused> {
         let of_prefix = allowance.of_job.map_or(Ok(()), |ceiling| ceiling.check(bytes));
         if of_prefix.is_ok() && bytes <= allowance.free() {
@@ -131,7 +136,7 @@ impl Jobs {
 }
 
 impl Tasks {
-    /// Adds those of these members that the job lacks, all or none.
+    /// Adds the members that the job does not have yet, all or none.
     pub(super) fn add_members(
         &mut self,
         (id, first): MemberKey,
@@ -179,7 +184,7 @@ impl Tasks {
         tasks.iter().try_for_each(|task| pauses.check_submission(std::slice::from_ref(&task.spec), self))
     }
 
-    /// Compares the first tasks with the members that exist, and returns the others.
+    /// Checks that the tasks whose members exist already are unchanged, and returns the remaining tasks.
     fn skip_known<'a>(&self, (id, first): MemberKey, tasks: &'a [JobTask]) -> Result<&'a [JobTask], Refused> {
         check_size(tasks.len(), MAX_BATCH)?;
         let next = self.jobs.statuses[&id].counts.total() + 1;
@@ -200,7 +205,8 @@ impl Tasks {
 }
 
 impl Job {
-    /// Adds the kinds of these tasks and of their hooks, and returns the tasks as the members from this one on.
+    /// Records the kinds of these tasks and of their hooks in the job, and returns the tasks as members, numbered from
+    /// `first`.
     pub(super) fn accept(&mut self, (id, first): MemberKey, tasks: &[JobTask]) -> Result<Vec<TaskDefinition>, Refused> {
         let members = (first..).zip(tasks).map(|(number, task)| self.member((id, number), &task.definition));
         let members = members.collect::<Result<Vec<_>, _>>()?;
@@ -227,7 +233,7 @@ impl Job {
         Ok(TaskDefinition { spec, plan, options })
     }
 
-    /// Returns the quota that so many members need, if their [weights](JobTask::weight) have this sum.
+    /// Returns the quota that `members` members need, if `weights` is the sum of their [weights](JobTask::weight).
     pub(super) fn charge(&self, members: u64, weights: u64) -> u64 {
         let key = if self.owner.is_some() { ChildKey::BYTES } else { 0 };
         // Each record has the name twice: as its job and as its tenant.
@@ -239,7 +245,7 @@ impl Job {
 /// The greatest number of task kinds in one job.
 const KINDS_MAX: usize = 16;
 
-/// An upper bound of the encoded record of a new member without its texts, in bytes.
+/// An upper bound of the encoded record of a new member without its strings, in bytes.
 const ENCODED_BYTES: u64 = 224;
 
 /// The quota that every member needs, in bytes.

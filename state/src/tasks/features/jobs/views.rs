@@ -33,7 +33,7 @@ numbered! {
         pub id: JobId,
         /// Its name.
         pub name: String,
-        /// The numbers of its members.
+        /// The numbers of its members in each state.
         pub counts: JobCounts,
         /// The time of its creation.
         pub created: ClusterTime,
@@ -52,7 +52,7 @@ numbered! {
         6, V8 => pub is_closed: bool,
         /// The reason why no further member starts.
         7, V8 => pub stop: Option<JobStop>,
-        /// The time of its end. A retry takes the end back.
+        /// The time at which it finished. A retry clears it.
         8, V8 => pub ended: Option<ClusterTime>,
         /// The time at which it is removed, if it has ended.
         9, V8 => pub expires: Option<ClusterTime>,
@@ -60,8 +60,9 @@ numbered! {
         10, V8 => pub pace: JobPace,
         /// The task that its hook has submitted last.
         11, V8 => pub hook_task: Option<TaskId>,
-        /// The task of its first member that has not ended. An attempt that waits for the job reports it (D23).
-        /// In a page of members, those before the page do not count.
+        /// The task of its first unfinished member. An attempt that waits for the job reports this task, so that
+        /// deadlocks can be found (D23 in `docs/internals/rules.md`). In a page of members, earlier members do not
+        /// count.
         12, V8 => pub first_unfinished: Option<TaskId>,
         /// The task whose children its members are, if a step owns it. It is removed with that task.
         13, V8 => pub owner: Option<TaskId>,
@@ -80,7 +81,7 @@ numbered! {
     /// The settings of a job, which can change while it runs.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct JobSettings {} and {
-        /// The number of members that run at the same time.
+        /// The maximum number of members that run concurrently.
         1, V8 => pub max_running: Option<u32>,
         /// The time for which the ended job is stored, unless it is [`JobSettings::KEEP`].
         2, V8 => pub keep: Option<Duration>,
@@ -88,14 +89,14 @@ numbered! {
         3, V8 => pub max_failures: Option<u64>,
         /// The task that is submitted when the job fails.
         4, V8 => pub on_failure: Option<Box<Hook>>,
-        /// True if no member starts. Those that run go on.
+        /// True if no further member starts. Running members continue.
         5, V9 => pub is_paused: bool,
-        /// The priority that replaces those of its members.
+        /// The priority that replaces the priorities of its members.
         6, V9 => pub priority: Option<i32>,
     }
 }
 
-/// The numbers of a job's members. Each member is in one of them.
+/// The numbers of a job's members in each state. Each member is counted once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct JobCounts {
@@ -105,7 +106,7 @@ pub struct JobCounts {
     pub running: u64,
     /// Members with a result.
     pub done: u64,
-    /// Members that have failed for good.
+    /// Members that have failed permanently.
     pub failed: u64,
     /// Cancelled members.
     pub cancelled: u64,
@@ -157,11 +158,11 @@ numbered! {
         /// Its newest task.
         pub task: TaskView,
     } and {
-        /// Its command or input in short.
+        /// A short form of its command or input.
         1, V8 => pub summary: String,
         /// The worker's warning about the result, if the task is done.
         2, V8 => pub warning: Option<String>,
-        /// The line from which a client has made it.
+        /// The input line from which the client created it.
         3, V8 => pub source: Option<SourceLine>,
         /// Its output until it was cancelled, if outputs were asked for.
         15, V8 => pub cancelled_output: Option<Bytes>,
@@ -169,7 +170,8 @@ numbered! {
         16, V9 => pub summary_is_input: bool,
         /// True if a client has saved its output.
         17, V9 => pub is_delivered: bool,
-        /// The input with which it was submitted. Only among the small children of a step.
+        /// The input with which it was submitted. It is present only if the member is the child of a step, and the
+        /// children are small.
         18, V10 => pub input: Option<Bytes>,
         /// The headers that belong to that input.
         19, V10 => pub headers: BTreeMap<String, String>,
@@ -178,7 +180,7 @@ numbered! {
     }
 }
 
-/// One portion of a retry.
+/// The result of one request of a retry, which handles a limited number of members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Retried {
@@ -196,7 +198,7 @@ impl JobView {
         (finished > 0 && !busy.is_zero()).then(|| finished as f64 / busy.as_secs_f64())
     }
 
-    /// Returns an estimate of the time until the end, if the job goes on and its size is known.
+    /// Returns an estimate of the time until the job finishes, if it is making progress and its size is known.
     #[must_use]
     pub fn time_left(&self) -> Option<Duration> {
         let expected =
@@ -207,7 +209,7 @@ impl JobView {
 }
 
 impl JobSettings {
-    /// The default time for which an ended job is stored. It covers a weekend.
+    /// The default time for which a finished job is stored. It covers a weekend.
     pub const KEEP: Duration = Duration::from_secs(3 * 24 * 3600);
 }
 

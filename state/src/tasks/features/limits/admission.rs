@@ -1,8 +1,8 @@
-//! Admission of tasks under limits: the effect of `permits` on the queues of the master.
+//! Connects task limits to the queues of the master.
 //!
-//! A task that names limits is held back until it has its permits, like one with a start time. The master learns of it
-//! only then, so it takes no slot before. Permits that become free are given away in the same log entry, as far as
-//! its share of the work reaches. `Expire` does the rest.
+//! A task that names limits is hidden from the master until it is *admitted*, which means that it has a permit of each
+//! limit. So it takes no slot while it waits. When a permit becomes free, the same log entry admits the next task. Each
+//! command admits only a limited number of tasks, and `Expire` does the rest. `permits` decides which task is next.
 
 use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
@@ -52,7 +52,7 @@ impl Tasks {
         self.permits.pause(kind, is_paused);
     }
 
-    /// Records the offer of a worker, or that it gets no tasks. Tasks that no worker can run have no permits.
+    /// Records the offer of a worker, or `None` if it gets no tasks. Tasks that no worker can run get no permits.
     pub(crate) fn set_offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) {
         self.permits.offer(node, offer);
     }
@@ -73,7 +73,7 @@ impl Tasks {
         }
     }
 
-    /// Leaves the permits of a task to others, because the master has no worker for it.
+    /// Frees the permits of a task for other tasks, because the master has no worker for it.
     pub(crate) fn put_on_standby(&mut self, id: TaskId) {
         self.permits.put_on_standby(id);
     }
@@ -83,7 +83,8 @@ impl Tasks {
         self.permits.is_on_standby(id)
     }
 
-    /// Takes the permits for the grant of a task on standby. If they are in use, the task lines up for the next ones.
+    /// Takes the permits for a task on standby that is about to be granted. If they are in use, the grant is refused,
+    /// and the task waits for the next free permits.
     pub(in crate::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
         let lined_up = self.permits.end_standby(id);
         for &task in &lined_up {
@@ -159,7 +160,7 @@ impl Tasks {
             let record = stored.record();
             let (need, is_fresh) =
                 (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead);
-            // The nodes of version 3 visit such tasks by their kind alone, and all replicas must use one order.
+            // Nodes of version 3 order such tasks by their kind alone, and all replicas must use the same order.
             let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
             task.describe(need, record.spec(), is_fresh);
         }

@@ -1,6 +1,8 @@
-//! Limits by name: how many tasks that name a limit run at once, and how many start in a time.
+//! Named limits on tasks: how many tasks run concurrently, and how many start per period.
 //!
-//! This file has the types. `permits` has the rule, and `admission` its effect on the queues of the master.
+//! For example, the limit `database` allows 10 concurrent tasks. Each task that names it needs one of its 10 *permits*
+//! to start. This file has the types. `permits` decides which task gets a permit, and `admission` passes these tasks to
+//! the master.
 
 mod admission;
 pub(in crate::tasks) mod permits;
@@ -14,7 +16,7 @@ use crate::Refused;
 use crate::bounds::{LIMITED_BYTES, MAX_KIND, MAX_TASK_LIMITS, PERMIT_BYTES, check_key, check_size};
 use crate::types::{ClusterTime, TaskId};
 
-/// A limit on the tasks that name it. Both parts hold if both are given.
+/// A limit on the tasks that name it. If both parts are set, both apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Limit {
     /// The number of tasks that run at the same time.
@@ -23,14 +25,14 @@ pub struct Limit {
     pub rate: Option<Rate>,
 }
 
-/// A number of starts within a time.
+/// A number of starts per period.
 ///
-/// The time begins with a start. When it is over, the next start begins the next one.
+/// A period, or *window*, begins with a start. After it has ended, the next start begins a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Rate {
     /// The number of starts.
     pub starts: u32,
-    /// The time.
+    /// The length of the period.
     pub per: Duration,
 }
 
@@ -46,7 +48,7 @@ pub struct TaskLimits {
 /// An operation on a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum LimitOperation {
-    /// Sets a limit. Tasks that run already continue, also if there are too many.
+    /// Sets a limit. Running tasks continue, even if they exceed the new limit.
     Set {
         /// The name.
         name: String,
@@ -64,13 +66,14 @@ pub struct LimitView {
     pub name: String,
     /// The limit. `None` if tasks name it and it is not set.
     pub limit: Option<Limit>,
-    /// The number of tasks that have a permit: they run or stop. Before version 9, they may wait for a worker.
+    /// The number of tasks that have a permit, because they are running or stopping. Before version 9, this includes
+    /// tasks that wait for a worker.
     pub taken: u64,
     /// The starts that count for the rate at present. Before version 9, the permits of waiting tasks count, too.
     pub started: u64,
     /// The time at which these starts no longer count, if there are any.
     pub renewed: Option<ClusterTime>,
-    /// The number of tasks without a permit that name the limit, also if they wait for something else.
+    /// The number of tasks that name the limit and have no permit, even if they wait for something else.
     pub waiting: u64,
 }
 
@@ -119,7 +122,7 @@ pub(in crate::tasks) fn weight(names: impl Iterator<Item = usize>, one_per: Opti
 }
 
 impl Limit {
-    /// Refuses a limit that says nothing, or that no task could ever meet.
+    /// Refuses a limit that has neither part, or that no task could ever meet.
     pub(in crate::tasks) fn check(&self) -> Result<(), Refused> {
         let invalid = |why: &str| Err(Refused::Invalid(why.into()));
         match self {

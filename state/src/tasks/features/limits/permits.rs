@@ -1,24 +1,38 @@
-//! Permits: which tasks may run under the limits that they name, and the lines of the others.
+//! Permits: decides which tasks may run under the limits that they name, and in which order the others wait.
 //!
-//! A task takes one permit of each limit that it names, all of them in one step. It gives them back when it ends, or
-//! when an attempt ends and the task must run again, but not before the attempt has stopped. For the next attempt, it lines up again.
+//! Suppose that the limit `database` allows two concurrent tasks, and five tasks name it. The first two each take a
+//! *permit* and are *admitted*: the master may grant them. The other three wait in the limit's *line*. When an admitted
+//! task finishes, its permit goes to the first task in the line.
 //!
-//! All lines have the same order: highest priority first, then by `permit_lines`. A task may take its permits when it
-//! is the first in the lines of all its limits and each has room. The first of all tasks in line is first in each of
-//! its lines. So there is no deadlock, and no task is overtaken for ever.
+//! A task takes one permit of each limit that it names, all in one step. It returns them when it finishes, or when an
+//! attempt ends and the task must run again, but not before the attempt has stopped. For its next attempt, it joins the
+//! lines again.
 //!
-//! This file moves tasks between their stages. A waiting task passes `keys`, `lanes` and `gates` to reach the `lines`.
-//! `recall` takes permits back from tasks that still wait for a worker. `gates` keeps them from members of a full job.
-//! From version 9 on, `standby` and `lanes` let others pass a task that finds no worker, and `several` one that waits for
-//! another limit. `claims` keeps both from starving.
+//! All lines have the same order: highest priority first, then as `permit_lines` describes. A task may take its permits
+//! when it is first in the lines of all its limits, and each limit has a free permit. The first of all waiting tasks is
+//! first in each of its lines. So there is no deadlock, and no task is overtaken forever.
+//!
+//! This file moves tasks between their stages ([`PermitStage`]). The other modules keep a task that cannot start from
+//! blocking the tasks behind it. A waiting task passes the first three in order before it enters the `lines`:
+//!
+//! | module | handles a task that … |
+//! |---|---|
+//! | `keys` | has the same `one_per` key as a running task |
+//! | `lanes` | needs the same workers as a task that has found none |
+//! | `gates` | belongs to a job that is at its own limit |
+//! | `recall` | has its permits, but must return them before it has found a worker |
+//! | `standby` | has its permits, but finds no free worker (since cluster version 9) |
+//! | `several` | is first in one line, but waits for another limit (since cluster version 9) |
+//! | `claims` | would starve because of the last two rules |
 //!
 //! # Invariants
 //!
-//! * Every index follows from `tasks` and from the limits. So a restored state decides like the original.
+//! * Every index is derived from `tasks` and from the limits. So a restored state decides like the original.
 //! * `ready` contains exactly the tasks that may take their permits. A change looks only at the first tasks of the
 //!   lines that it concerns.
-//! * The starts of one window, and the permits for starts that have not happened, are together at most the rate. So it
-//!   is not exceeded if many tasks wait for a worker that comes later. Only a lower limit makes an exception.
+//! * The starts in one window of a rate, plus the permits of tasks that have not started yet, never exceed the rate. So
+//!   the rate holds even if many admitted tasks wait for a worker that appears later. The only exception is a limit
+//!   that has just been lowered.
 
 mod account;
 mod claims;
@@ -71,18 +85,18 @@ pub(in crate::tasks) struct Permits {
     /// The lines of all limits.
     lines: OrdSet<(Arc<str>, LinePosition)>,
     turns: PermitLines,
-    /// The tasks in line that have a key, by key.
+    /// The waiting tasks that have a `one_per` key, by key.
     keyed: OrdSet<(Arc<str>, KeyPosition)>,
-    /// The keys of the tasks that have their permits.
+    /// The `one_per` keys that are in use, each with the task that has it.
     busy: OrdMap<Arc<str>, TaskId>,
-    /// The reserved keys, each with the lowest rank that gets it and the task that reserves it.
+    /// The reserved keys, each with the lowest rank that may use it and the task that has reserved it.
     reserved: OrdSet<(Arc<str>, Reverse<KeyRank>, TaskId)>,
     ready: OrdSet<LinePosition>,
-    /// The tasks that must change their lines; see `several`.
+    /// The tasks for which only some of their limits are free, and which must therefore change lines; see `several`.
     stalled: OrdSet<LinePosition>,
     /// The tasks that wait for the time of their next attempt.
     later: OrdSet<(ClusterTime, TaskId)>,
-    /// The limits whose rate may hold tasks back, by the end of the window.
+    /// The limits whose rate is used up or nearly so, by the end of their window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
     needs: Needs,
     recalls: Recalls,
@@ -91,7 +105,7 @@ pub(in crate::tasks) struct Permits {
     standby: Standby,
     claims: LimitClaims,
     version: Version,
-    /// Size of the tasks that have not ended, in bytes.
+    /// The size of the unfinished tasks, in bytes.
     backlog: u64,
     /// Size of everything else, in bytes.
     others: u64,
@@ -156,7 +170,7 @@ impl Permits {
         })
     }
 
-    /// Returns the time at which there is something to admit, to recall or to advance.
+    /// Returns the next time at which a task can be admitted, must return its permits, or changes its stage.
     pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
         if !self.ready.is_empty() || self.recalls.has_work() || self.gates.has_work() || self.next_stalled().is_some() {
             return Some(ClusterTime(0));
@@ -192,7 +206,7 @@ impl Permits {
         self.enter(id, &task);
     }
 
-    /// Lets a task wait for its permits. It gives back those that it has. Returns false if it names no limits.
+    /// Puts a task in line for its permits. It returns any permits that it has. Returns false if it names no limits.
     fn line_up(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, PermitStage::InLine) else { return false };
         self.leave(id, &task, before);
@@ -202,12 +216,12 @@ impl Permits {
         true
     }
 
-    /// Takes a pending task out of all lines, and its permits back, until it lines up again.
+    /// Removes a pending task from all lines and frees its permits, until it is put in line again.
     pub(in crate::tasks) fn set_aside(&mut self, id: TaskId) {
         self.move_to(id, PermitStage::Planned);
     }
 
-    /// Lets a task wait for its permits, if it was set aside. After an attempt, it lines up at the time of the next one.
+    /// Puts a task that was set aside back in line. If it has a `next_attempt`, it joins the line at that time.
     pub(in crate::tasks) fn take_up(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
         if self.tasks.get(&id).is_none_or(|task| task.stage != PermitStage::Planned) {
             return;
@@ -219,8 +233,8 @@ impl Permits {
         }
     }
 
-    /// Handles one thing whose time has come: a window ends, a task lines up again, or it leaves the line because its
-    /// need is blocked or its job is full. Returns false if there is none.
+    /// Handles one event that is due: a window ends, a task joins the lines again, or a task leaves them because no
+    /// worker can run it or its job is full. Returns false if there is none.
     pub(in crate::tasks) fn advance(&mut self, now: ClusterTime) -> bool {
         if let Some((_, name)) = self.used_up.get_min().filter(|(end, _)| *end <= now).cloned() {
             self.change(&name, |account| account.window = None);
@@ -236,7 +250,8 @@ impl Permits {
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take(id, &task);
         self.step_out(id, &task);
-        // A task that has only collected its permits has missed no worker yet.
+        // A task in the foremost position keeps its claim, because it may have missed a worker. Any other task has used
+        // its claim only to collect its permits.
         if !place.is_foremost() {
             self.set_claim(id, false);
         }
@@ -258,7 +273,8 @@ impl Permits {
         }
     }
 
-    /// Takes the permits of a task back that has ended. A repeatable task keeps the names of its limits.
+    /// Frees the permits of a task that has finished. If it can be replayed or retried, the names of its limits are
+    /// kept.
     pub(in crate::tasks) fn on_end(&mut self, id: TaskId, is_repeatable: bool) {
         let Some((before, task)) = self.set_stage(id, PermitStage::Dead) else { return };
         self.leave(id, &task, before);
@@ -325,7 +341,7 @@ impl Permits {
         self.accounts.into_iter().filter_map(limit).chain(tasks).chain(claims)
     }
 
-    /// Moves a task to a stage that needs no new seat.
+    /// Moves a task to another stage, without changing its position in the lines.
     fn move_to(&mut self, id: TaskId, stage: PermitStage) {
         if let Some((before, task)) = self.set_stage(id, stage) {
             self.leave(id, &task, before);
@@ -354,7 +370,7 @@ impl Permits {
         Some(task.clone())
     }
 
-    /// Applies the effects of the stage of a task.
+    /// Adds a task to the indexes and counts of its current stage.
     fn enter(&mut self, id: TaskId, task: &LimitedTask) {
         match task.stage {
             PermitStage::Planned | PermitStage::Dead | PermitStage::Paused => {}
@@ -367,7 +383,7 @@ impl Permits {
         }
     }
 
-    /// Undoes the effects of a stage that a task has left.
+    /// Removes a task from the indexes and counts of the stage `before`, which it has left.
     fn leave(&mut self, id: TaskId, task: &LimitedTask, before: PermitStage) {
         match before {
             PermitStage::Planned | PermitStage::Dead | PermitStage::Paused => {}
@@ -421,7 +437,7 @@ impl Permits {
         }
     }
 
-    /// Changes a limit or its counts, and then finds out if the first task in its line is ready.
+    /// Changes a limit or its counts, and then checks whether the first task in its line may take its permits.
     fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut LimitAccount)) {
         let known = self.accounts.remove_with_key(name);
         let (name, mut account) = known.unwrap_or_else(|| (name.clone(), LimitAccount::default()));

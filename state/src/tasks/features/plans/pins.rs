@@ -1,11 +1,13 @@
-//! Pins: a task keeps the records of the tasks that it follows, so that each of its attempts can read their results.
+//! Pins: a task keeps the records of the tasks that it depends on, so that each of its attempts can read their results.
 //!
-//! The plan of a follower ends with its wait. Its pins last until it has ended and stopped, and `Expire` then removes
-//! them in portions.
+//! Suppose that t2 runs after t1, and is still being retried when the retention period of t1 ends. The *follower* t2
+//! has pinned t1, so that record stays. A follower's plan ends when its wait ends, but its pins last until it has
+//! finished and stopped. `Expire` then removes them, a limited number at a time.
 //!
 //! # Invariants
 //!
-//! * A pinned record neither expires nor gives way. Only an operator can remove it, and only if its task is dead (D30).
+//! * A pinned record neither expires nor is evicted. Only an operator can remove it, and only if its task is dead (D30
+//!   in `docs/internals/rules.md`).
 
 use std::ops::RangeInclusive;
 
@@ -116,7 +118,7 @@ impl Tasks {
         }
     }
 
-    /// Reports a task that has got its first pin, or lost its last one.
+    /// Updates the other indexes after a task has got its first pin, or lost its last one.
     fn follow_pins(&mut self, task: TaskId) {
         if self.is_over(task) {
             self.settle(task);

@@ -1,4 +1,4 @@
-//! Reads of schedules.
+//! The types and the code for reading schedules.
 
 use std::ops::Bound;
 
@@ -31,7 +31,7 @@ numbered! {
         4, V8 => pub skipped: u64,
         /// These ticks by reason, if there are any.
         5, V8 => pub skips: Option<Skips>,
-        /// Its ended runs.
+        /// Its finished runs.
         6, V8 => pub runs: RunSummary,
         /// The fingerprint of its definition. A reader that does not get the whole definition gets none.
         7, V9 => pub edition: Option<u64>,

@@ -1,12 +1,14 @@
-//! Schedules from a lost cluster, which may have run the dates that its successor makes up for.
+//! Schedules after a restore or a recovery. The lost cluster may already have run the ticks that the new cluster, its
+//! *successor*, makes up for.
 //!
-//! If the task of such a schedule runs at most once, each date before the start of the successor submits a held task.
-//! That start is stored as a time of the cluster's clock, so a wall clock that was wrong and is corrected does no harm.
+//! Suppose that a daily at-most-once schedule is restored on Thursday from Monday's backup. The lost cluster may have
+//! run it on Tuesday and Wednesday. So each tick before the start of the successor submits a task that is held for an
+//! operator. That start is stored in cluster time, so it does no harm if a wrong wall clock is corrected later.
 //!
 //! # Invariants
 //!
-//! * A schedule is inherited until it has decided about a date after the start of the successor.
-//! * No date waits for a held task, or is skipped because of one.
+//! * A schedule counts as inherited until it has handled a tick after the start of the successor.
+//! * No tick waits for a held task, or is skipped because of one.
 
 use std::sync::Arc;
 
@@ -28,18 +30,18 @@ impl Schedules {
 }
 
 impl ScheduleRecord {
-    /// Returns true if the task of a date must be held. The first date that the lost cluster cannot have run ends the
-    /// inheritance. `now` is the date at `time`.
+    /// Returns true if the task for the tick `date` must be held. The first tick that the lost cluster cannot have run
+    /// ends the inheritance. `now` is the date at the cluster time `time`.
     pub(super) fn check_in_doubt(&mut self, date: UnixTime, now: UnixTime, time: ClusterTime) -> bool {
         let Some(since) = self.inherited else { return false };
         let start_ms = now.0.saturating_sub(time.0.saturating_sub(since.0));
-        // A clock that is far behind has led the schedule back to dates of the lost cluster.
+        // A clock that is far behind may have moved the schedule back to ticks that the lost cluster has run.
         let is_old = date.0 <= start_ms.saturating_add(TOLERANCE_MS) || self.tally.returned_from.is_some();
         self.inherited = is_old.then_some(since);
         is_old && self.runs_at_most_once()
     }
 
-    /// Returns true if so many tasks of its kind are held that further dates wait in the schedule.
+    /// Returns true if so many tasks of its kind are held that further ticks must wait, instead of submitting more.
     pub(super) fn has_many_held(&self, to: &TickSubmitter<'_, '_>) -> bool {
         to.tasks.in_doubt.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
     }
@@ -49,5 +51,6 @@ impl ScheduleRecord {
     }
 }
 
-/// The number of held tasks of a kind up to which schedules make up for all dates. An old backup must not fill the cluster.
+/// The number of held tasks of a kind up to which schedules make up for all dates. An old backup must not fill the
+/// cluster.
 const HELD_MAX: u64 = 10_000;

@@ -1,4 +1,5 @@
-//! The last run that a schedule has skipped. It tells a schedule that skips from one that did so long ago.
+//! The last run that a schedule has skipped. It distinguishes a schedule that is skipping runs now from one that did so
+//! long ago.
 //!
 //! # Invariants
 //!
@@ -19,7 +20,7 @@ use crate::version::Version;
 pub enum SkipReason {
     /// The task of an earlier date had not ended.
     Overlap,
-    /// The cluster was out or full.
+    /// The cluster was unavailable or full.
     Missed,
     /// The kind of the task accepted no new tasks.
     Draining,
@@ -73,5 +74,5 @@ impl Schedules {
     }
 }
 
-/// The time for which a skip matters although the schedule has run again.
+/// The time for which a skip is still reported although the schedule has run again.
 const RECENT: Duration = Duration::from_secs(3600);

@@ -1,12 +1,16 @@
-//! The return of a schedule whose next date comes from a clock that was ahead of the leader's (D51).
+//! Moves a schedule back after a wrong clock has moved it into the future. This is called a *return* (D51 in
+//! `docs/internals/rules.md`).
 //!
-//! A date of a cron expression names a piece of work, so only an error of hours repeats it. An interval promises a rate,
-//! so it returns after smaller errors, too.
+//! Suppose that a leader's clock is a year ahead, so an hourly schedule stores a next tick in the next year. After the
+//! clock is corrected, the schedule must not wait for a year. It returns to the first tick after the corrected time.
+//!
+//! A return can repeat ticks. Each tick of a cron expression stands for a specific piece of work, so such a schedule
+//! returns only after an error of hours. An interval promises a rate, so it returns after smaller errors, too.
 //!
 //! # Invariants
 //!
-//! * A schedule that has returned is not ahead by the same clock.
-//! * A clock that jumps forward again does not make up for the dates that were decided before the return.
+//! * After a return, the same clock does not find the schedule ahead again.
+//! * If the clock jumps forward again, the schedule does not make up for the ticks that it handled before the return.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -24,18 +28,19 @@ pub(crate) struct LeaderClock {
     pub(crate) version: Version,
 }
 
-/// The bounds for the returns of one schedule.
+/// The thresholds for the returns of one schedule.
 struct Tolerance {
-    /// The error of a clock up to which the schedule waits for its next date.
+    /// The clock error up to which the schedule waits for its next tick instead of returning.
     error_ms: u64,
-    /// The delay of a date from which on the clock may have jumped over it.
+    /// If a tick is later than this, the clock may have jumped over it.
     late_ms: u64,
-    /// The time by which a return shifts the rhythm. The repeated dates then have once keys of their own.
+    /// The time by which a return shifts the ticks, so that repeated ticks get new idempotency keys.
     shift_ms: u64,
 }
 
 impl Schedules {
-    /// Looks at some schedules after this name, and lists those that return. Also returns the name to continue with.
+    /// Checks a limited number of schedules after this name, and lists those that must return. Also returns the name to
+    /// continue with.
     pub(crate) fn ahead(&self, after: Option<&str>, clock: LeaderClock) -> (Vec<DueDates>, Option<Arc<str>>) {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let records = self.records.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
@@ -48,14 +53,14 @@ impl Schedules {
 }
 
 impl LeaderClock {
-    /// Returns the date from which a schedule has returned, if the clock has jumped there again.
+    /// Returns the tick from which a schedule has returned, if the clock has jumped forward to that time again.
     pub(super) fn date_before_return(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
         let is_late = self.now.0.saturating_sub(record.next.0) > self.tolerance(timing).late_ms;
         record.tally.returned_from.filter(|date| is_late && !self.is_ahead(timing, *date))
     }
 
-    /// Returns the first date in the future, for a schedule that is ahead. An interval keeps its rhythm.
+    /// Returns the first tick in the future, if the schedule is ahead and must return. An interval keeps its rhythm.
     fn return_to(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
         if record.is_paused || !self.is_ahead(timing, record.next) {
@@ -75,7 +80,8 @@ impl LeaderClock {
     fn tolerance(self, timing: &Timing) -> Tolerance {
         match timing {
             Timing::Every(span) if self.version >= Version::V9 && !is_on(Bug::IntervalStaysAhead) => {
-                // With less, a small step back just after a daily run would repeat that run at once.
+                // With a tolerance below half the interval, a small step back just after a daily run would repeat that
+                // run immediately.
                 let half_ms = u64::try_from(span.as_millis() / 2).unwrap_or(u64::MAX);
                 Tolerance { error_ms: half_ms.clamp(SKEW_MS, AHEAD_MS), late_ms: JUMP_MS, shift_ms: 1 }
             }
@@ -87,8 +93,8 @@ impl LeaderClock {
 /// The difference between the clocks of two leaders that moves no schedule, in milliseconds.
 const SKEW_MS: u64 = 5_000;
 
-/// A leader that works lists a date within this time, in milliseconds.
+/// A healthy leader proposes a due tick within this time, in milliseconds.
 const JUMP_MS: u64 = 1_000;
 
-/// The number of schedules that one look for wrong dates visits.
+/// The number of schedules that one check for wrong ticks visits.
 const REVIEWED_MAX: usize = 256;

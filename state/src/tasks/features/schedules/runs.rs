@@ -1,10 +1,12 @@
-//! The ends of a schedule's runs: their summary, which outlasts their records, and the start of the hook.
+//! Handles the end of a schedule's run: updates the schedule's summary, which outlasts the records of the runs, and
+//! submits the failure hook.
 //!
 //! # Invariants
 //!
-//! * The command that ends a run also submits its hook. A task ends once, so no fault repeats or loses a hook (N1).
-//! * Only the option `schedule` makes a task a run. A once key does not, because a submitter may choose any. The option
-//!   exists since [`Version::V8`](crate::version::Version::V8), so nothing changes in an older cluster.
+//! * The command that ends a run also submits its hook. A task ends once, so no fault repeats or loses a hook (N1 in
+//!   `docs/internals/rules.md`).
+//! * Only the option `schedule` makes a task a run. An idempotency key does not, because a submitter may choose any
+//!   key. The option exists since [`Version::V8`](crate::version::Version::V8), so nothing changes in an older cluster.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,7 +19,7 @@ use crate::types::{TaskId, UnixTime};
 use crate::{ClusterChange, FailureNotice, Options, State, Step, TaskStage};
 
 numbered! {
-    /// The summary of the ended runs of a schedule. Cancelled runs do not count.
+    /// The summary of the finished runs of a schedule. Cancelled runs do not count.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct RunSummary {} and {
         /// The date at which a run was last done.
@@ -61,12 +63,13 @@ pub struct ScheduleRuns {
     pub is_paused: bool,
     /// The last tick that was due.
     pub last_tick: Option<UnixTime>,
-    /// Its ended runs.
+    /// Its finished runs.
     pub runs: RunSummary,
 }
 
 impl State {
-    /// Tells schedules and jobs of the tasks that a command has ended. Its changes begin at the index `first`.
+    /// Updates schedules and jobs for the tasks that the current command has ended. The command's changes begin at the
+    /// index `first`.
     pub(crate) fn follow_runs(&mut self, first: usize, changes: &mut Vec<ClusterChange>) {
         if self.schedules.records.is_empty() && self.tasks.jobs.is_empty() {
             return;

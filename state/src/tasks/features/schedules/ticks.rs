@@ -1,15 +1,17 @@
-//! The fate of each date of a schedule: it submits a task, waits for its turn, or is skipped for a reason.
+//! Decides what happens at each scheduled time (a *date* or *tick*) of a schedule: it submits a task, waits, or is
+//! skipped for a reason.
 //!
 //! 1. The leader lists the dates that are due ([`Schedules::due`]). Only it computes with time zones.
 //! 2. It proposes the dates of many schedules in one command.
-//! 3. The state decides about each date, by the date of that entry.
+//! 3. The state decides about each date, using the wall-clock time of that log entry as the present time.
 //!
 //! # Invariants
 //!
-//! * Each date of a schedule that is not paused submits one task, or is counted as skipped (D11).
-//! * No date submits its task early, by the date of the state.
-//! * With [`Missed::All`], no date is skipped because the cluster was out. Missed dates wait in the schedule and not
-//!   as tasks, so a long outage or a wrong clock takes no room.
+//! * Each date of a schedule that is not paused submits one task, or is counted as skipped (D11 in
+//!   `docs/internals/rules.md`).
+//! * No date submits its task early, by the state's wall-clock time.
+//! * With [`Missed::All`], no date is skipped because the cluster was unavailable. Missed dates wait in the schedule
+//!   and not as tasks, so a long outage or a wrong clock uses no quota.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -30,7 +32,7 @@ use crate::{Calendar, Refused};
 /// A function that returns the first date of a cron expression in a time zone after a date.
 pub type NextDate = fn(&str, &str, UnixTime) -> Option<UnixTime>;
 
-/// The dates of one schedule that are due. It changes nothing unless the schedule expects this date.
+/// A proposal with the due dates of one schedule. It changes nothing unless the schedule's next date is `expected`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DueDates {
     /// The name of the schedule.
@@ -41,7 +43,8 @@ pub struct DueDates {
     pub passed: u64,
     /// The dates, oldest first, at most [`MAX_TICKS`].
     pub dates: Vec<UnixTime>,
-    /// The date after them. It equals `expected` if the leader finds none, and is before it after a wrong clock.
+    /// The next date after them. It equals `expected` if the leader finds no next date, and is earlier than `expected`
+    /// if the schedule returns after a wrong clock.
     pub next: UnixTime,
 }
 
@@ -51,13 +54,14 @@ pub struct DueDates {
 pub struct Skips {
     /// The task of an earlier date had not ended.
     pub overlap: u64,
-    /// The cluster was out or full, and the schedule does not make up for all such dates.
+    /// The cluster was unavailable or full, and the schedule does not make up for all such dates.
     pub missed: u64,
     /// The kind of the task accepted no new tasks.
     pub draining: u64,
 }
 
-/// The part of a schedule's record that exists since [`Version::V4`](crate::version::Version::V4).
+/// The counts of a schedule's skipped dates, and what it waits for. This part of its record exists since
+/// [`Version::V4`](crate::version::Version::V4).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
     pub(super) skips: Skips,
@@ -70,9 +74,10 @@ pub(crate) struct Tally {
 /// The event for which a schedule waits, although its next date is due.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum TickBlocker {
-    /// The cluster was full, many tasks were held, or the leader found no next date. The schedule tries again at this time.
+    /// The cluster was full, many tasks were held, or the leader found no next date. The schedule tries again at this
+    /// time.
     Until(ClusterTime),
-    /// The next date was missed, and has its turn when this task has ended.
+    /// The next date was missed, and submits its task when this earlier task has finished.
     Behind(TaskId),
 }
 
@@ -82,7 +87,7 @@ impl DueDates {
         50 + self.name.len() + 10 * self.dates.len()
     }
 
-    /// Returns the list that moves a schedule to another date without a task.
+    /// Returns a proposal that moves a schedule to another date without submitting a task.
     pub(super) fn moving(name: &str, record: &ScheduleRecord, next: UnixTime) -> Self {
         Self { name: name.to_owned(), expected: record.next, passed: 0, dates: Vec::new(), next }
     }
@@ -112,7 +117,7 @@ impl DueDates {
         (Self { name: name.to_owned(), expected: record.next, passed, dates: dates.into(), next }, computed)
     }
 
-    /// Returns true if the dates are in order, and have come.
+    /// Returns true if the dates are in order, and none is in the future.
     fn is_sound(&self, now: UnixTime) -> bool {
         let has_come = |date: &UnixTime| date.0 <= now.0.saturating_add(TOLERANCE_MS);
         self.dates.len() <= MAX_TICKS
@@ -129,14 +134,14 @@ impl Schedules {
 
     /// Lists the first dates that are due, as many as one command may have.
     ///
-    /// Schedules that are far behind have a share of their own, so they hold up none that is on time.
+    /// Schedules that are far behind have their own budget, so they do not delay the schedules that are on time.
     pub(crate) fn due(&self, clock: LeaderClock) -> Vec<DueDates> {
         let late = (UnixTime(clock.now.0.saturating_sub(LATE_MS)), Arc::default());
         let on_time = self.ticks.range(late.clone()..).take_while(|(next, _)| *next <= clock.now);
         [self.list(on_time, clock), self.list(self.ticks.range(..late), clock)].concat()
     }
 
-    /// Lists the dates of the first of these schedules, as many as one share may have.
+    /// Lists the due dates of the first of these schedules, until one budget is used up.
     fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
         let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
         // Many schedules have the same expression. After an outage, each would compute the same long list.
@@ -162,7 +167,7 @@ impl Schedules {
         all
     }
 
-    /// Decides about dates that are due. Returns the number of schedules that could not go on, and try again later.
+    /// Decides about dates that are due. Returns the number of schedules that could not continue, and try again later.
     pub(crate) fn decide(&mut self, all: &[DueDates], calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) -> u64 {
         let Some(now) = calendar.date_of(to.step.time) else { return 0 };
         let mut stuck = 0;
@@ -203,12 +208,12 @@ impl Schedules {
         }
     }
 
-    /// Lets one schedule try again whose time has come. Returns false if there is none.
+    /// Unblocks one schedule whose time to try again has come. Returns false if there is none.
     pub(crate) fn retry_one(&mut self, now: ClusterTime) -> bool {
         self.next_retry().filter(|time| *time <= now).is_some_and(|time| self.release(TickBlocker::Until(time)))
     }
 
-    /// Lets the schedule go on that waits for the end of this task, if there is one.
+    /// Unblocks the schedule that waits for the end of this task, if there is one.
     pub(crate) fn on_end(&mut self, task: TaskId) {
         while self.release(TickBlocker::Behind(task)) {}
     }
@@ -218,7 +223,7 @@ impl Schedules {
         self.records.get(name).map(|record| record.tally.skips).unwrap_or_default()
     }
 
-    /// Lets one schedule go on that waits for this event. Returns false if there is none.
+    /// Unblocks one schedule that waits for this event. Returns false if there is none.
     fn release(&mut self, hold: TickBlocker) -> bool {
         let first = self.holds.get_next(&(hold, Arc::default())).filter(|(found, _)| *found == hold).cloned();
         first.is_some_and(|(_, name)| self.change(&name, |record| record.tally.hold = None).is_ok())
@@ -226,7 +231,7 @@ impl Schedules {
 }
 
 impl ScheduleRecord {
-    /// Returns true if the leader has listed these dates for the schedule as it is.
+    /// Returns true if the proposal fits the schedule's current state, and is not outdated.
     pub(super) fn expects(&self, due: &DueDates, now: UnixTime) -> bool {
         let is_return = due.next < due.expected;
         !self.is_paused
@@ -278,7 +283,8 @@ impl ScheduleRecord {
             }
             self.last_tick = Some(date);
         }
-        // Tasks that may run side by side make up for a long outage in portions.
+        // If runs may overlap, a long outage is made up for in batches: the next batch waits for the last task of this
+        // one.
         if due.dates.len() == MAX_TICKS && self.schedule.missed == Missed::All && calendar.is_missed(due.next) {
             self.tally.hold = self.running(to.tasks).map(TickBlocker::Behind);
         }
@@ -300,11 +306,13 @@ impl ScheduleRecord {
     }
 }
 
-/// The number of dates from which on a share gets no further schedule. A longer step would delay heartbeats (F28).
+/// The budget of dates for one list. Once it is reached, no further schedule is added, because a longer step would
+/// delay heartbeats (F28).
 const DATES_MAX: usize = 256;
 
-/// The number of dates that are computed for one schedule, and from which on a share gets no further schedule.
+/// The maximum number of dates that are computed for one schedule. It is also the budget of computed dates for one
+/// list.
 const COMPUTED_MAX: usize = 2_000;
 
-/// The time after which a schedule tries again that could not go on.
+/// The time after which a schedule that could not continue tries again.
 const RETRY_AFTER: Duration = Duration::from_secs(10);

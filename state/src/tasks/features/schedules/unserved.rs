@@ -1,9 +1,13 @@
-//! Runs that have no worker at the next date of their schedule. They go on waiting, but the hook is told (N7).
+//! Reports the runs of schedules that no worker can execute (N7 in `docs/internals/rules.md`).
+//!
+//! Suppose that the only worker for a nightly task was removed. The run stays pending and never fails, so its failure
+//! hook would stay silent. Therefore the hook is submitted if the run still has no worker at the next scheduled time.
+//! The run itself continues to wait.
 //!
 //! # Invariants
 //!
-//! * The hook is told so at most once for a run.
-//! * Only the offers of the workers count. So a run that waits for a slot or for a permit has a worker.
+//! * The hook reports this at most once for each run.
+//! * Only the offers of the workers count. So a run that merely waits for a slot or a permit is not reported.
 
 use std::sync::Arc;
 
@@ -16,7 +20,7 @@ use crate::version::Version;
 use crate::{ClusterChange, FailureNotice, State, TaskStage};
 
 impl State {
-    /// Looks at the last runs of those of these schedules whose next date has come.
+    /// Checks the last run of each of these schedules whose next tick is due.
     pub(crate) fn review_due_runs(&mut self, all: &[DueDates], changes: &mut Vec<ClusterChange>) {
         let Some(now) = self.date() else { return };
         for due in all {
@@ -30,7 +34,8 @@ impl State {
         }
     }
 
-    /// Looks at the runs behind which missed dates wait, after a worker has gone. No tick comes for their schedules.
+    /// Checks the runs that block missed ticks, after a worker has left. No tick is proposed for their schedules, so
+    /// they would not be checked otherwise.
     pub(super) fn review_awaited_runs(&mut self, changes: &mut Vec<ClusterChange>) {
         let waiting = self.schedules.holds.range((TickBlocker::Behind(TaskId(0)), Arc::default())..);
         for (_, name) in Vec::from_iter(waiting.take(VISITED_MAX).cloned()) {
@@ -57,7 +62,7 @@ impl State {
             return false;
         }
         let need = self.tasks.records[&task].record().requirements();
-        // An outside worker offers no slot while it is too busy to poll.
+        // An external worker offers no slot while it is too busy to poll.
         let takes_tasks = |it: &NodeRun| (it.outside.is_some() || self.has_slots(&it.offer)) && !self.is_drained(it);
         let mut workers = self.nodes.sessions().iter().map(|(_, session)| &session.holder);
         !self.pauses.is_paused(&need.kind) && !workers.any(|it| need.is_met_by(&it.offer) && takes_tasks(it))

@@ -1,4 +1,8 @@
-//! The master's view of the tasks that have given their permits back, because no worker can run them now (M5).
+//! The master's view of the *blocked* tasks: tasks under limits that have returned their permits, because no worker can
+//! run them now (M5 in `docs/internals/rules.md`).
+//!
+//! For example, waiting parents hold the memory that such a task needs. The task is then in none of the master's
+//! queues, so the master gets it from this list.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -10,10 +14,11 @@ use crate::tasks::features::limits::permits::{PermitStage, Permits};
 use crate::tasks::records::stored_task::StoredTask;
 use crate::types::TaskId;
 
-/// The tasks without permits whose need is blocked.
+/// The tasks that have no permits because no worker can run them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct BlockedTasks {
-    /// The tasks by their kind, labels and resources. Only a record has the whole need, because its depth can change.
+    /// The tasks by their kind, labels and resources. Only a task's record has its complete requirements, because its
+    /// depth can change.
     tasks: OrdSet<(Arc<Requirements>, TaskId)>,
     /// The records of all tasks. Empty if `tasks` is, because a copy makes each change of a record more expensive.
     records: OrdMap<TaskId, StoredTask>,
@@ -26,7 +31,7 @@ impl Hash for BlockedTasks {
 }
 
 impl WaitingTasks {
-    /// Adds these tasks, for the master.
+    /// Adds the blocked tasks, for the master.
     pub(in crate::tasks) fn with_blocked(self, permits: &Permits, records: &OrdMap<TaskId, StoredTask>) -> Self {
         let tasks = permits.all_blocked();
         if tasks.is_empty() {
@@ -35,7 +40,7 @@ impl WaitingTasks {
         Self { blocked: BlockedTasks { tasks, records: records.clone() }, ..self }
     }
 
-    /// Returns the first such task of each blocked need with resources.
+    /// Returns the first blocked task for each set of requirements that includes resources.
     pub fn blocked(&self) -> impl Iterator<Item = (QueuePosition, Requirements)> {
         let BlockedTasks { tasks, records } = &self.blocked;
         let firsts = std::iter::successors(tasks.get_min(), move |(requirements, _)| {
@@ -47,7 +52,7 @@ impl WaitingTasks {
         })
     }
 
-    /// Returns true if this is such a task.
+    /// Returns true if this task is blocked.
     pub fn is_blocked(&self, task: TaskId) -> bool {
         self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == PermitStage::Paused)
     }

@@ -1,7 +1,7 @@
-//! The waiting tasks of one need.
+//! One queue of waiting tasks, which all have the same requirements.
 //!
-//! Each placement compares the first tasks of many queues. A search in a long queue misses the processor's cache several
-//! times, so a queue keeps these tasks at hand.
+//! Each placement by the master compares the first tasks of many queues. A search in a long queue misses the CPU cache
+//! several times, so a queue stores its first tasks separately.
 
 use std::cmp::Reverse;
 use std::ops::{Bound, Deref};
@@ -14,15 +14,16 @@ use crate::types::TaskId;
 /// The place of a task in its queue: highest priority first, then oldest first.
 pub type QueuePosition = (Reverse<i32>, TaskId);
 
-/// The places of tasks. It can be read like a set.
+/// A queue of tasks. It can be read like a set of their positions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct TaskQueue {
     places: OrdSet<QueuePosition>,
     head: Option<QueuePosition>,
-    /// The first task of each priority below that of the head. Most queues have none, and allocate nothing for them.
+    /// The first task of each priority below the head's priority. Most queues have none, and allocate nothing for them.
     lower: OrdMap<Reverse<i32>, TaskId>,
-    /// The time limits that differ from that of the task before. So like tasks take no memory for theirs.
+    /// The time limit of each task whose limit differs from the previous task's. So equal tasks need no memory for
+    /// their limits.
     limits: OrdMap<QueuePosition, Option<Duration>>,
 }
 

@@ -1,6 +1,8 @@
-//! The words of a command in the input of its task. The other fields may hold secrets, so only the words stay (D53).
+//! Extracts the command line from the JSON input of a command's task. The other fields of the input may hold secrets,
+//! so only the command line is kept after the task is done (D53 in `docs/internals/rules.md`).
 //!
-//! The state stores the result, so it is the same in all releases for any input, and depends on no JSON library.
+//! The state stores the result, so it must be the same in all releases for any input. That is why this module uses no
+//! JSON library.
 
 /// Returns the JSON array in the field `command` of an object, as far as it is within the first [`SEARCHED_MAX`] bytes.
 pub(super) fn words(input: &[u8]) -> Option<&[u8]> {
@@ -12,7 +14,7 @@ pub(super) fn words(input: &[u8]) -> Option<&[u8]> {
     Some(rest.trim_ascii_start().strip_prefix(b":")?.trim_ascii()).filter(|value| value.starts_with(b"["))
 }
 
-/// The place of a reader within a field of a JSON object.
+/// The position of a reader within a field of a JSON object.
 #[derive(Default)]
 struct JsonNesting {
     depth: usize,

@@ -1,7 +1,8 @@
-//! The ends of tasks, for the [task history](crate::task_history).
+//! Collects the tasks that finish, for the [task history](crate::task_history).
 //!
-//! The state collects them on request, at the moment of the end: afterwards the record is packed, has lost its input,
-//! and may be removed by the same entry.
+//! The replica turns the collection on before it applies an entry, and takes the results afterwards. A task must be
+//! captured at the moment at which it finishes: afterwards its record is packed, has lost its input, and may be removed
+//! by the same entry.
 //!
 //! # Invariants
 //!
@@ -21,7 +22,7 @@ use crate::{Assigned, HistoryEvent, State, TaskState};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Endings(Option<Vec<Collected>>);
 
-/// An end that lacks the facts from other parts of the state.
+/// A finished task, without the facts that come from other parts of the state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Collected {
     ending: EndedTask,

@@ -1,6 +1,8 @@
-//! The tasks that an attempt needs although they are not its children. They inherit a depth below it (D41).
+//! Finds the tasks that a waiting attempt depends on, although they are not its children. They get a depth below the
+//! attempt, so that they can use the slot that it lends while it waits (D41 in `docs/internals/rules.md`).
 //!
-//! This saves time, and progress does not depend on it: a task that the search misses gets an overdue slot.
+//! This only saves time. If the search misses a task, that task still starts later, when the waiting parents begin to
+//! lend their slots to any task.
 
 use std::collections::{BTreeSet, VecDeque};
 

@@ -1,14 +1,17 @@
 //! Deadlocks: tasks that wait for each other, directly or through the permits that they hold.
 //!
-//! The search builds a wait-for graph. It begins at the attempts that wait for a task, because plans and lines alone form
-//! no cycle. It removes each vertex that can go on, and then those that waited only for such ones. Every vertex that is
-//! left leads to a cycle.
+//! For example, a task holds the only permit of a limit, and waits for a child that needs the same permit.
+//!
+//! The search builds a wait-for graph. It begins at the attempts that wait for a task, because dependencies and the
+//! lines of limits alone form no cycle. It removes each vertex that can make progress, and then the vertices that
+//! waited only for those. Every vertex that is left leads to a cycle.
 //!
 //! # Invariants
 //!
-//! * The tasks of a reported cycle go on only if one of them gives up or is ended, or if a limit or a line changes (D23 in
-//!   `docs/internals/rules.md`). A vertex that was not visited counts as one that can go on.
-//! * A prefix whose tasks are stuck only behind the cycles of others gets one of its own tasks, and nothing about the others.
+//! * The tasks of a reported cycle continue only if one of them gives up or is ended, or if a limit or a line changes
+//!   (D23 in `docs/internals/rules.md`). A vertex that was not visited counts as one that can make progress.
+//! * If the tasks of a prefix are stuck only behind the cycles of other prefixes, the answer names one of its own
+//!   tasks, and nothing about the others.
 //! * One search follows a limited number of edges. It says if it has left something out.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,7 +70,7 @@ pub(in crate::tasks) enum Vertex<'a> {
 /// The vertices for which one vertex waits.
 struct Edges<'a> {
     to: Vec<Vertex<'a>>,
-    /// The number of them that may go on while this vertex is still stuck.
+    /// The number of them that may make progress without unblocking this vertex.
     spare: usize,
 }
 
@@ -176,7 +179,7 @@ impl Tasks {
 }
 
 impl<'a> Graph<'a> {
-    /// Removes all vertices that can go on.
+    /// Removes all vertices that can make progress.
     fn reduce(&mut self) {
         let mut waiters = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
         for (from, edges) in &self.edges {

@@ -1,4 +1,4 @@
-//! The rights that hooks have and need, also when work runs again (N5, N8).
+//! The permissions that hooks have and need, also when work runs again (N5, N8).
 
 use super::*;
 use state::access::{Access, ClientRole};

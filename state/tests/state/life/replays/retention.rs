@@ -1,4 +1,4 @@
-//! The records that outlast their `keep` time (D46).
+//! The records that outlast their retention period (D46).
 
 use super::*;
 use state::bounds::Quota;

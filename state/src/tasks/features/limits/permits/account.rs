@@ -1,4 +1,4 @@
-//! The permits and the starts of one limit.
+//! The counts of one limit: the permits that are taken, and the starts in the current window of its rate.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,20 +8,20 @@ use crate::tasks::features::limits::{Limit, LimitView};
 use crate::types::ClusterTime;
 use crate::version::Version;
 
-/// One limit, or a name that tasks use for one.
+/// The state of one limit. It also exists for a name that tasks use although no limit is set for it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LimitAccount {
     pub(super) limit: Option<Limit>,
     pub(super) window: Option<Window>,
-    /// Tasks that name it and have not ended.
+    /// The number of unfinished tasks that name it.
     pub(super) named: u64,
-    /// Those of them that have a permit.
+    /// The number of these tasks that have a permit.
     pub(super) taken: u64,
-    /// Those of these that wait for a worker.
+    /// The number of tasks that have a permit and still wait for a worker.
     pub(super) queued: u64,
 }
 
-/// The starts that count for a rate.
+/// The current period of a rate, and the number of starts in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Window {
     end: ClusterTime,
@@ -53,9 +53,9 @@ impl LimitAccount {
         self.window.map_or(0, |window| window.starts.into())
     }
 
-    /// Returns the time at which the window must end, because tasks may wait for that.
+    /// Returns the end of the window, if tasks may be waiting for it.
     pub(super) fn renewal(&self, version: Version) -> Option<ClusterTime> {
-        // From version 9 on, the last start may be kept for a collector.
+        // From version 9 on, the last start may be reserved for a task that collects its permits (see `several`).
         let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
         self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
     }
@@ -83,7 +83,8 @@ impl LimitAccount {
     }
 
     pub(super) fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
-        // From version 9 on, other tasks can get the permit of an admitted one. So only its grant uses it.
+        // From version 9 on, other tasks can take the permit of an admitted task. So a permit is shown as taken only
+        // after the grant.
         let queued = if version < Version::V9 { self.queued } else { 0 };
         let taken = self.taken - self.queued + queued;
         let window = self.window.filter(|window| now < window.end);

@@ -1,14 +1,18 @@
-//! Claims: a limit keeps one permit for the oldest task that has missed a start (M15).
+//! Claims: a limit reserves one permit for the oldest task that has missed its chance to start (M15 in
+//! `docs/internals/rules.md`).
 //!
-//! A task needs a worker and a permit of each limit at the same moment. If other tasks took each of these as soon as it
-//! is free, that moment might never come. So a task asks for the claims of its limits when `standby` refuses its grant,
-//! or when its turn in `several` was in vain.
+//! Suppose that a task needs a GPU worker and a permit of the limit `api`. Whenever a permit is free, the worker is
+//! busy, and whenever the worker is free, other tasks have all permits. The task would starve. So it *claims* its
+//! limits, and each of them then keeps a permit for it.
+//!
+//! A task claims its limits when `standby` refuses its grant, or when it has tried to collect the permits of `several`
+//! limits and has not got all of them. These claims are unrelated to the claims on locks.
 //!
 //! # Invariants
 //!
-//! * A limit has at most one claim. An older task takes it from a younger one, so each task gets it in the end.
+//! * A limit has at most one claim. An older task takes it from a younger one, so each task gets it eventually.
 //! * A task has the claims of all its limits or of none. So no two tasks keep permits from each other.
-//! * A task with a claim stands in line or is admitted.
+//! * A task with a claim is waiting in line or is admitted.
 
 use std::sync::Arc;
 

@@ -1,13 +1,18 @@
-//! The gate between a job and the lines of the limits: members get permits only as far as their job lets them start.
+//! The gate between a job and the lines of the limits: a job's members get permits only if the job lets them start.
 //!
-//! The members of a job with the same limits and priority form a **group**, of which only the first stands in the lines.
-//! If its turn comes while the job has no room, it is **parked**: it leaves the lines, and keeps its seat and its place
-//! among the tasks with its key. So one step takes a whole group out of the way of other tasks, and one brings it back.
+//! Suppose that a job runs at most 2 members at a time, and its 1,000 members name the limit `api`. The waiting members
+//! must neither take permits that they cannot use, nor block other tasks in the line of `api`.
+//!
+//! So the members of a job with the same limits and priority form a **group**, of which only the first is in the lines.
+//! If its turn comes while the job is full, it is **parked**: it leaves the lines, but keeps its position for its
+//! return, and its position among the tasks with its `one_per` key. So one step removes a whole group from the lines,
+//! and one step brings it back.
 //!
 //! # Invariants
 //!
-//! * Every index follows from the tasks and the room of the jobs.
-//! * A member returns only while no task is ready. So one free place in a job does not bring all its groups back.
+//! * Every index is derived from the tasks, and from the number of members that each job may still start.
+//! * A parked member returns only while no other task is ready to take its permits. So one free place in a job does not
+//!   bring all its groups back.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -25,14 +30,14 @@ use crate::types::{JobId, TaskId};
 pub(super) struct Gates {
     /// The number of further members that may start, for the jobs that limit it.
     room: OrdMap<JobId, i64>,
-    /// The members that lead their lanes.
+    /// The waiting members that are first in their `lanes`, by group.
     groups: OrdSet<(GateKey, LinePosition)>,
     /// The members that are admitted or on standby. No set is empty.
     admitted: OrdMap<JobId, OrdSet<LinePosition>>,
     parked: OrdSet<(JobId, LinePosition)>,
-    /// The jobs with more admitted members than room.
+    /// The jobs that have more admitted members than they may start.
     crowded: OrdSet<JobId>,
-    /// The jobs with a parked member, and room for it.
+    /// The jobs that have a parked member, and may start it.
     open: OrdSet<JobId>,
 }
 
@@ -45,7 +50,7 @@ impl Gates {
         !self.crowded.is_empty() || !self.open.is_empty()
     }
 
-    /// Returns an admitted member for which its job has no room.
+    /// Returns an admitted member that its job cannot start.
     pub(super) fn surplus(&self) -> Option<TaskId> {
         Some(self.admitted.get(self.crowded.get_min()?)?.get_max()?.task)
     }
@@ -99,7 +104,8 @@ impl Permits {
         self.gates.review(job);
     }
 
-    /// Records whether a task leads its lane, and lets the first of its group stand in the lines of its limits.
+    /// Adds a task to its group or removes it, and keeps the first task of the group in the lines of its limits. A task
+    /// without a job enters or leaves the lines directly.
     pub(super) fn set_at_gate(&mut self, place: LinePosition, is_waiting: bool) {
         let Some(group) = self.group_of(place) else {
             return if is_waiting { self.join_lines(place) } else { self.leave_lines(place) };
@@ -113,7 +119,8 @@ impl Permits {
         }
     }
 
-    /// Parks the next ready task if its job has no room, or lets a parked one return. Returns false if it does neither.
+    /// Parks the next ready task if its job is full. If no task is ready, returns a parked task to the lines. Returns
+    /// false if it does neither.
     pub(super) fn follow_jobs(&mut self) -> bool {
         let Some(&place) = self.ready.get_min() else { return self.unpark_next() };
         let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
@@ -127,7 +134,7 @@ impl Permits {
     fn unpark_next(&mut self) -> bool {
         let Some(place) = self.gates.open.get_min().and_then(|job| self.gates.first_parked(*job)) else { return false };
         self.set_stage(place.task, PermitStage::InLine);
-        // Another task may have come before it meanwhile.
+        // Another task may have become the first of the group meanwhile.
         if self.group_of(place).and_then(|group| self.gates.first_of(&group)) == Some(place) {
             self.join_lines(place);
         }

@@ -1,11 +1,11 @@
-//! Keys: the lines of tasks that must not run together.
+//! The `one_per` keys: of all tasks with the same key, only one runs at a time.
 //!
-//! Of the tasks with the same key (`one_per`), one runs at a time. Only the first of them stands in the
-//! lines of the limits, and none while one of them runs. So a busy key holds no other tasks up.
+//! Suppose that 100 tasks have the key `customer-7`, and also name the limit `api`. Only the first of them is in the
+//! line of `api`, and none is while one of them runs. So a busy key does not block other tasks.
 //!
-//! A task may reserve its key for the tasks of a [`KeyRank`] and above: a closing task for undo tasks (W11), and the
-//! run of a schedule for itself (W13). Higher ranks come first, so a task that a reservation keeps out blocks none that
-//! it admits.
+//! A task may *reserve* its key for the tasks of a given [`KeyRank`] and above. A closing task reserves it for undo
+//! tasks (W11 in `docs/internals/rules.md`), and the run of a schedule reserves it for itself (W13). Higher ranks sort
+//! first, so a task that a reservation excludes never blocks a task that the reservation allows.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ impl Permits {
         self.reserve(id, KeyRank::Undoing, is_reserved && !is_on(Bug::ClosesWithoutKey));
     }
 
-    /// Returns the key of a task of the lowest rank.
+    /// Returns the key of a task, if the task has the lowest rank.
     pub(in crate::tasks) fn plain_key(&self, id: TaskId) -> Option<&str> {
         self.tasks.get(&id).filter(|task| task.rank == KeyRank::Plain)?.one_per.as_deref()
     }
 
-    /// Lets a running task reserve its key until its end. It is in no line, so its place may change.
+    /// Lets a running task reserve its key until it finishes. It is in no line, so its rank can safely change.
     pub(in crate::tasks) fn keep_key(&mut self, id: TaskId) {
         self.edit(id, |task| task.rank = KeyRank::Begun);
         self.reserve(id, KeyRank::Begun, true);
@@ -42,7 +42,7 @@ impl Permits {
         }
     }
 
-    /// Takes the key of a task, or gives it back.
+    /// Marks the key of a task as in use, or frees it.
     pub(super) fn set_busy(&mut self, id: TaskId, task: &LimitedTask, is_busy: bool) {
         let Some(key) = &task.one_per else { return };
         self.change_key(key, |permits| {
@@ -54,7 +54,7 @@ impl Permits {
         });
     }
 
-    /// Changes the tasks of a key, and lets the right one stand in the lines of its limits.
+    /// Applies a change to the tasks of a key, and then updates which of them is in the lines of its limits.
     pub(super) fn change_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Self)) {
         let before = self.candidate(key);
         change(self);
@@ -75,7 +75,7 @@ impl Permits {
         self.tasks.get(&id).filter(|task| self.reserver(task).is_none()).map(|task| task.position(id))
     }
 
-    /// Returns a task whose reservation keeps this one from its key.
+    /// Returns the task whose reservation keeps `task` from using its key, if there is one.
     pub(super) fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
         let key = task.one_per.as_ref()?;
         let (found, Reverse(rank), id) =

@@ -1,12 +1,17 @@
-//! Lanes: tasks without an attempt that have the same limits and the same choice of workers.
+//! Lanes: groups of tasks that wait for their first attempt, name the same limits, and can use the same workers.
 //!
-//! Only the first task of a lane stands in the lines, and none while a task of the lane is on `standby`. So one step
-//! takes any number of tasks without a worker out of the way, and one brings them back.
+//! Suppose that 10,000 GPU tasks and one CPU task wait for the limit `api`, and all GPUs are busy. The first GPU task
+//! gets a permit, finds no worker, and is put on `standby`. The other GPU tasks would fare no better, so their lane is
+//! *closed*, and the CPU task is next.
+//!
+//! Only the first task of a lane is in the lines of the limits, and none is while the lane is closed. So one step
+//! removes any number of tasks without a worker from the lines, and one step brings them back.
 //!
 //! # Invariants
 //!
-//! * Every index follows from the tasks.
-//! * A lane has one priority, and is a part of one group of `gates`. So open lanes change no decision.
+//! * Every index is derived from the tasks.
+//! * All tasks of a lane have the same priority and belong to one group of `gates`. So an open lane does not change the
+//!   order of admissions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +43,8 @@ pub(super) struct PermitLane {
     priority: i32,
     first_try: FirstTry,
     need: Arc<Requirements>,
-    /// Each tenant of each submitter avoids the workers at which its own tasks fail.
+    /// The submitter and the tenant matter, because each tenant of each submitter avoids the workers on which its own
+    /// tasks fail.
     submitter: Arc<str>,
     tenant: Arc<str>,
 }
@@ -52,7 +58,8 @@ pub(super) struct FirstTry {
 }
 
 impl LimitedTask {
-    /// Returns its lane. A task has none after an attempt, because it may avoid workers, nor in a foremost seat.
+    /// Returns the task's lane. A task has none after an attempt, because it may then avoid certain workers. It also
+    /// has none in the foremost position.
     pub(super) fn lane(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
         let Self { job, priority, .. } = *self;
         let first_try = self.first_try.filter(|_| !self.names.is_empty() && !place.is_foremost())?;
@@ -75,7 +82,7 @@ impl Lanes {
         first(&self.waiting, lane).filter(|_| !self.is_closed(lane))
     }
 
-    /// Returns an equal lane whose memory the waiting tasks share.
+    /// Returns an equal lane that is already stored, if there is one, so that the waiting tasks share its memory.
     fn shared(&self, lane: &Arc<PermitLane>) -> Arc<PermitLane> {
         let next = self.waiting.get_next(&(lane.clone(), LinePosition::before(i32::MAX)));
         next.map(|(known, _)| known).filter(|known| *known == lane).unwrap_or(lane).clone()
@@ -99,7 +106,7 @@ impl Permits {
         self.change_lane(&lane, |lanes| set(&mut lanes.waiting, &entry, is_waiting));
     }
 
-    /// Records whether a task is on standby.
+    /// Records whether a task is on standby. A lane is closed while any of its tasks is.
     pub(super) fn close_lane(&mut self, place: LinePosition, is_on_standby: bool) {
         let Some(lane) = self.lane_of(place) else { return };
         self.change_lane(&lane, |lanes| set(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));

@@ -1,4 +1,7 @@
-//! The record of a task that names limits.
+//! The record of a task that names limits, and the stages through which it passes.
+//!
+//! The usual path is `Planned`, `InLine`, `Admitted` and `Running`. The other stages keep a task that cannot start from
+//! blocking the lines; the parent module `permits` has an overview.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ pub(crate) struct LimitedTask {
     pub(in crate::tasks) one_per: Option<Arc<str>>,
     pub(in crate::tasks) priority: i32,
     pub(in crate::tasks) stage: PermitStage,
-    /// Stored beside this record in a snapshot image.
+    /// Its position in the lines. A snapshot image stores it next to this record.
     #[serde(skip)]
     pub(in crate::tasks) seat: Option<PermitSeat>,
     /// The kind, the labels and the resources of the task, from its record.
@@ -31,7 +34,8 @@ pub(crate) struct LimitedTask {
     /// The tenant of the task, from its record.
     #[serde(skip)]
     pub(super) tenant: Arc<str>,
-    /// The job of the task, from its record. A task that has only a key needs no gate, and has none here.
+    /// The job of the task, from its record. It is `None` if the task has only a `one_per` key, because such a task
+    /// does not pass `gates`.
     #[serde(skip)]
     pub(super) job: Option<JobId>,
     /// From its record, while the task waits for its first attempt.
@@ -42,10 +46,10 @@ pub(crate) struct LimitedTask {
     pub(in crate::tasks) rank: KeyRank,
 }
 
-/// The precedence of a task among those with its key.
+/// The precedence of a task among the tasks with the same `one_per` key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::tasks) enum KeyRank {
-    /// Any other task, and each one that is dead or has no key.
+    /// An ordinary task. Dead tasks and tasks without a key also have this rank.
     #[default]
     Plain,
     /// The run of a schedule that has reached a step, or a descendant of it. It reserves the key of that schedule.
@@ -60,9 +64,9 @@ pub(super) type KeyPosition = (Reverse<(KeyRank, i32)>, TaskId);
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum PermitStage {
-    /// Its plan or an in-doubt mark holds it back, it sleeps, or it is about to line up for the first time.
+    /// It is in no line yet: its plan or an in-doubt mark holds it back, it sleeps, or it is new.
     Planned,
-    /// It lines up for its next attempt at this time.
+    /// It joins the lines for its next attempt at this time.
     Later(ClusterTime),
     /// It waits for its permits.
     InLine,
@@ -70,17 +74,17 @@ pub(crate) enum PermitStage {
     Admitted,
     /// A worker has it, or its attempt is stopping.
     Running,
-    /// It is dead, closing, or an ended member of a job. Its limits are kept for a replay, its undo tasks or a retry.
+    /// It is dead, closing, or a finished member of a job. Its limits are kept for a replay, its undo tasks or a retry.
     Dead,
-    /// It would have its permits, but its need is blocked. It is in no line.
+    /// It is its turn, but its kind is paused or no worker can run it. It is in no line.
     Paused,
-    /// It would have its permits, but its job has no room. It is only in the line of its key.
+    /// It is its turn, but its job is full. It waits only in the line of its key (see `gates`).
     Parked,
-    /// It has had its turn, and waits for a worker without its permits. It has its key.
+    /// It was admitted but found no worker, so it waits for one without its permits. It keeps its key (see `standby`).
     Standby,
-    /// It waits for its permits, but only in the line of its limit with this number.
+    /// It waits for its permits, but only in the line of the limit with this index among its names (see `several`).
     Behind(u8),
-    /// It is back in all its lines.
+    /// It was `Behind` one limit, and has returned to all its lines to collect its permits.
     Collecting,
 }
 
@@ -103,7 +107,7 @@ impl LimitedTask {
         }
     }
 
-    /// Takes the facts that the record of the task has.
+    /// Fills in the fields that come from the task's record.
     pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
         let time_limit = need.time_limit(spec);
         let Requirements { kind, labels, resources, submitter, tenant, job, depth, is_last_try, .. } = need;
@@ -128,7 +132,7 @@ impl LimitedTask {
         (Reverse((self.rank, self.priority)), id)
     }
 
-    /// Returns the limits in whose lines it stands. There are none if its stage is invalid.
+    /// Returns the limits in whose lines it waits. There are none if its stage is invalid.
     pub(in crate::tasks) fn lines(&self) -> &[Arc<str>] {
         match self.stage {
             PermitStage::Behind(number) => self.names.get(usize::from(number)).map_or(&[], std::slice::from_ref),
@@ -142,7 +146,7 @@ impl LimitedTask {
 }
 
 impl PermitStage {
-    /// Returns true if the task has a seat, and waits for its permits.
+    /// Returns true if the task has a position in the lines, and waits for its permits.
     pub(super) fn is_waiting(self) -> bool {
         matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
     }

@@ -1,7 +1,8 @@
-//! The lines of the limits, and the tasks at their fronts that may take their permits.
+//! The line of each limit, and the check whether the tasks at its front may take their permits.
 //!
-//! The **front** of a line is its first task. If that one is a **collector** (`several`), one permit is kept for it, and the
-//! second task is at the front, too.
+//! The **front** of a line is usually just its first task. But that task may be a **collector**, which also waits for
+//! the permits of other limits (see `several`). The limit then keeps one permit for it, and the second task is at the
+//! front, too, so that it can take any further permit.
 
 use std::sync::Arc;
 
@@ -41,7 +42,7 @@ impl Permits {
         self.compare_line(name);
     }
 
-    /// Finds out if a task in the lines of its limits may take its permits.
+    /// Checks whether a task in the lines may take its permits, and updates the indexes `ready` and `stalled`.
     fn review(&mut self, place: LinePosition) {
         let Some(task) = self.tasks.get(&place.task) else { return };
         let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
@@ -56,7 +57,7 @@ impl Permits {
         ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
     }
 
-    /// Returns true if a limit has a free permit that is not kept.
+    /// Returns true if a limit has a free permit that it does not keep for a collector.
     pub(super) fn has_spare(&self, name: &Arc<str>) -> bool {
         self.accounts.get(name).is_none_or(|account| account.has_room_for(self.kept(name) + 1))
     }

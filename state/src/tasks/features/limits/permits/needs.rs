@@ -1,6 +1,8 @@
-//! The needs of the tasks that name limits, and which of these tasks cannot start.
+//! Tracks which tasks under limits cannot start anywhere, so that they get no permits.
 //!
-//! A need is **blocked** if its kind is paused, or if no worker offers its kind, labels and resources.
+//! A *need* is the kind, the labels and the resources that a task requires. A need is **blocked** if its kind is
+//! paused, or if no worker's offer meets it. For example, when the last GPU worker leaves, the needs of all GPU tasks
+//! become blocked.
 //!
 //! # Invariants
 //!
@@ -15,10 +17,11 @@ use crate::mutants::{Bug, is_on};
 use crate::types::NodeId;
 use crate::{Requirements, WorkerOffer};
 
-/// The needs, and the facts that block them. Needs have no tenant here.
+/// The needs of all tasks under limits, and the pauses and offers that decide whether they are blocked. These needs do
+/// not include the tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Needs {
-    /// The number of tasks with each need that have not ended. No number is zero.
+    /// The number of unfinished tasks with each need. No number is zero.
     counts: OrdMap<Arc<Requirements>, u64>,
     blocked: OrdSet<Arc<Requirements>>,
     paused_kinds: OrdSet<Arc<str>>,
@@ -29,7 +32,7 @@ pub(super) struct Needs {
 }
 
 impl Needs {
-    /// Counts a task. Returns the need that all such tasks share.
+    /// Counts a task. Returns the stored copy of its need, which all such tasks share.
     pub(super) fn add(&mut self, need: Arc<Requirements>) -> Arc<Requirements> {
         let need = self.counts.get_key_value(&need).map_or(need, |(known, _)| known.clone());
         let count = self.counts.entry(need.clone()).or_default();
@@ -55,7 +58,7 @@ impl Needs {
         self.blocked.contains(need)
     }
 
-    /// Records whether a kind is paused. Returns the needs for which that makes a difference.
+    /// Records whether a kind is paused. Returns the needs that become blocked or unblocked.
     pub(super) fn pause(&mut self, kind: &str, is_paused: bool) -> Vec<Arc<Requirements>> {
         if is_paused {
             self.paused_kinds.insert(kind.into());
@@ -65,7 +68,8 @@ impl Needs {
         self.review(|need, _| need.kind == kind)
     }
 
-    /// Records the offer of a worker, or that it gets no tasks. Returns the needs for which that makes a difference.
+    /// Records the offer of a worker, or `None` if it gets no tasks. Returns the needs that become blocked or
+    /// unblocked.
     pub(super) fn offer(&mut self, node: NodeId, offer: Option<&WorkerOffer>) -> Vec<Arc<Requirements>> {
         if self.offers.get(&node).map(|known| &**known) == offer {
             return Vec::new();
@@ -75,17 +79,18 @@ impl Needs {
             None => self.offers.remove(&node),
         };
         let meets = |offer: Option<&WorkerOffer>, need: &Requirements| offer.is_some_and(|offer| can_run(offer, need));
-        // Only a blocked need can gain its first worker, and only another one can lose its last.
+        // Only a blocked need can gain its first worker, and only an unblocked need can lose its last.
         self.review(|need, is_blocked| meets(offer, need) == is_blocked && meets(old.as_deref(), need) != is_blocked)
     }
 
-    /// Lets the offers count from here on. Returns the needs for which that makes a difference.
+    /// Starts to take the offers into account. Returns the needs that become blocked or unblocked.
     pub(super) fn follow_offers(&mut self) -> Vec<Arc<Requirements>> {
         self.follows_offers = true;
         self.review(|_, _| true)
     }
 
-    /// Checks the needs that may have changed. `may_change` gets each need, and true if it is blocked.
+    /// Checks the needs for which `may_change` returns true, and returns those that have changed. `may_change` gets
+    /// each need, and whether it is blocked.
     fn review(&mut self, may_change: impl Fn(&Requirements, bool) -> bool) -> Vec<Arc<Requirements>> {
         let concerned = self.counts.keys().filter(|need| may_change(need, self.is_blocked(need)));
         let changed = concerned.filter(|need| self.cannot_start(need) != self.is_blocked(need));
@@ -104,8 +109,8 @@ impl Needs {
     }
 }
 
-/// Returns true if such a task can start at a worker before its waiting parents end. Their children may need the
-/// permit.
+/// Returns true if such a task can start on a worker without waiting for the parents there to finish. Otherwise it must
+/// not hold a permit, because the children of these parents may need it.
 fn can_run(offer: &WorkerOffer, need: &Requirements) -> bool {
     need.is_met_by(offer) && (!offer.needs_parents_to_end(&need.resources) || is_on(Bug::KeepsPermitsBehindParents))
 }

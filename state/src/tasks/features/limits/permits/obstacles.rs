@@ -1,4 +1,5 @@
-//! The rule of the lines as edges of a wait-for graph, for `deadlocks`.
+//! Describes what a task in the lines of limits waits for, as edges of the wait-for graph in which `deadlocks` searches
+//! for cycles.
 
 use super::keys::first_of_key;
 use super::lines::first;

@@ -1,15 +1,20 @@
-//! The order of the lines: tenants take turns, and old tasks move up.
+//! The order of the tasks that wait for permits: tenants take turns, and old tasks move up.
 //!
-//! All lines must have one order, or two tasks could wait for each other. So a task gets its **seat** when it lines up:
-//! a priority and a turn. The turn is one after that of the tenant's last task in line, and after that of the first
-//! task in line. A tenant with one task therefore waits for about one task of each other tenant.
+//! Suppose that tenant A has 1,000 tasks in the line of a limit, and tenant B adds one. B's task should not wait for
+//! all of them. So each task gets a *turn*, a number that is one greater than both the turn of its tenant's last task
+//! in line and the turn of the first task in line. B's task then waits for about one task of each other tenant.
 //!
-//! One of [`AGED_EVERY`] admissions, on average, gives its priority to the oldest task that it has passed.
+//! All lines must have the same order, or two tasks could wait for each other. So a task gets one position for all its
+//! lines when it joins them. This is its [`PermitSeat`]: a priority and a turn.
+//!
+//! To prevent starvation, one of [`AGED_EVERY`] admissions, on average, gives its priority to the oldest task that it
+//! has overtaken.
 //!
 //! # Invariants
 //!
-//! * The seat of a task does not change while the task is in a line.
-//! * A task that was submitted in version 3 has no seat. It stands before the others of its priority, oldest first.
+//! * The position of a task does not change while the task is in a line.
+//! * A task that was submitted in version 3 has no [`PermitSeat`]. It comes before the other tasks of its priority,
+//!   oldest first.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -23,7 +28,7 @@ use crate::digest::{Tag, fingerprint};
 use crate::types::TaskId;
 use crate::version::Version;
 
-/// The priority and the turn of a task in line.
+/// The position of a task in the lines of its limits: its priority and its turn. The stored name for this is `Seat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename = "Seat")]
 pub(crate) struct PermitSeat {
@@ -32,7 +37,7 @@ pub(crate) struct PermitSeat {
     turn: u64,
 }
 
-/// The place of a task in all lines.
+/// The key by which a task is sorted in all lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LinePosition {
     pub(super) priority: Reverse<i32>,
@@ -40,11 +45,11 @@ pub(super) struct LinePosition {
     pub(super) task: TaskId,
 }
 
-/// The tasks in line, also those behind a key, by limit and tenant.
+/// The tasks in line, including those that wait for their key, by limit and tenant.
 pub(super) type PermitLines = OrdSet<(Arc<str>, Arc<str>, LinePosition)>;
 
 impl PermitSeat {
-    /// Returns the seat before all others with this priority.
+    /// Returns the foremost position, which comes before all turns of this priority.
     pub(in crate::tasks) fn first(priority: i32) -> Self {
         Self { priority, turn: 0 }
     }
@@ -61,7 +66,8 @@ impl LinePosition {
         Self { priority: Reverse(priority), turn: u64::MAX, task: TaskId(u64::MAX) }
     }
 
-    /// Returns true if it comes before all turns, like that of a task that has moved up or missed a worker.
+    /// Returns true if the position comes before all turns. A task gets it when it moves up for its age, or has missed
+    /// a worker.
     pub(super) fn is_foremost(self) -> bool {
         self.turn == 0
     }
@@ -75,17 +81,17 @@ impl LimitedTask {
 }
 
 impl Permits {
-    /// Returns the seat of a task that lines up. `before` is its stage until then. A task that has had its turn already
-    /// goes to the front.
+    /// Returns the position for a task that joins the lines. `before` is its previous stage. A task that has had its
+    /// turn already goes to the front.
     pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: PermitStage) -> Option<PermitSeat> {
         task.seat?;
         let priority = task.priority;
         if self.has_claim(id, task) {
             return Some(PermitSeat::first(priority));
         }
-        // From version 9 on, no task gets a foremost seat or its turn from one.
+        // From version 9 on, this gives no task the foremost position, and ignores the tasks in that position.
         let begin = LinePosition { turn: u64::from(self.version >= Version::V9), ..LinePosition::before(priority) };
-        // The tasks on standby stand for their lanes, which are in no line.
+        // A task on standby represents its lane, which is in no line.
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
         let lasts = task.names.iter().filter_map(|name| {
@@ -102,7 +108,8 @@ impl Permits {
         Some(PermitSeat { priority, turn })
     }
 
-    /// Gives a task another priority, and a seat among the tasks with that one. It keeps its stage and its permits.
+    /// Gives a task another priority, and a position among the tasks with that priority. It keeps its stage and its
+    /// permits.
     pub(in crate::tasks) fn set_priority(&mut self, id: TaskId, priority: i32) {
         let Some(old) = self.tasks.get(&id).cloned() else { return };
         self.index(id, &old, old.stage, false);
@@ -126,7 +133,7 @@ impl Permits {
         }
     }
 
-    /// Sometimes lets the oldest task move up that an admitted one has passed because of its priority.
+    /// For some admissions, moves up the oldest task that the admitted task has overtaken because of its priority.
     pub(super) fn age(&mut self, id: TaskId, admitted: &LimitedTask) {
         // A hash needs no counter in the state, and no pattern of ids can avoid it.
         if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(u64::from(AGED_EVERY)) {

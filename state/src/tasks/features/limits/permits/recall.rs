@@ -1,18 +1,21 @@
-//! Permits that are taken back from tasks that still wait for a worker.
+//! Recalls: takes permits back from tasks that are admitted, but still wait for a worker.
 //!
 //! There are three reasons:
 //!
-//! * The task cannot start, because its need is **blocked** (`needs`). With its permits, it would hold up other tasks
-//!   for as long. A task that is ready in line leaves it, too. Both line up again when the need is no longer blocked.
-//! * A task with a higher **priority** is first in line for one of the permits. It would wait until a worker has room
-//!   for the other task, which can take long, because that one has a low priority. The other task lines up again.
-//! * The task's **job** has no room for it any more (`gates`). It lines up again.
+//! * The task cannot start, because its kind is paused or no worker can run it: its need is **blocked** (see `needs`).
+//!   It would keep its permits from other tasks for as long as that lasts. Such a task also leaves the lines when its
+//!   turn comes. In both cases, it joins them again when the need is unblocked.
+//! * A task with a higher **priority** is first in line for one of the permits. It would have to wait until the
+//!   admitted task has found a worker, which can take long, because that task has a low priority. The admitted task
+//!   joins the lines again.
+//! * The task's **job** has become full (see `gates`). The task joins the lines again.
 //!
 //! # Invariants
 //!
-//! * Every index follows from the tasks, the limits and the blocked needs.
+//! * Every index is derived from the tasks, the limits and the blocked needs.
 //! * Each call handles one task. So one log entry handles a limited number, however many tasks a paused kind has.
-//! * A task that has lost a permit stands behind the one that needs it. So no two tasks take it from each other.
+//! * A task that has lost a permit waits behind the task that needed it. So no two tasks keep taking it from each
+//!   other.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -27,7 +30,7 @@ use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::types::{NodeId, TaskId};
 use crate::{Requirements, WorkerOffer};
 
-/// The tasks that blocked needs and priorities concern.
+/// The indexes that find the tasks whose permits must be recalled, and the tasks that may return to the lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Recalls {
     /// The tasks that are admitted or on standby, by need.
@@ -36,11 +39,12 @@ pub(super) struct Recalls {
     pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
     /// The tasks that are in no line because their need was blocked, by need.
     paused: OrdSet<(Arc<Requirements>, TaskId)>,
-    /// The blocked needs with admitted tasks, and the other needs with tasks in `paused`.
+    /// The needs with work to do: blocked needs that have admitted tasks, and unblocked needs that have tasks in
+    /// `paused`.
     unsettled: OrdSet<Arc<Requirements>>,
-    /// The limits without room of which an admitted task has a permit, and the first one in line a higher priority.
+    /// The full limits whose first waiting task has a higher priority than one of their admitted tasks.
     overtaken: OrdSet<Arc<str>>,
-    /// The keys of which an admitted task is the present one, and the first one in line has a higher priority.
+    /// The keys whose first waiting task has a higher priority than the admitted task that has the key.
     overtaken_keys: OrdSet<Arc<str>>,
 }
 
@@ -50,7 +54,8 @@ impl Recalls {
         !self.unsettled.is_empty() || !self.overtaken.is_empty() || !self.overtaken_keys.is_empty()
     }
 
-    /// Returns a task with a blocked need that has its permits, or a task with another need that is in no line.
+    /// Returns a task that is in the wrong stage for its need. If `is_blocked` is true, it has permits although its
+    /// need is blocked. Otherwise, it is in no line although its need is unblocked.
     fn unsettled(&self, needs: &Needs, is_blocked: bool) -> Option<TaskId> {
         let need = self.unsettled.get_min().filter(|need| needs.is_blocked(need) == is_blocked)?;
         first_of(if is_blocked { &self.by_need } else { &self.paused }, need)
@@ -93,7 +98,7 @@ impl Permits {
         self.change_needs(|needs| needs.offer(node, offer));
     }
 
-    /// Gives no permits to tasks that no worker can run, from here on.
+    /// Starts to withhold permits from tasks that no worker can run.
     pub(super) fn follow_offers(&mut self) {
         self.change_needs(Needs::follow_offers);
     }
@@ -117,8 +122,8 @@ impl Permits {
         Some(id)
     }
 
-    /// Lets one task line up whose need is no longer blocked, or takes a ready one with a blocked need out of its lines.
-    /// Returns false if there is none.
+    /// Returns one task to the lines whose need is unblocked, or removes a ready task with a blocked need from its
+    /// lines. Returns false if there is none.
     pub(super) fn follow_pauses(&mut self) -> bool {
         if let Some(id) = self.recalls.unsettled(&self.needs, false) {
             return self.line_up(id);
@@ -156,7 +161,8 @@ impl Permits {
         self.recalls.review(&self.needs, &task.need);
     }
 
-    /// Finds out if the first task in line has a higher priority than an admitted task whose permit it needs.
+    /// Records whether the first task in a limit's line has a higher priority than an admitted task whose permit it
+    /// needs.
     pub(super) fn compare_line(&mut self, name: &Arc<str>) {
         let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
         let last = if has_room { None } else { last(&self.recalls.by_limit, name) };
@@ -166,7 +172,7 @@ impl Permits {
         self.review_contest(name);
     }
 
-    /// Does the same for the tasks with this key.
+    /// Records whether the first task that waits for a key takes precedence over the admitted task that has the key.
     pub(super) fn compare_key(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
         let holder = holder.filter(|task| matches!(task.stage, PermitStage::Admitted | PermitStage::Standby));

@@ -1,15 +1,21 @@
-//! Tasks with several limits: one that waits for a limit does not hold up the lines of its others (M15).
+//! Tasks with several limits: a task that waits for one limit does not block the lines of its other limits (M15 in
+//! `docs/internals/rules.md`).
 //!
-//! A task that is first in a line with room, and yet not ready, stays **behind** one limit that it lacks, and leaves its
-//! other lines. When its turn comes there, it **collects**: it returns to its places. If it still lacks a permit, it
-//! stays only with the `claims` of its limits. These keep one permit each for it, and give the rest to later tasks.
+//! Suppose that a task names the limits `database` and `api`. It is first in the line of `database`, which has free
+//! permits, but `api` has none. The task is *stalled*, and would block all tasks that need only `database`. So:
 //!
-//! A window can last a day. So a task waits for a rate first, and collects only from there while one is used up.
+//! 1. The task stays **behind** `api`, and leaves its other lines.
+//! 2. When its turn comes there, it **collects** its permits: it returns to its old positions in all its lines.
+//! 3. If it still lacks a permit, it stays in all lines only if it gets the `claims` of its limits. Each limit then
+//!    keeps one permit for it, and gives the rest to later tasks.
+//!
+//! The window of a rate can last a day, and no permit should be kept for that long. So while one of its rates is used
+//! up, a task waits behind that limit, and collects only from there.
 //!
 //! # Invariants
 //!
 //! * `stalled` contains exactly the tasks for which some but not all limits are free, except collectors with a claim.
-//! * A task goes behind a limit that is not free for it. So it rests until that limit or an earlier task changes.
+//! * A task goes behind a limit that is not free for it. So it stays there until that limit or an earlier task changes.
 
 use super::permit_lines::LinePosition;
 use super::{PermitStage, Permits};
@@ -20,7 +26,8 @@ impl Permits {
         self.stalled.get_min().copied().filter(|_| self.version >= Version::V9)
     }
 
-    /// Lets the first stalled task leave lines, return to them or claim them. Returns false if there is none.
+    /// Moves the first stalled task one step: it goes behind a limit, returns to all its lines, or claims its limits.
+    /// Returns false if no task is stalled.
     pub(in crate::tasks) fn move_stalled(&mut self) -> bool {
         let Some(place) = self.next_stalled() else { return false };
         if self.is_collector(place) && self.claim(place.task) {

@@ -1,15 +1,21 @@
-//! Standby: an admitted task that finds no worker leaves its permits to other tasks (M15).
+//! Standby: an admitted task that finds no worker leaves its permits to other tasks (M15 in `docs/internals/rules.md`).
 //!
-//! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks are not all of one lane.
-//! 2. The master passes over the admitted tasks of such a limit for which it has no worker. They are then on **standby**:
-//!    they keep their key, their place in the master's queue and their earmarks, but no permit.
-//! 3. The grant of such a task takes free permits, or those of admitted tasks, whose turn came later.
-//! 4. If there are none, the log refuses the grant. The task goes to the front of its lines. If it gets their `claims`,
-//!    it is not passed over again. The master keeps the resources for it, so that it can use its next permits at once.
+//! Suppose that a GPU task has the only permit of the limit `api`, but all GPUs are busy. A CPU task behind it could
+//! start immediately, and should get the permit meanwhile.
+//!
+//! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks do not all need the same
+//!    workers (see `lanes`).
+//! 2. If the master has no worker for an admitted task of such a limit, it *passes over* the task. The task is then on
+//!    **standby**: it keeps its key, its position in the master's queue and its reserved resources, but no permit.
+//! 3. When the master grants such a task, it takes free permits, or the permits of admitted tasks whose turn came
+//!    later.
+//! 4. If there are none, the grant is refused, and the task goes to the front of its lines. If it gets their `claims`,
+//!    it is not passed over again. The master reserves the resources for it, so that it can use its next permits
+//!    immediately.
 //!
 //! # Invariants
 //!
-//! * Every index follows from the tasks, the limits and the claims.
+//! * Every index is derived from the tasks, the limits and the claims.
 
 use std::sync::Arc;
 
@@ -47,7 +53,8 @@ impl Contests {
         self.limits.iter().flat_map(|name| without_claim(&self.admitted, &self.claims, name)).map(|place| place.task)
     }
 
-    /// Returns true if a task has a claim, is first in a line, and waits for no rate. A window can last a day.
+    /// Returns true if a task has a claim, is first in a line, and does not wait for a rate, whose window can last a
+    /// day.
     pub(in crate::tasks) fn is_next(&self, id: TaskId, names: &[Arc<str>]) -> bool {
         let leads = |name: &Arc<str>| first(&self.lines, name).is_some_and(|head| head.task == id);
         names.iter().any(|name| self.claims.get(name) == Some(&id) && leads(name))
@@ -76,8 +83,8 @@ impl Permits {
         }
     }
 
-    /// Admits a task on standby that has found a worker. Returns the tasks that line up again: those that lose their
-    /// permits to it, or else the task itself and some like it.
+    /// Admits a task on standby that has found a worker. Returns the tasks that join the lines again: the tasks that
+    /// lose their permits to it or, if it gets no permits, the task itself and some similar ones.
     pub(in crate::tasks) fn end_standby(&mut self, id: TaskId) -> Vec<TaskId> {
         let task = self.tasks[&id].clone();
         let place = task.position(id);
@@ -100,7 +107,8 @@ impl Permits {
         recalled
     }
 
-    /// Returns a task on standby, and younger ones that would get the same worker next. Each would cost a refused grant.
+    /// Returns a task on standby, and similar younger tasks that would get the same worker next. Each of them would
+    /// cost another refused grant.
     fn with_successors(&self, id: TaskId, task: &LimitedTask) -> Vec<TaskId> {
         let is_alike = |it: &LimitedTask| {
             it.stage == PermitStage::Standby && (&it.names, it.priority) == (&task.names, task.priority)
@@ -119,15 +127,15 @@ impl Permits {
         }
     }
 
-    /// Finds out if a limit is contested.
+    /// Records whether a limit is contested.
     pub(super) fn review_contest(&mut self, name: &Arc<str>) {
         let has_admitted = self.accounts.get(name).is_some_and(|account| account.queued > 0);
         let is_contested = has_admitted && !self.has_spare(name) && self.has_rivals(name);
         set(&mut self.standby.contested, name, is_contested);
     }
 
-    /// Returns true if a task in line may find a worker although an admitted one finds none. Admitted tasks that start
-    /// uncover the others, so a look at the first and the last one is enough.
+    /// Returns true if a task in line may find a worker although an admitted task finds none. It is enough to look at
+    /// the first and the last admitted task, because the others take their places as they start.
     fn has_rivals(&self, name: &Arc<str>) -> bool {
         let Some((admitted, _)) = self.unclaimed(name).next().zip(first(&self.lines, name)) else { return false };
         let lane = self.lane_of(admitted);

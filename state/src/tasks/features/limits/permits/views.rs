@@ -20,7 +20,7 @@ impl Permits {
         accounts.take(page_len(limit)).map(|(name, account)| account.view(name, now, self.version)).collect()
     }
 
-    /// Returns the limits of a task that has ended or not.
+    /// Returns the limits that a task names, even if it has finished.
     pub(in crate::tasks) fn named_by(&self, id: TaskId) -> TaskLimits {
         self.tasks.get(&id).map_or_else(TaskLimits::default, |task| TaskLimits {
             names: task.names.iter().map(|name| String::from(&**name)).collect(),
@@ -28,7 +28,8 @@ impl Permits {
         })
     }
 
-    /// Returns the limits for which a task waits in line. One in a closed lane waits for a worker instead.
+    /// Returns the limits for which a task waits in line. Returns `None` for a task in a closed lane, which waits for a
+    /// worker instead.
     pub(in crate::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
         let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
         let running = task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task)));
