@@ -74,14 +74,14 @@ impl State {
 impl Actors {
     /// Ends the holdovers of a session that has ended, so that the present holders of the shards get their messages.
     pub(crate) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
-        while let Some((actor, _)) = self.holdovers.take_one_of(session) {
-            self.offer_again(&actor, step);
+        while let Some((actor, _)) = self.holdovers.take_any_of_session(session) {
+            self.renew_stamp(&actor, step);
         }
     }
 
     /// Gives a ready mailbox a new stamp. A host fetches only batches with newer stamps than those that it has seen, so
     /// the new holder of the shard would never fetch the mailbox under its old stamp.
-    pub(super) fn offer_again(&mut self, actor: &ActorId, step: &mut Step<'_>) {
+    pub(super) fn renew_stamp(&mut self, actor: &ActorId, step: &mut Step<'_>) {
         if let Some(&mailbox @ Mailbox { phase: MailboxPhase::Ready(_), .. }) = self.mailboxes.get(actor) {
             self.set_mailbox(actor, Mailbox { phase: stamp(actor, step), ..mailbox });
         }
@@ -113,13 +113,13 @@ impl Holdovers {
 
     /// Gives the holdovers of a session to its successor in a restored cluster.
     pub(crate) fn transfer(&mut self, from: SessionId, to: SessionId) {
-        while let Some((actor, holdover)) = self.take_one_of(from) {
+        while let Some((actor, holdover)) = self.take_any_of_session(from) {
             self.add(&actor, Holdover { session: to, ..holdover });
         }
     }
 
     /// Removes and returns any one holdover of a session.
-    fn take_one_of(&mut self, session: SessionId) -> Option<(ActorId, Holdover)> {
+    fn take_any_of_session(&mut self, session: SessionId) -> Option<(ActorId, Holdover)> {
         // `None` sorts before all actors.
         let actor = self.by_session.get_next(&(session, None)).filter(|(of, _)| *of == session)?.1.clone()?;
         self.take(&actor).map(|holdover| (actor, holdover))

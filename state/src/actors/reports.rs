@@ -41,7 +41,9 @@ impl State {
                 let host = Holdover { session, fence, stamp: report.stamp, version, since: self.time };
                 self.release_shard(actor, host, running, changes)
             }
-            (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => self.actors.begin(actor, mailbox, fence, step),
+            (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => {
+                self.actors.count_takeover(actor, mailbox, fence, step)
+            }
             (SetPurpose::Actors, work, Some(_)) => work
                 .turns()
                 .is_some_and(|(turns, retry)| self.record_turns(actor, HostCode { version, retry }, turns, changes)),
@@ -51,7 +53,7 @@ impl State {
                 true
             }
             (SetPurpose::Singleton, HostWork::Reply(id, result), _) => {
-                self.actors.reply(*id, fence, result, room, step)
+                self.actors.store_singleton_reply(*id, fence, result, room, step)
             }
             _ => false,
         }
@@ -79,7 +81,7 @@ impl State {
         self.actors.holdovers.take(actor);
         // An operator may have removed the actor during the turn, and new messages may wait.
         if self.actors.mailboxes.get(actor)?.phase != MailboxPhase::Ready(held.stamp) {
-            self.actors.offer_again(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
+            self.actors.renew_stamp(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
             return None;
         }
         Some(held.version)
@@ -89,7 +91,7 @@ impl State {
 impl Actors {
     /// Counts a host that takes over the first message from an earlier host. If too many hosts have done so, it fails
     /// the message and returns false (H7).
-    fn begin(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
+    fn count_takeover(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
         match mailbox.takeovers {
             (_, last) if last == fence => {}
             (MAX_TAKEOVERS.., _) => {
@@ -107,7 +109,14 @@ impl Actors {
 
     /// Stores the reply of a singleton. Returns false unless the instance with this fencing token has taken the call
     /// and has not replied yet.
-    fn reply(&mut self, id: MessageId, fence: Fence, result: &TurnResult, room: u64, step: &mut Step<'_>) -> bool {
+    fn store_singleton_reply(
+        &mut self,
+        id: MessageId,
+        fence: Fence,
+        result: &TurnResult,
+        room: u64,
+        step: &mut Step<'_>,
+    ) -> bool {
         if self.replies.get(&id).is_none_or(|reply| reply.content != LetterContent::Owed(fence)) {
             return false;
         }

@@ -64,7 +64,7 @@ pub(crate) struct PathChild<'a> {
 
 impl Keys {
     /// Creates the root unless it exists, and records the date. Plain writes get their dates from it.
-    pub(crate) fn plant(&mut self, date: UnixTime, time: ClusterTime) {
+    pub(crate) fn ensure_root(&mut self, date: UnixTime, time: ClusterTime) {
         if self.date_ahead_ms.replace(date.0.wrapping_sub(time.0)).is_none() {
             let attributes = self.attributes_of("");
             self.set("".into(), Value::empty(Revision(0)), Some(attributes));

@@ -130,14 +130,14 @@ impl TransactionDraft<'_, '_> {
     /// Returns the versions and the life of a path that exists, if the caller has this permission there.
     fn find(&self, key: &str, permission: Permissions) -> Result<Stat, TreeFault> {
         require(is_path(key), TreeFault::Invalid)?;
-        let stat = self.glance(key)?;
+        let stat = self.shallow_stat(key)?;
         require(self.keys.access(key).allows(self.caller, permission), TreeFault::Forbidden)?;
         Ok(stat)
     }
 
     /// Returns the versions and the life of a path. The children of a directory are not counted, because that visits
     /// all.
-    fn glance(&self, key: &str) -> Result<Stat, TreeFault> {
+    fn shallow_stat(&self, key: &str) -> Result<Stat, TreeFault> {
         let Some(stored) = self.keys.values.get(key) else {
             return require(self.keys.exists(key), TreeFault::Missing).map(|()| Stat::default());
         };
@@ -165,7 +165,7 @@ impl TransactionDraft<'_, '_> {
         let attributes = Attributes { access: access.clone(), ..self.keys.rewritten(&key, &self.writing) };
         let (value, attributes) = self.with_life(&key, Value::empty(self.writing.revision), attributes, life)?;
         let (value, attributes) = self.with_bytes(&key, value, attributes, bytes)?;
-        self.adopt(parent_of(&key));
+        self.start_counting_children(parent_of(&key));
         let stat = self.store(&key, value, attributes);
         Ok(Stepped::Created(key, stat))
     }
@@ -194,9 +194,9 @@ impl TransactionDraft<'_, '_> {
     fn delete(&mut self, key: &str, version: Option<u32>) -> Result<Stepped, TreeFault> {
         require(!key.is_empty() && is_path(key), TreeFault::Invalid)?;
         self.find(parent_of(key), Permissions::DELETE)?;
-        expect(version, self.glance(key)?.version)?;
+        expect(version, self.shallow_stat(key)?.version)?;
         require(!self.keys.has_keys_below(key), TreeFault::NotEmpty)?;
-        self.adopt(parent_of(key));
+        self.start_counting_children(parent_of(key));
         self.keys.remove(key, KeyEnd::Deleted, &mut self.writing);
         Ok(Stepped::Passed)
     }
@@ -264,7 +264,7 @@ impl TransactionDraft<'_, '_> {
 
     /// Makes a parent count its children from now on. A directory becomes an empty key, which clients of the tree do
     /// not see as a change.
-    fn adopt(&mut self, parent: &str) {
+    fn start_counting_children(&mut self, parent: &str) {
         if self.keys.counts_children(parent) {
             return;
         }

@@ -64,7 +64,7 @@ impl State {
     /// Records which voters replace which in this configuration. The roster must still have the previous configuration.
     pub(crate) fn pass_seats(&mut self, conf: &ConfState) {
         if self.version >= Version::V8 && conf.outgoing.is_empty() {
-            self.former_voters.pass(&self.roster, conf.voters.iter().copied().collect());
+            self.former_voters.update_lines(&self.roster, conf.voters.iter().copied().collect());
         }
     }
 }
@@ -74,29 +74,29 @@ impl FormerVoters {
     ///
     /// Each previous voter is appended to its own line. If a node of that line votes in the new configuration, it takes
     /// the part of the line before it. Otherwise the position is vacant, and its line goes to one of the new voters.
-    fn pass(&mut self, before: &Roster, mut unseated: BTreeSet<NodeId>) {
-        let mut entitled = &unseated | &before.preferred;
+    fn update_lines(&mut self, before: &Roster, mut unmatched: BTreeSet<NodeId>) {
+        let mut entitled = &unmatched | &before.preferred;
         let mut old = std::mem::take(&mut self.lines);
         let mut vacant = Vec::new();
         for voter in &before.voters {
             let mut line = old.remove(voter).unwrap_or_default();
             line.push(*voter);
-            match line.iter().position(|node| unseated.contains(node)) {
+            match line.iter().position(|node| unmatched.contains(node)) {
                 Some(place) => {
-                    unseated.remove(&line[place]);
+                    unmatched.remove(&line[place]);
                     self.lines.insert(line[place], line[..place].to_vec());
                 }
                 None => vacant.push(line),
             }
         }
         // A node that an operator has promoted is an additional voter, and replaces no other.
-        for (stand_in, mut line) in unseated.difference(&before.preferred).zip(vacant) {
+        for (stand_in, mut line) in unmatched.difference(&before.preferred).zip(vacant) {
             line.retain(|node| !before.excluded.contains(node));
             self.lines.insert(*stand_in, line.split_off(line.len().saturating_sub(LINE_MAX)));
         }
         entitled.extend(self.lines.values().flatten());
         self.promoted.retain(|node| entitled.contains(node));
-        self.seal();
+        self.prune_and_rehash();
     }
 
     /// Applies an operator's change. A promoted stand-in keeps its vote, and an excluded node does not return.
@@ -110,21 +110,21 @@ impl FormerVoters {
                 self.lines.values_mut().for_each(|line| line.retain(|former| *former != node));
             }
         }
-        self.seal();
+        self.prune_and_rehash();
     }
 
     /// Adds a line from a snapshot image. Returns false if it is invalid.
     pub(crate) fn restore(&mut self, roster: &Roster, stand_in: NodeId, line: Vec<NodeId>) -> bool {
         let is_sound = roster.voters.contains(&stand_in) && (1..=LINE_MAX).contains(&line.len());
         let is_first = self.lines.insert(stand_in, line).is_none();
-        self.seal();
+        self.prune_and_rehash();
         is_sound && is_first
     }
 
     /// Adds a promoted node from a snapshot image. Returns false for a duplicate, or if there are too many.
     pub(crate) fn restore_promoted(&mut self, node: NodeId) -> bool {
         let is_first = self.promoted.insert(node);
-        self.seal();
+        self.prune_and_rehash();
         is_first && self.promoted.len() <= PROMOTED_MAX
     }
 
@@ -142,7 +142,7 @@ impl FormerVoters {
     }
 
     /// Drops the lines that are empty or belong to promoted nodes, and recomputes the hash.
-    fn seal(&mut self) {
+    fn prune_and_rehash(&mut self) {
         self.lines.retain(|voter, line| !line.is_empty() && !self.promoted.contains(voter));
         let is_empty = self.lines.is_empty() && self.promoted.is_empty();
         self.digest = if is_empty { 0 } else { fingerprint(Tag::Roster, &(&self.lines, &self.promoted)) };

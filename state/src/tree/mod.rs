@@ -78,7 +78,7 @@ impl State {
                 session
             }
         };
-        self.keys.plant(connect.date, self.time);
+        self.keys.ensure_root(connect.date, self.time);
         self.passwords.set(session, Password { hash: connect.password, since });
         Ok(Connection { session, since })
     }
@@ -140,7 +140,7 @@ impl State {
 
     /// Creates the root if there is none, and records the date. Returns the greatest total size of all keys.
     fn prepare_tree(&mut self, date: UnixTime) -> u64 {
-        self.keys.plant(date, self.time);
+        self.keys.ensure_root(date, self.time);
         self.room_for_keys()
     }
 }

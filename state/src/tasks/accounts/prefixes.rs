@@ -36,7 +36,7 @@ impl Tasks {
 
 impl Charged for Tasks {
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
-        self.records.count_prefixes(prefixes, |id, stage| self.acknowledged.may_give_way(id, stage));
+        self.records.count_prefixes(prefixes, |id, stage| self.acknowledged.may_evict(id, stage));
         self.jobs.count_prefixes(prefixes);
         self.permits.count_prefixes(prefixes);
         self.attachments.count_prefixes(prefixes);

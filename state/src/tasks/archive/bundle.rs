@@ -142,12 +142,12 @@ impl Bundle {
     /// Returns true if a task may join this bundle: its retention is compatible, and it belongs to the same prefix
     /// among `teams`, or to none like the bundle.
     pub(super) fn accepts(&self, entrant: &Entrant, teams: &PrefixBytes) -> bool {
-        self.term.joined(entrant.term).is_some() && teams.index_of(&self.prefix) == teams.index_of(&entrant.kind)
+        self.term.merged_with(entrant.term).is_some() && teams.index_of(&self.prefix) == teams.index_of(&entrant.kind)
     }
 
     /// Updates the bundle's summary for a task that it [accepts](Self::accepts).
     pub(super) fn add(&mut self, entrant: &Entrant, now: ClusterTime) {
-        self.term = self.term.joined(entrant.term).expect("the bundle was chosen for it");
+        self.term = self.term.merged_with(entrant.term).expect("the bundle was chosen for it");
         self.is_guaranteed |= self.term.keep_until > now || self.term.delete_by.is_some();
         self.last_end = self.last_end.max(entrant.ended);
         self.ids = (self.ids.0.min(entrant.task), self.ids.1.max(entrant.task));
@@ -156,13 +156,13 @@ impl Bundle {
         while !entrant.kind.starts_with(&self.prefix) {
             self.prefix.pop();
         }
-        self.kinds |= bit_of(&entrant.kind);
+        self.kinds |= bloom_bit(&entrant.kind);
         self.has_schedules |= entrant.has_schedule;
     }
 
     /// Returns false if none of its tasks meets the conditions, so that a search need not read its file.
     pub(super) fn may_meet(&self, search: &TaskSearch) -> bool {
-        let has_kind = |kind: &String| kind.starts_with(&self.prefix) && self.kinds & bit_of(kind) != 0;
+        let has_kind = |kind: &String| kind.starts_with(&self.prefix) && self.kinds & bloom_bit(kind) != 0;
         search.filter.kind.as_ref().is_none_or(has_kind)
             && (self.prefix.starts_with(&search.prefix) || search.prefix.starts_with(&self.prefix))
             && search.filter.since.is_none_or(|since| self.last_end >= since)
@@ -178,7 +178,7 @@ impl Term {
     }
 
     /// Returns a retention that satisfies both, if there is one.
-    pub(super) fn joined(self, other: Self) -> Option<Self> {
+    pub(super) fn merged_with(self, other: Self) -> Option<Self> {
         let (keep_until, delete_by) = (self.keep_until.max(other.keep_until), self.delete_by.min(other.delete_by));
         let is_alike = self.delete_by.is_some() == other.delete_by.is_some();
         (is_alike && delete_by.is_none_or(|time| keep_until <= time)).then_some(Self { keep_until, delete_by })
@@ -221,7 +221,7 @@ impl Row for Frames {
     }
 }
 
-fn bit_of(kind: &str) -> u64 {
+fn bloom_bit(kind: &str) -> u64 {
     1 << (key_hash(kind) >> 58)
 }
 

@@ -117,7 +117,7 @@ impl Tasks {
         if portion.len() == MAX_EXPIRED_AT_ONCE {
             return EvictionSweep::After(last.0, last.1);
         }
-        EvictionSweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + REST }
+        EvictionSweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + SWEEP_PAUSE }
     }
 
     /// Moves a record to the archive before its retention period ends. Returns the memory that this frees, in bytes.
@@ -193,7 +193,7 @@ impl Tasks {
     fn evict(&mut self, task: TaskId, cause: Removal, of_parent: Option<Term>, pressure: Pressure) -> bool {
         let (stored, rows) = (self.records[&task].clone(), self.rows_of(task));
         let stage = stored.stage();
-        let is_acknowledged = self.acknowledged.may_give_way(task, stage);
+        let is_acknowledged = self.acknowledged.may_evict(task, stage);
         let Some(record) = self.remove(task, cause) else { return false };
         let (term, ended) = (term_of(&record, of_parent), record.ended().expect("only an ended task is removed"));
         let is_retained = term.delete_by.is_none() && pressure.now < ended + self.archive.catalog.settings().retention;
@@ -268,7 +268,7 @@ fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
 pub(super) const PORTION_BYTES: u64 = 4 << 20;
 
 /// The time after which a sweep is repeated although no further tasks have finished.
-const REST: Duration = Duration::from_secs(60);
+const SWEEP_PAUSE: Duration = Duration::from_secs(60);
 
 const CHILDREN_PER_FRAME: usize = 65_536;
 

@@ -21,19 +21,19 @@ pub(super) struct ArchiveListing {
     range: TaskRange,
     limit: u32,
     /// True if the answer has no cursor for the next page, so that an empty page means the end of the list.
-    is_plain: bool,
+    lacks_cursor: bool,
 }
 
 impl ArchiveListing {
     pub(super) fn of(query: &Query) -> Option<Self> {
-        let (search, range, limit, is_plain) = match *query {
+        let (search, range, limit, lacks_cursor) = match *query {
             Query::Tasks { after, limit } => (TaskSearch::default(), TaskRange::After(after), limit, true),
             Query::NewestTasks { before, limit } => (TaskSearch::default(), TaskRange::Before(before), limit, true),
             Query::FindTasks { ref filter, range, limit } => (TaskSearch::new(filter.clone()), range, limit, false),
             Query::SearchTasks { ref search, range, limit } => (TaskSearch::clone(search), range, limit, false),
             _ => return None,
         };
-        Some(Self { search, range, limit, is_plain })
+        Some(Self { search, range, limit, lacks_cursor })
     }
 
     /// Returns true if a page that was built from memory may lack archived tasks.
@@ -52,12 +52,12 @@ impl ArchiveListing {
             _ => None,
         };
         (filter.stages.is_empty() || filter.stages.iter().any(has_stage))
-            && catalog.index.runs(ids(self.range, end)).next().is_some()
+            && catalog.index.runs(id_range(self.range, end)).next().is_some()
     }
 
     pub(super) fn answer(mut self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         loop {
-            match (self.page(reader)?, self.is_plain) {
+            match (self.page(reader)?, self.lacks_cursor) {
                 (Answer::Found { tasks, next: Some(last), .. }, true) if tasks.is_empty() => {
                     self.range = if self.is_forward() { TaskRange::After(last) } else { TaskRange::Before(Some(last)) };
                     reader.renew_budget();
@@ -72,18 +72,18 @@ impl ArchiveListing {
         let Self { search, range, limit, .. } = self;
         let Some(parent) = search.parent else {
             let catalog = reader.state.catalog().clone();
-            let runs = catalog.index.runs(ids(*range, None)).filter(|run| self.may_meet(&catalog, run));
+            let runs = catalog.index.runs(id_range(*range, None)).filter(|run| self.may_meet(&catalog, run));
             let end = self.load(reader, runs.flat_map(Run::ids))?;
-            return Ok(self.cut(reader.state.tasks.find(search, *range, *limit), end));
+            return Ok(self.truncate_after(reader.state.tasks.find(search, *range, *limit), end));
         };
         reader.load(parent, |_| true)?;
         reader.renew_budget();
-        let wanted = ids(*range, None);
+        let wanted = id_range(*range, None);
         let children: Vec<TaskId> = reader.children.iter().copied().filter(|child| wanted.contains(child)).collect();
         let end = self.load(reader, children.iter().copied())?;
         let records = children.iter().filter_map(|&child| Some((child, reader.state.tasks.records.get(&child)?)));
         let found = search.filter.search(records.filter(|(_, stored)| self.meets(&stored.record())), *range, *limit);
-        Ok(self.cut(found, end))
+        Ok(self.truncate_after(found, end))
     }
 
     /// Loads the first of these tasks that match the search. Returns the last task that it has visited, if there are
@@ -108,9 +108,9 @@ impl ArchiveListing {
     }
 
     /// Truncates a page after the task `end`, because the archived tasks beyond it were not loaded.
-    fn cut(&self, found: Answer, end: Option<TaskId>) -> Answer {
+    fn truncate_after(&self, found: Answer, end: Option<TaskId>) -> Answer {
         let (Answer::Found { mut tasks, tenants, next }, Some(end)) = (found.clone(), end) else { return found };
-        let covered = ids(self.range, Some(end));
+        let covered = id_range(self.range, Some(end));
         tasks.retain(|task| covered.contains(&task.id));
         let tenants: BTreeMap<_, _> = tenants.into_iter().filter(|(task, _)| covered.contains(task)).collect();
         Answer::Found { tasks, tenants, next: next.filter(|next| covered.contains(next)).or(Some(end)) }
@@ -142,7 +142,7 @@ impl ArchiveListing {
 }
 
 /// Returns the ids from the beginning of a range to the task `end`, or to the end of the range.
-fn ids(range: TaskRange, end: Option<TaskId>) -> RangeInclusive<TaskId> {
+fn id_range(range: TaskRange, end: Option<TaskId>) -> RangeInclusive<TaskId> {
     let (least, greatest) = (TaskId(0), TaskId(u64::MAX));
     match range {
         TaskRange::After(after) => TaskId(after.0.saturating_add(1))..=end.unwrap_or(greatest),

@@ -25,13 +25,13 @@ impl TaskDefinition {
     pub fn chosen_key(&self) -> Option<&str> {
         let Self { spec, options, .. } = self;
         let key = self.key_of_work()?;
-        let is_made_up = options.is_child
+        let is_generated = options.is_child
             || options.undoes_step
             || is_drawn_key(key, &spec.kind)
             || attached_to(key).is_some()
             || schedule_of(key).is_some()
             || replayed_task(&spec.kind, Some(key)).is_some();
-        (!is_made_up).then_some(key)
+        (!is_generated).then_some(key)
     }
 }
 

@@ -51,13 +51,13 @@ enum EvictionRank {
 impl EvictionRank {
     const ALL: [Self; 3] = [Self::Settled, Self::Dead, Self::Pinned];
 
-    fn of(stage: TaskStage) -> Self {
+    fn of_stage(stage: TaskStage) -> Self {
         if stage.is_dead() { Self::Dead } else { Self::Settled }
     }
 
     /// Returns the total size of all data above which records of this rank are evicted, in bytes. While the data takes
     /// at most half of the quota, no request is refused for its share of the quota.
-    fn limit(self, quota: Quota) -> u64 {
+    fn threshold(self, quota: Quota) -> u64 {
         match self {
             Self::Settled => quota.0 / 2,
             Self::Dead => quota.0 / 4 * 3,
@@ -68,13 +68,13 @@ impl EvictionRank {
 
 impl Acknowledged {
     /// Returns true if a task is acknowledged and not pinned.
-    pub(in crate::tasks) fn may_give_way(&self, id: TaskId, stage: TaskStage) -> bool {
-        self.tasks.contains(&(EvictionRank::of(stage), id))
+    pub(in crate::tasks) fn may_evict(&self, id: TaskId, stage: TaskStage) -> bool {
+        self.tasks.contains(&(EvictionRank::of_stage(stage), id))
     }
 
     /// Notes that the record of a task was removed.
     pub(in crate::tasks) fn forget(&mut self, id: TaskId) {
-        if self.unrank(id) {
+        if self.remove_from_order(id) {
             self.digest.remove(fingerprint(Tag::Acknowledged, &id));
         }
     }
@@ -99,7 +99,7 @@ impl Acknowledged {
     }
 
     /// Removes a task from the eviction order. Returns false if it is not acknowledged.
-    fn unrank(&mut self, id: TaskId) -> bool {
+    fn remove_from_order(&mut self, id: TaskId) -> bool {
         EvictionRank::ALL.into_iter().any(|rank| self.tasks.remove(&(rank, id)).is_some())
     }
 }
@@ -123,24 +123,24 @@ impl Tasks {
         let is_new = self.acknowledged.tasks.insert((rank, id)).is_none();
         if is_new {
             self.acknowledged.digest.add(fingerprint(Tag::Acknowledged, &id));
-            self.set_yielding(id, rank != EvictionRank::Pinned);
+            self.set_evictable(id, rank != EvictionRank::Pinned);
         }
         is_new
     }
 
     /// Updates the eviction rank of an acknowledged task, after it was pinned or unpinned.
-    pub(in crate::tasks) fn rank_again(&mut self, id: TaskId) {
-        if self.acknowledged.unrank(id) {
+    pub(in crate::tasks) fn update_eviction_rank(&mut self, id: TaskId) {
+        if self.acknowledged.remove_from_order(id) {
             let rank = self.rank(id, self.records[&id].stage());
             self.acknowledged.tasks.insert((rank, id));
-            self.set_yielding(id, rank != EvictionRank::Pinned);
+            self.set_evictable(id, rank != EvictionRank::Pinned);
         }
     }
 
     /// Records whether an acknowledged task can be evicted. If so, it does not count against the quota of its prefix.
-    fn set_yielding(&mut self, id: TaskId, is_yielding: bool) {
-        self.records.set_yielding(id, is_yielding);
-        if is_yielding {
+    fn set_evictable(&mut self, id: TaskId, is_evictable: bool) {
+        self.records.set_evictable(id, is_evictable);
+        if is_evictable {
             self.forget_attachments(id);
         }
     }
@@ -149,7 +149,7 @@ impl Tasks {
     /// bytes.
     pub(in crate::tasks) fn next_acknowledged(&self, quota: Quota, others: u64) -> Option<TaskId> {
         let &(rank, id) = self.acknowledged.tasks.get_min()?;
-        (self.bytes() + others > rank.limit(quota) && !self.awaits_archive(id)).then_some(id)
+        (self.bytes() + others > rank.threshold(quota) && !self.awaits_archive(id)).then_some(id)
     }
 
     /// Keeps the idempotency key of a removed record until `end`. Returns false if the key is invalid or in use.
@@ -177,7 +177,7 @@ impl Tasks {
     }
 
     fn rank(&self, id: TaskId, stage: TaskStage) -> EvictionRank {
-        if self.pins.has(id) { EvictionRank::Pinned } else { EvictionRank::of(stage) }
+        if self.pins.has(id) { EvictionRank::Pinned } else { EvictionRank::of_stage(stage) }
     }
 
     /// Keeps the idempotency key of an evicted record as a spent key, if the record still had one.

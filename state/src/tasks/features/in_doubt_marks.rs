@@ -111,7 +111,7 @@ impl InDoubtMarks {
     }
 
     /// Returns the number of held tasks of a kind.
-    pub(in crate::tasks) fn held_of(&self, kind: &str) -> u64 {
+    pub(in crate::tasks) fn held_count(&self, kind: &str) -> u64 {
         self.held.get(kind).copied().unwrap_or(0)
     }
 
@@ -127,7 +127,7 @@ impl InDoubtMarks {
     }
 
     /// Removes the in-doubt marks of a task that has ended or is released. Its undo records stay in doubt.
-    pub(in crate::tasks) fn settle(&mut self, task: TaskId, kind: &str) {
+    pub(in crate::tasks) fn clear_task_marks(&mut self, task: TaskId, kind: &str) {
         self.remove(InDoubtMark::Attempt, task);
         if self.remove(InDoubtMark::Start, task) {
             match self.held.get_mut(kind) {
@@ -238,7 +238,7 @@ impl Tasks {
     fn release_held(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.detach(id);
         let record = self.records.get(&id).expect("a held task has a record").record();
-        self.in_doubt.settle(id, &record.spec().kind);
+        self.in_doubt.clear_task_marks(id, &record.spec().kind);
         step.changes.extend(self.settle(id));
     }
 

@@ -39,14 +39,15 @@ impl Tasks {
         // Acknowledged results may fill half of the quota. The higher threshold here keeps them from displacing last
         // night's failures.
         let is_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
-        let retained = self.queues.first_retained().filter(|_| is_short()).and_then(|oldest| self.fairer_than(oldest));
+        let retained =
+            self.queues.first_retained().filter(|_| is_short()).and_then(|oldest| self.retained_to_evict(oldest));
         self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room))
     }
 
     /// Chooses the retained record to evict. Without quotas of prefixes, this is `oldest`. Otherwise it is the oldest
     /// record of the prefix whose retained records exceed half of its quota the most, so that one team's many failures
     /// cannot displace another team's few. All names without a quota count as one prefix with a quota of zero.
-    fn fairer_than(&self, oldest: TaskId) -> Option<TaskId> {
+    fn retained_to_evict(&self, oldest: TaskId) -> Option<TaskId> {
         if self.version < Version::V11 || self.prefix_quotas.is_empty() {
             return Some(oldest);
         }

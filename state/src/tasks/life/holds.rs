@@ -49,7 +49,7 @@ impl Tasks {
     pub(super) fn settle_pending(&mut self, task: &Record) -> Option<ClusterChange> {
         let id = task.id();
         if !self.is_set_aside(id) {
-            self.permits.take_up(id, (task.attempts > 0).then(|| task.not_before()));
+            self.permits.end_set_aside(id, (task.attempts > 0).then(|| task.not_before()));
         } else if !(is_on(Bug::SleepsWithPermits) && self.workflows.is_asleep(id)) {
             self.permits.set_aside(id);
         }

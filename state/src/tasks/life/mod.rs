@@ -70,7 +70,7 @@ impl Tasks {
                 self.queues.enter(record);
                 self.permits.on_start(id, grant.since);
             } else if stage.is_final() {
-                self.in_doubt.settle(id, &record.spec().kind);
+                self.in_doubt.clear_task_marks(id, &record.spec().kind);
             }
             (record.end(), record.is_replayable(self.version))
         });

@@ -15,14 +15,14 @@ use crate::{TaskDefinition, TaskStage, replay_key};
 impl Tasks {
     /// Returns true if the idempotency key of this task is the only sign that a stored dead task was replayed.
     pub(in crate::tasks) fn marks_replay(&self, id: TaskId) -> bool {
-        self.marked_by(id).is_some_and(|dead| dead < id && self.records.contains_key(&dead))
+        self.dead_task_marked_by(id).is_some_and(|dead| dead < id && self.records.contains_key(&dead))
     }
 
     /// Pins a record that is about to expire, if it is the replay of a pinned task.
     pub(super) fn pin_replay(&mut self, id: TaskId) {
         // This check lets most clusters skip unpacking the record.
         if !self.pins.is_empty()
-            && let Some(follower) = self.marked_by(id).and_then(|dead| self.pins.first_follower(dead))
+            && let Some(follower) = self.dead_task_marked_by(id).and_then(|dead| self.pins.first_follower(dead))
         {
             self.pin(follower, id);
         }
@@ -42,7 +42,7 @@ impl Tasks {
     /// Restores the retention period of a purged replay to its dead task's period, and returns that period.
     pub(super) fn revive_purged(&mut self, id: TaskId) -> Option<Duration> {
         let keep_of = |task| self.records.get(&task).map(|stored| stored.record().spec().keep);
-        let keep = keep_of(self.marked_by(id)?)
+        let keep = keep_of(self.dead_task_marked_by(id)?)
             .filter(|keep| keep_of(id) < Some(*keep) && self.stage(id) == Some(TaskStage::Cancelled))?;
         self.requeue(id, |record| record.keep_for(keep));
         Some(keep)
@@ -57,7 +57,7 @@ impl Tasks {
         }
     }
 
-    fn marked_by(&self, id: TaskId) -> Option<TaskId> {
+    fn dead_task_marked_by(&self, id: TaskId) -> Option<TaskId> {
         self.records.get(&id).filter(|_| self.version < Version::V9)?.record().options().replay_of
     }
 }

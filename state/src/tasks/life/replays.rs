@@ -143,7 +143,7 @@ impl Tasks {
     fn check_replay(&self, dead: TaskId, request: &Replay) -> Result<(), Refused> {
         let is_allowed = self.kind_of(dead).is_some_and(|kind| request.kinds.contains(&kind));
         require(is_allowed && self.is_replayable(dead), RefusalCode::NOT_DEAD, dead.0)?;
-        require(self.stays_within(dead, request), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
+        require(self.is_within_prefix(dead, request), RefusalCode::REPLAYED_FOREIGN, dead.0)?;
         if request.choice == ReplayChoice::Named {
             self.check_independent(dead)?;
             request.kept_steps.iter().try_for_each(|name| self.check_kept_step(dead, name))?;
@@ -152,7 +152,7 @@ impl Tasks {
     }
 
     /// Returns true if the client may use the limits of a task, its hook, and the schedule or the job whose hook it is.
-    fn stays_within(&self, task: TaskId, request: &Replay) -> bool {
+    fn is_within_prefix(&self, task: TaskId, request: &Replay) -> bool {
         let record = self.records[&task].record();
         let (own, hook) = (self.permits.named_by(task), record.options.on_failure());
         let limits = hook.iter().map(|hook| &hook.task.plan.limits).chain([&own]);
@@ -183,7 +183,7 @@ impl Tasks {
             return Err(Replayed::Rival(rival));
         }
         let mut task = self.repetition_of(dead, OptionOwner::Work, &request.changes).into_replay(dead);
-        let (after, lacks) = self.awaited_again(unmet, request)?;
+        let (after, lacks) = self.dependencies_of_replay(unmet, request)?;
         (task.plan.after, task.plan.any_end) = (after, unmet.any_end);
         let (from_step, trace, trace_state) =
             (request.from_step.clone(), request.trace.clone(), request.trace_state.clone());
@@ -194,7 +194,7 @@ impl Tasks {
 
     /// Returns the tasks for which a replay must wait in place of the `unmet` ones, and the first needed task whose
     /// result it will lack.
-    fn awaited_again(
+    fn dependencies_of_replay(
         &self,
         unmet: &PlanView,
         request: &Replay,

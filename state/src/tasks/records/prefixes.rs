@@ -20,7 +20,7 @@ use crate::types::{ClusterTime, TaskId};
 pub(super) struct PrefixSizes {
     sums: PrefixBytes,
     /// The tasks of these prefixes whose records can be evicted, because they are acknowledged.
-    yielding: OrdSet<TaskId>,
+    evictable: OrdSet<TaskId>,
     /// The records that count against a prefix, and could move to the archive.
     results: RecordsByPrefix,
     /// The records that are retained for replay. Those without a prefix have the index after the last prefix.
@@ -75,7 +75,7 @@ impl PrefixSizes {
         if record.options.is_retained_for_replay() {
             return PrefixSum { sum: None, list: Some(&mut self.retained).zip(position) };
         }
-        if index.is_none() || self.yielding.contains(&record.id()) {
+        if index.is_none() || self.evictable.contains(&record.id()) {
             return PrefixSum::default();
         }
         // A record that expires soon is not worth archiving, and the member of a job stays as long as its job.
@@ -86,13 +86,13 @@ impl PrefixSizes {
 
     /// Notes that the record of a task was removed.
     pub(super) fn forget(&mut self, id: TaskId) {
-        self.yielding.remove(&id);
+        self.evictable.remove(&id);
     }
 
     /// Adds a record that does not count yet.
-    fn add(&mut self, record: &Record, weight: u64, is_yielding: bool) {
-        if is_yielding && self.sums.get(&record.spec().kind).is_some() {
-            self.yielding.insert(record.id());
+    fn add(&mut self, record: &Record, weight: u64, is_evictable: bool) {
+        if is_evictable && self.sums.get(&record.spec().kind).is_some() {
+            self.evictable.insert(record.id());
         }
         self.sum_of(record).resize(0, weight);
     }
@@ -135,24 +135,24 @@ impl Records {
     pub(in crate::tasks) fn charged_kind(&self, id: TaskId) -> Option<Arc<str>> {
         let record = self.all.get(&id)?.record();
         let kind = record.spec().kind.as_str();
-        let gives_way = record.options.is_retained_for_replay() || self.prefixes.yielding.contains(&id);
-        (!gives_way && self.prefixes.sums.get(kind).is_some()).then(|| kind.into())
+        let can_be_evicted = record.options.is_retained_for_replay() || self.prefixes.evictable.contains(&id);
+        (!can_be_evicted && self.prefixes.sums.get(kind).is_some()).then(|| kind.into())
     }
 
     /// Computes the sums for these prefixes.
     pub(in crate::tasks) fn count_prefixes(
         &mut self,
         prefixes: &PrefixBytes,
-        is_yielding: impl Fn(TaskId, TaskStage) -> bool,
+        is_evictable: impl Fn(TaskId, TaskStage) -> bool,
     ) {
         self.prefixes = PrefixSizes { sums: prefixes.zeroed(), ..PrefixSizes::default() };
         for (id, stored) in self.all.iter().take_while(|_| !prefixes.is_empty()) {
-            self.prefixes.add(&stored.record(), stored.weight(self.sizes.weights), is_yielding(*id, stored.stage()));
+            self.prefixes.add(&stored.record(), stored.weight(self.sizes.weights), is_evictable(*id, stored.stage()));
         }
     }
 
     /// Records whether the record of an acknowledged task can be evicted.
-    pub(in crate::tasks) fn set_yielding(&mut self, id: TaskId, is_yielding: bool) {
+    pub(in crate::tasks) fn set_evictable(&mut self, id: TaskId, is_evictable: bool) {
         if self.prefixes.sums.is_empty() {
             return;
         }
@@ -160,6 +160,6 @@ impl Records {
         let (record, weight) = (stored.record(), stored.weight(self.sizes.weights));
         self.prefixes.sum_of(&record).resize(weight, 0);
         self.prefixes.forget(id);
-        self.prefixes.add(&record, weight, is_yielding);
+        self.prefixes.add(&record, weight, is_evictable);
     }
 }

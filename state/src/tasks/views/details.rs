@@ -195,7 +195,7 @@ impl Tasks {
         details.awaited_jobs = self.jobs.awaited_names(task);
         details.line =
             record.options.job().filter(|_| self.version >= Version::V10).and_then(|it| self.jobs.line_of(it));
-        details.is_acknowledged = self.acknowledged.may_give_way(task, stage);
+        details.is_acknowledged = self.acknowledged.may_evict(task, stage);
         details.is_delivered = notes.is_delivered && !self.pins.has(task);
         details.is_held = is_held;
         self.add_step_details(&mut details);

@@ -64,7 +64,7 @@ impl Tasks {
         let may_count = !demands.by_resources || self.queues.waiting().has_resources();
         let mut add = |need: &Requirements, tasks: usize, example: TaskId| {
             // The members of a paused or waiting job need no worker.
-            if !self.jobs.pauses(example) && !self.jobs.defers(example) {
+            if !self.jobs.pauses(example) && !self.jobs.waits_for_other_job(example) {
                 demands.add(need, tasks, example);
             }
         };

@@ -87,7 +87,7 @@ impl Jobs {
     }
 
     /// Returns true if a task is unfinished, and its job waits for another job.
-    pub(in crate::tasks) fn defers(&self, task: TaskId) -> bool {
+    pub(in crate::tasks) fn waits_for_other_job(&self, task: TaskId) -> bool {
         self.awaited_for(task).next().is_some()
     }
 

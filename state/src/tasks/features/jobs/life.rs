@@ -68,14 +68,14 @@ impl Tasks {
             self.jobs.notify_dependents(id);
         }
         self.jobs.edit(id, |stored| *stored = status);
-        self.share_room(id);
+        self.share_room_with_limits(id);
         if let Some(parent) = self.jobs.owner(id).filter(|_| is_ending) {
             self.on_children_ended(parent, id, step);
         }
     }
 
     /// Tells the task limits how many further members of a job may start (J13 in `docs/internals/rules.md`).
-    pub(super) fn share_room(&mut self, id: JobId) {
+    pub(super) fn share_room_with_limits(&mut self, id: JobId) {
         let room = self.jobs.room.get(&id).filter(|_| self.jobs.statuses[&id].ended.is_none());
         self.permits.set_room(id, room.copied());
     }

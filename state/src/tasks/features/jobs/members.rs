@@ -61,7 +61,7 @@ impl Tasks {
             }
             JobItem::Member(key, member) => self.restore_member(key, member),
         };
-        std::mem::take(&mut self.jobs.changed).into_iter().for_each(|id| self.share_room(id));
+        std::mem::take(&mut self.jobs.changed).into_iter().for_each(|id| self.share_room_with_limits(id));
         is_sound
     }
 

@@ -106,7 +106,7 @@ impl Tasks {
         let owner = self.jobs.owner(id);
         require(owner.is_none(), RefusalCode::JOB_OWNED, owner.unwrap_or_default().0)?;
         match action {
-            JobAction::Open(new) => self.jobs.compare(id, new)?,
+            JobAction::Open(new) => self.jobs.check_same_job(id, new)?,
             JobAction::Configure(settings) => self.configure_job(id, settings, allowance, step)?,
             JobAction::Add { first, tasks } => self.add_members((id, *first), tasks, allowance, step)?,
             JobAction::Close { total } => self.jobs.close(id, *total)?,
@@ -165,7 +165,7 @@ impl Jobs {
     /// Returns the concurrency limit of the task's job, if the task is pending and the job has reached that limit.
     pub(in crate::tasks) fn reached_limit(&self, task: TaskId) -> Option<u32> {
         let ((id, _), phase) = self.by_task.get(&task)?;
-        let is_full = || self.holds_back(task) && !self.pauses(task) && !self.defers(task);
+        let is_full = || self.holds_back(task) && !self.pauses(task) && !self.waits_for_other_job(task);
         self.max_running(*id).filter(|_| *phase == MemberPhase::Pending && is_full())
     }
 
@@ -222,7 +222,7 @@ impl Jobs {
     }
 
     /// Returns the lowest numbers of the members in these phases, from `first` on.
-    fn numbers(&self, (id, first): MemberKey, phases: &[MemberPhase], limit: usize) -> Vec<u64> {
+    fn numbers_in_phases(&self, (id, first): MemberKey, phases: &[MemberPhase], limit: usize) -> Vec<u64> {
         let of = |&phase: &MemberPhase| self.by_phase.range((id, phase, first)..=(id, phase, u64::MAX)).take(limit);
         let mut numbers: Vec<u64> = phases.iter().flat_map(of).map(|&(.., number)| number).collect();
         numbers.sort_unstable();
@@ -232,7 +232,7 @@ impl Jobs {
 
     /// Returns the task of the first member in one of these phases, from `first` on.
     fn first_task(&self, (id, first): MemberKey, phases: &[MemberPhase]) -> Option<TaskId> {
-        self.numbers((id, first), phases, 1).pop().map(|number| self.members[&(id, number)].task)
+        self.numbers_in_phases((id, first), phases, 1).pop().map(|number| self.members[&(id, number)].task)
     }
 
     fn phase(&self, key: MemberKey) -> Option<MemberPhase> {
@@ -246,7 +246,7 @@ impl Jobs {
             self.names_of(is_owned).insert(job.name.as_str().into(), id);
         }
         self.records.insert(&id, job);
-        self.put(id, Status { is_owned, ..status });
+        self.store_status(id, Status { is_owned, ..status });
     }
 
     fn names_of(&mut self, is_owned: bool) -> &mut OrdMap<Arc<str>, JobId> {
@@ -265,14 +265,14 @@ impl Jobs {
     fn redefine(&mut self, id: JobId, job: Job) {
         let status = self.unindex(id);
         self.records.insert(&id, Arc::new(job));
-        self.put(id, status);
+        self.store_status(id, status);
     }
 
     /// Changes the status of a job.
     fn edit(&mut self, id: JobId, change: impl FnOnce(&mut Status)) {
         let mut status = self.unindex(id);
         change(&mut status);
-        self.put(id, status);
+        self.store_status(id, status);
     }
 
     fn unindex(&mut self, id: JobId) -> Status {
@@ -291,7 +291,7 @@ impl Jobs {
         status
     }
 
-    fn put(&mut self, id: JobId, status: Status) {
+    fn store_status(&mut self, id: JobId, status: Status) {
         let job = &self.records[&id];
         if let Some((time, _)) = status.next_maintenance(job) {
             self.due.insert((time, id));

@@ -24,7 +24,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let expected = self.jobs.records.get(&id).ok_or(Refused::NotFound)?.expected;
-        self.add_members((id, first), tasks, allowance, step).map_err(as_full)?;
+        self.add_members((id, first), tasks, allowance, step).map_err(as_cluster_full)?;
         let total = self.jobs.statuses[&id].counts.total();
         if expected == Some(total) {
             self.jobs.close(id, total)?;
@@ -49,10 +49,10 @@ impl Jobs {
         let job = Job { owner: Some(owner), expected: Some(part.total), ..Job::new(name.to_owned(), step.time) };
         require(part.tasks.len() as u64 <= part.total, RefusalCode::JOB_TOTAL, part.total)?;
         check_size(part.tasks.len(), MAX_BATCH)?;
-        job.clone().accept((JobId(0), 1), &part.tasks)?;
+        job.clone().accept_members((JobId(0), 1), &part.tasks)?;
         let (count, weights) = (part.tasks.len() as u64, part.tasks.iter().map(JobTask::weight).sum::<u64>());
         let charge = job.charge(part.total, weights.checked_div(count).unwrap_or(0) * part.total);
-        self.check_room(charge + job.bytes(), allowance).map_err(as_full)?;
+        self.check_room(charge + job.bytes(), allowance).map_err(as_cluster_full)?;
         let id = JobId(step.grant().0);
         self.insert(
             id,
@@ -132,7 +132,7 @@ impl Jobs {
 }
 
 /// Turns a refusal for a job's quota into the refusal "the cluster is full", which a step expects.
-fn as_full(refused: Refused) -> Refused {
+fn as_cluster_full(refused: Refused) -> Refused {
     match &refused {
         Refused::Coded(refusal) if matches!(refusal.code, RefusalCode::JOB_QUOTA | RefusalCode::JOB_BUSY) => full(),
         _ => refused,

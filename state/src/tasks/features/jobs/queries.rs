@@ -31,7 +31,7 @@ impl Tasks {
         let numbers: Vec<u64> = match range.filter {
             MemberFilter::All => all.collect(),
             MemberFilter::Ended => all.take_while(has_ended).collect(),
-            MemberFilter::Dead => self.jobs.numbers((id, first), &MemberPhase::DEAD, limit),
+            MemberFilter::Dead => self.jobs.numbers_in_phases((id, first), &MemberPhase::DEAD, limit),
         };
         let members = numbers.into_iter().map(|number| self.member_view((id, number), range.with_outputs));
         fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()

@@ -45,7 +45,7 @@ impl Tasks {
         }
         require(!status.is_cancelling(), RefusalCode::JOB_BUSY, 0)?;
         self.jobs.check_dependencies(id)?;
-        let numbers = self.jobs.chosen(id, retry)?;
+        let numbers = self.jobs.next_to_retry(id, retry)?;
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
             let mut task = self.repetition_of(old, OptionOwner::Submission, &changes);
@@ -105,13 +105,13 @@ impl Tasks {
 impl Jobs {
     /// Returns true if this is the task of a member, and has ended but not stopped.
     pub(in crate::tasks) fn is_stopping(&self, task: TaskId) -> bool {
-        self.lasting_member(task).is_some_and(|(_, phase)| phase == MemberPhase::Stopping)
+        self.member_unless_removed(task).is_some_and(|(_, phase)| phase == MemberPhase::Stopping)
     }
 
     /// Resumes the job of a member that has finished without a result, for a replay of that member. Returns the member.
     pub(in crate::tasks) fn resume_for(&mut self, task: TaskId) -> Option<JobMembership> {
         let ((id, number), _) =
-            self.lasting_member(task).filter(|(_, phase)| phase.is_final() && *phase != MemberPhase::Done)?;
+            self.member_unless_removed(task).filter(|(_, phase)| phase.is_final() && *phase != MemberPhase::Done)?;
         if !self.statuses[&id].is_cancelling() {
             self.resume(id);
         }
@@ -126,19 +126,19 @@ impl Jobs {
     }
 
     /// Returns the member with this task, unless its job is being removed.
-    fn lasting_member(&self, task: TaskId) -> Option<(MemberKey, MemberPhase)> {
+    fn member_unless_removed(&self, task: TaskId) -> Option<(MemberKey, MemberPhase)> {
         self.by_task.get(&task).copied().filter(|((id, _), _)| !self.statuses[id].is_removed)
     }
 
     /// Returns the numbers of the next members to retry. It returns up to one more than a portion, which shows whether
     /// more follow.
-    fn chosen(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
+    fn next_to_retry(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
         if let Some(numbers) = &retry.numbers {
             return self.ended_among(id, numbers, retry);
         }
         let mut phases = vec![MemberPhase::Failed, MemberPhase::Cancelled];
         phases.extend(retry.with_lost.then_some(MemberPhase::Lost));
-        Ok(self.numbers((id, retry.after.saturating_add(1)), &phases, PORTION + 1))
+        Ok(self.numbers_in_phases((id, retry.after.saturating_add(1)), &phases, PORTION + 1))
     }
 
     fn ended_among(&self, id: JobId, numbers: &BTreeSet<u64>, retry: &JobRetry) -> Result<Vec<u64>, Refused> {

@@ -34,7 +34,7 @@ impl Tasks {
     pub(super) fn prioritize(&mut self, id: JobId, most: usize, step: &mut Step<'_>) {
         let job = &self.jobs.records[&id];
         let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };
-        let numbers = self.jobs.numbers((id, first), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
+        let numbers = self.jobs.numbers_in_phases((id, first), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
         let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
         // The hash of each input is computed again, so their sizes bound the portion, too.
         let tasks = Vec::from_iter(fitting_page(tasks, |task: &TaskId| self.records[task].record().content_bytes()));

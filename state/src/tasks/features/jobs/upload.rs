@@ -98,7 +98,7 @@ impl Jobs {
     }
 
     /// Refuses to resume a job with another signature, other dependencies or another number of members.
-    pub(super) fn compare(&self, id: JobId, new: &NewJob) -> Result<(), Refused> {
+    pub(super) fn check_same_job(&self, id: JobId, new: &NewJob) -> Result<(), Refused> {
         let (job, total) = (&self.records[&id], self.statuses[&id].counts.total());
         require(job.signature == new.signature, RefusalCode::JOB_SIGNATURE, 0)?;
         let has_same_dependencies = new.after.is_empty() || (new.after == job.after && new.any_end == job.any_end);
@@ -154,7 +154,7 @@ impl Tasks {
         require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
 
         fresh.iter().filter_map(|task| task.source.as_ref()).try_for_each(SourceLine::check)?;
-        let mut members = job.accept((id, total + 1), fresh)?;
+        let mut members = job.accept_members((id, total + 1), fresh)?;
         self.give_child_keys((id, total + 1), &mut members);
         self.check_drains(&members, allowance.pauses)?;
         let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
@@ -207,7 +207,11 @@ impl Tasks {
 impl Job {
     /// Records the kinds of these tasks and of their hooks in the job, and returns the tasks as members, numbered from
     /// `first`.
-    pub(super) fn accept(&mut self, (id, first): MemberKey, tasks: &[JobTask]) -> Result<Vec<TaskDefinition>, Refused> {
+    pub(super) fn accept_members(
+        &mut self,
+        (id, first): MemberKey,
+        tasks: &[JobTask],
+    ) -> Result<Vec<TaskDefinition>, Refused> {
         let members = (first..).zip(tasks).map(|(number, task)| self.member((id, number), &task.definition));
         let members = members.collect::<Result<Vec<_>, _>>()?;
         self.kinds.extend(members.iter().map(|task| task.spec.kind.clone()));

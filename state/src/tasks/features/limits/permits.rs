@@ -131,7 +131,8 @@ impl Permits {
     /// Adopts the rules of a cluster version.
     pub(in crate::tasks) fn begin_version(&mut self, version: Version) {
         self.version = version;
-        let renewals = self.accounts.iter().filter_map(|(name, it)| Some((it.renewal(version)?, name.clone())));
+        let renewals =
+            self.accounts.iter().filter_map(|(name, it)| Some((it.awaited_window_end(version)?, name.clone())));
         self.used_up = renewals.collect();
         if version >= Version::V4 {
             self.follow_offers();
@@ -201,18 +202,18 @@ impl Permits {
         if task.rank == KeyRank::Begun {
             self.reserve(id, KeyRank::Begun, true);
         }
-        self.index(id, &task, task.stage, true);
-        task.names.iter().for_each(|name| self.change(name, |account| account.named += 1));
-        self.enter(id, &task);
+        self.set_indexed(id, &task, task.stage, true);
+        task.names.iter().for_each(|name| self.change_account(name, |account| account.named += 1));
+        self.enter_stage(id, &task);
     }
 
     /// Puts a task in line for its permits. It returns any permits that it has. Returns false if it names no limits.
     fn line_up(&mut self, id: TaskId) -> bool {
         let Some((before, task)) = self.set_stage(id, PermitStage::InLine) else { return false };
-        self.leave(id, &task, before);
+        self.leave_stage(id, &task, before);
         let seat = self.next_seat(id, &task, before);
         let task = if seat == task.seat { task } else { self.edit(id, |task| task.seat = seat).unwrap_or(task) };
-        self.stand(id, &task);
+        self.start_waiting(id, &task);
         true
     }
 
@@ -222,7 +223,7 @@ impl Permits {
     }
 
     /// Puts a task that was set aside back in line. If it has a `next_attempt`, it joins the line at that time.
-    pub(in crate::tasks) fn take_up(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
+    pub(in crate::tasks) fn end_set_aside(&mut self, id: TaskId, next_attempt: Option<ClusterTime>) {
         if self.tasks.get(&id).is_none_or(|task| task.stage != PermitStage::Planned) {
             return;
         }
@@ -237,25 +238,25 @@ impl Permits {
     /// worker can run it or its job is full. Returns false if there is none.
     pub(in crate::tasks) fn advance(&mut self, now: ClusterTime) -> bool {
         if let Some((_, name)) = self.used_up.get_min().filter(|(end, _)| *end <= now).cloned() {
-            self.change(&name, |account| account.window = None);
+            self.change_account(&name, |account| account.window = None);
             return true;
         }
         let due = self.later.get_min().filter(|(time, _)| *time <= now).map(|&(_, id)| id);
-        due.is_some_and(|id| self.line_up(id)) || self.follow_pauses() || self.follow_jobs()
+        due.is_some_and(|id| self.line_up(id)) || self.pause_or_unpause() || self.park_or_unpark()
     }
 
     /// Gives the next task its permits, and returns it.
     pub(in crate::tasks) fn admit_next(&mut self) -> Option<TaskId> {
         let place @ LinePosition { task: id, .. } = *self.ready.get_min()?;
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
-        self.take(id, &task);
-        self.step_out(id, &task);
+        self.take_permits(id, &task);
+        self.stop_waiting(id, &task);
         // A task in the foremost position keeps its claim, because it may have missed a worker. Any other task has used
         // its claim only to collect its permits.
         if !place.is_foremost() {
             self.set_claim(id, false);
         }
-        self.age(id, &task);
+        self.move_up_overtaken(id, &task);
         Some(id)
     }
 
@@ -266,9 +267,9 @@ impl Permits {
         }
         if let Some((_, task)) = self.set_stage(id, PermitStage::Running) {
             self.end_first_try(id);
-            task.names.iter().for_each(|name| self.change(name, |account| account.start(now)));
+            task.names.iter().for_each(|name| self.change_account(name, |account| account.start(now)));
             if let Some(key) = &task.one_per {
-                self.compare_key(key);
+                self.review_key_priority(key);
             }
         }
     }
@@ -277,8 +278,8 @@ impl Permits {
     /// kept.
     pub(in crate::tasks) fn on_end(&mut self, id: TaskId, is_repeatable: bool) {
         let Some((before, task)) = self.set_stage(id, PermitStage::Dead) else { return };
-        self.leave(id, &task, before);
-        task.names.iter().for_each(|name| self.change(name, |account| account.named -= 1));
+        self.leave_stage(id, &task, before);
+        task.names.iter().for_each(|name| self.change_account(name, |account| account.named -= 1));
         if task.rank == KeyRank::Begun {
             self.reserve(id, KeyRank::Begun, false);
         }
@@ -315,14 +316,14 @@ impl Permits {
         self.others = self.others - before + after;
         self.by_prefix.change(name, |sum| *sum = *sum - before + after);
         let name: Arc<str> = name.into();
-        self.change(&name, |account| account.set(limit));
+        self.change_account(&name, |account| account.set(limit));
     }
 
     /// Adds a limit from a snapshot image.
     pub(in crate::tasks) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) {
         self.set(name, Some(limit));
         let name: Arc<str> = name.into();
-        self.change(&name, |account| account.window = window);
+        self.change_account(&name, |account| account.window = window);
     }
 
     /// Returns the limit with this name, if it is set.
@@ -344,8 +345,8 @@ impl Permits {
     /// Moves a task to another stage, without changing its position in the lines.
     fn move_to(&mut self, id: TaskId, stage: PermitStage) {
         if let Some((before, task)) = self.set_stage(id, stage) {
-            self.leave(id, &task, before);
-            self.enter(id, &task);
+            self.leave_stage(id, &task, before);
+            self.enter_stage(id, &task);
         }
     }
 
@@ -353,8 +354,8 @@ impl Permits {
     fn set_stage(&mut self, id: TaskId, stage: PermitStage) -> Option<(PermitStage, Arc<LimitedTask>)> {
         let before = self.tasks.get(&id)?.stage;
         let task = self.edit(id, |task| task.stage = stage)?;
-        self.index(id, &task, before, false);
-        self.index(id, &task, stage, true);
+        self.set_indexed(id, &task, before, false);
+        self.set_indexed(id, &task, stage, true);
         if !stage.may_have_claim() {
             self.set_claim(id, false);
         }
@@ -371,31 +372,31 @@ impl Permits {
     }
 
     /// Adds a task to the indexes and counts of its current stage.
-    fn enter(&mut self, id: TaskId, task: &LimitedTask) {
+    fn enter_stage(&mut self, id: TaskId, task: &LimitedTask) {
         match task.stage {
             PermitStage::Planned | PermitStage::Dead | PermitStage::Paused => {}
             PermitStage::Later(time) => drop(self.later.insert((time, id))),
             PermitStage::InLine | PermitStage::Parked | PermitStage::Behind(_) | PermitStage::Collecting => {
-                self.stand(id, task)
+                self.start_waiting(id, task)
             }
             PermitStage::Standby => self.set_standby(id, task, true),
-            PermitStage::Admitted | PermitStage::Running => self.take(id, task),
+            PermitStage::Admitted | PermitStage::Running => self.take_permits(id, task),
         }
     }
 
     /// Removes a task from the indexes and counts of the stage `before`, which it has left.
-    fn leave(&mut self, id: TaskId, task: &LimitedTask, before: PermitStage) {
+    fn leave_stage(&mut self, id: TaskId, task: &LimitedTask, before: PermitStage) {
         match before {
             PermitStage::Planned | PermitStage::Dead | PermitStage::Paused => {}
             PermitStage::Later(time) => drop(self.later.remove(&(time, id))),
             PermitStage::InLine | PermitStage::Parked | PermitStage::Behind(_) | PermitStage::Collecting => {
-                self.step_out(id, task)
+                self.stop_waiting(id, task)
             }
             PermitStage::Standby => self.set_standby(id, task, false),
             PermitStage::Admitted | PermitStage::Running => {
                 let queued = u64::from(before == PermitStage::Admitted);
                 for name in &task.names {
-                    self.change(name, |account| {
+                    self.change_account(name, |account| {
                         account.taken -= u64::from(!is_on(Bug::KeepsPermits));
                         account.queued -= queued;
                     });
@@ -406,11 +407,11 @@ impl Permits {
     }
 
     /// Takes the permits of a task that is admitted or runs.
-    fn take(&mut self, id: TaskId, task: &LimitedTask) {
+    fn take_permits(&mut self, id: TaskId, task: &LimitedTask) {
         self.set_busy(id, task, true);
         let queued = u64::from(task.stage == PermitStage::Admitted);
         for name in &task.names {
-            self.change(name, |account| {
+            self.change_account(name, |account| {
                 account.taken += 1;
                 account.queued += queued;
             });
@@ -418,9 +419,9 @@ impl Permits {
     }
 
     /// Puts a task in line.
-    fn stand(&mut self, id: TaskId, task: &LimitedTask) {
+    fn start_waiting(&mut self, id: TaskId, task: &LimitedTask) {
         self.note_turn(id, task, true);
-        let place = task.place(id);
+        let place = task.key_position(id);
         match &task.one_per {
             Some(key) => self.change_key(key, |permits| drop(permits.keyed.insert((key.clone(), place)))),
             None => self.set_waiting(task.position(id), true),
@@ -428,9 +429,9 @@ impl Permits {
     }
 
     /// Takes a task out of the line.
-    fn step_out(&mut self, id: TaskId, task: &LimitedTask) {
+    fn stop_waiting(&mut self, id: TaskId, task: &LimitedTask) {
         self.note_turn(id, task, false);
-        let place = task.place(id);
+        let place = task.key_position(id);
         match &task.one_per {
             Some(key) => self.change_key(key, |permits| drop(permits.keyed.remove(&(key.clone(), place)))),
             None => self.set_waiting(task.position(id), false),
@@ -438,16 +439,16 @@ impl Permits {
     }
 
     /// Changes a limit or its counts, and then checks whether the first task in its line may take its permits.
-    fn change(&mut self, name: &Arc<str>, change: impl FnOnce(&mut LimitAccount)) {
+    fn change_account(&mut self, name: &Arc<str>, change: impl FnOnce(&mut LimitAccount)) {
         let known = self.accounts.remove_with_key(name);
         let (name, mut account) = known.unwrap_or_else(|| (name.clone(), LimitAccount::default()));
         self.digest.remove(account.digest(&name));
-        if let Some(end) = account.renewal(self.version) {
+        if let Some(end) = account.awaited_window_end(self.version) {
             self.used_up.remove(&(end, name.clone()));
         }
         change(&mut account);
         self.digest.add(account.digest(&name));
-        if let Some(end) = account.renewal(self.version) {
+        if let Some(end) = account.awaited_window_end(self.version) {
             self.used_up.insert((end, name.clone()));
         }
         if account != LimitAccount::default() {

@@ -122,7 +122,7 @@ impl Tasks {
     fn follow_pins(&mut self, task: TaskId) {
         if self.is_over(task) {
             self.settle(task);
-            self.rank_again(task);
+            self.update_eviction_rank(task);
         }
     }
 }

@@ -43,7 +43,7 @@ impl ScheduleRecord {
 
     /// Returns true if so many tasks of its kind are held that further ticks must wait, instead of submitting more.
     pub(super) fn has_many_held(&self, to: &TickSubmitter<'_, '_>) -> bool {
-        to.tasks.in_doubt.held_of(&self.schedule.task.spec.kind) >= HELD_MAX
+        to.tasks.in_doubt.held_count(&self.schedule.task.spec.kind) >= HELD_MAX
     }
 
     fn runs_at_most_once(&self) -> bool {

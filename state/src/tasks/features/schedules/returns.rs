@@ -45,8 +45,9 @@ impl Schedules {
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
         let records = self.records.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
         let records: Vec<_> = records.take(REVIEWED_MAX).collect();
-        let returns =
-            records.iter().filter_map(|(name, record)| Some(DueDates::moving(name, record, clock.return_to(record)?)));
+        let returns = records
+            .iter()
+            .filter_map(|(name, record)| Some(DueDates::move_only(name, record, clock.tick_to_return_to(record)?)));
         let last = records.last().filter(|_| records.len() == REVIEWED_MAX).map(|(name, _)| Arc::clone(name));
         (returns.collect(), last)
     }
@@ -61,7 +62,7 @@ impl LeaderClock {
     }
 
     /// Returns the first tick in the future, if the schedule is ahead and must return. An interval keeps its rhythm.
-    fn return_to(self, record: &ScheduleRecord) -> Option<UnixTime> {
+    fn tick_to_return_to(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
         if record.is_paused || !self.is_ahead(timing, record.next) {
             return None;

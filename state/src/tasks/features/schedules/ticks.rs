@@ -88,14 +88,14 @@ impl DueDates {
     }
 
     /// Returns a proposal that moves a schedule to another date without submitting a task.
-    pub(super) fn moving(name: &str, record: &ScheduleRecord, next: UnixTime) -> Self {
+    pub(super) fn move_only(name: &str, record: &ScheduleRecord, next: UnixTime) -> Self {
         Self { name: name.to_owned(), expected: record.next, passed: 0, dates: Vec::new(), next }
     }
 
     /// Lists the dates of a schedule that are due. Also returns the number of dates that were computed.
     fn of(name: &str, record: &ScheduleRecord, clock: LeaderClock) -> (Self, usize) {
         if let Some(next) = clock.date_before_return(record) {
-            return (Self::moving(name, record, next), 0);
+            return (Self::move_only(name, record, next), 0);
         }
         let LeaderClock { now, cron, .. } = clock;
         let (timing, is_all) = (&record.schedule.timing, record.schedule.missed == Missed::All);

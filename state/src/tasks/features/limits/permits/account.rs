@@ -54,7 +54,7 @@ impl LimitAccount {
     }
 
     /// Returns the end of the window, if tasks may be waiting for it.
-    pub(super) fn renewal(&self, version: Version) -> Option<ClusterTime> {
+    pub(super) fn awaited_window_end(&self, version: Version) -> Option<ClusterTime> {
         // From version 9 on, the last start may be reserved for a task that collects its permits (see `several`).
         let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
         self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)

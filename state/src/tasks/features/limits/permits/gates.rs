@@ -21,7 +21,7 @@ use imbl::{OrdMap, OrdSet};
 
 use super::lines::first;
 use super::permit_lines::LinePosition;
-use super::recall::set;
+use super::recall::set_membership;
 use super::{LimitedTask, PermitStage, Permits};
 use crate::types::{JobId, TaskId};
 
@@ -51,18 +51,18 @@ impl Gates {
     }
 
     /// Returns an admitted member that its job cannot start.
-    pub(super) fn surplus(&self) -> Option<TaskId> {
+    pub(super) fn surplus_member(&self) -> Option<TaskId> {
         Some(self.admitted.get(self.crowded.get_min()?)?.get_max()?.task)
     }
 
     /// Adds a member to the index of its stage, or removes it.
-    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
+    pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
         let Some(job) = task.job else { return };
         match stage {
-            PermitStage::Parked => set(&mut self.parked, &(job, task.position(id)), is_new),
+            PermitStage::Parked => set_membership(&mut self.parked, &(job, task.position(id)), is_new),
             PermitStage::Admitted | PermitStage::Standby => {
                 let admitted = self.admitted.entry(job).or_default();
-                set(admitted, &task.position(id), is_new);
+                set_membership(admitted, &task.position(id), is_new);
                 if admitted.is_empty() {
                     self.admitted.remove(&job);
                 }
@@ -75,8 +75,8 @@ impl Gates {
     fn review(&mut self, job: JobId) {
         let is_crowded = self.free_slots(job) < 0 && self.admitted.contains_key(&job);
         let is_open = self.free_slots(job) > 0 && self.first_parked(job).is_some();
-        set(&mut self.crowded, &job, is_crowded);
-        set(&mut self.open, &job, is_open);
+        set_membership(&mut self.crowded, &job, is_crowded);
+        set_membership(&mut self.open, &job, is_open);
     }
 
     /// Returns the number of further members that may take their permits.
@@ -111,7 +111,7 @@ impl Permits {
             return if is_waiting { self.join_lines(place) } else { self.leave_lines(place) };
         };
         let before = self.gates.first_of(&group);
-        set(&mut self.gates.groups, &(group.clone(), place), is_waiting);
+        set_membership(&mut self.gates.groups, &(group.clone(), place), is_waiting);
         let after = self.gates.first_of(&group);
         if before != after {
             before.into_iter().for_each(|place| self.leave_lines(place));
@@ -121,7 +121,7 @@ impl Permits {
 
     /// Parks the next ready task if its job is full. If no task is ready, returns a parked task to the lines. Returns
     /// false if it does neither.
-    pub(super) fn follow_jobs(&mut self) -> bool {
+    pub(super) fn park_or_unpark(&mut self) -> bool {
         let Some(&place) = self.ready.get_min() else { return self.unpark_next() };
         let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
         if is_full {

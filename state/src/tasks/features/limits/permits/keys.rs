@@ -38,7 +38,7 @@ impl Permits {
     pub(super) fn reserve(&mut self, id: TaskId, rank: KeyRank, is_reserved: bool) {
         if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
             let entry = (key.clone(), Reverse(rank), id);
-            self.change_key(&key, |permits| recall::set(&mut permits.reserved, &entry, is_reserved));
+            self.change_key(&key, |permits| recall::set_membership(&mut permits.reserved, &entry, is_reserved));
         }
     }
 
@@ -56,27 +56,27 @@ impl Permits {
 
     /// Applies a change to the tasks of a key, and then updates which of them is in the lines of its limits.
     pub(super) fn change_key(&mut self, key: &Arc<str>, change: impl FnOnce(&mut Self)) {
-        let before = self.candidate(key);
+        let before = self.next_for_key(key);
         change(self);
-        let after = self.candidate(key);
+        let after = self.next_for_key(key);
         if before != after {
             before.into_iter().for_each(|place| self.set_waiting(place, false));
             after.into_iter().for_each(|place| self.set_waiting(place, true));
         }
-        self.compare_key(key);
+        self.review_key_priority(key);
     }
 
     /// Returns the task that may run next for a key, if none runs.
-    fn candidate(&self, key: &Arc<str>) -> Option<LinePosition> {
+    fn next_for_key(&self, key: &Arc<str>) -> Option<LinePosition> {
         if self.busy.contains_key(key) && !is_on(Bug::SharesKeys) {
             return None;
         }
         let (_, id) = first_of_key(&self.keyed, key)?;
-        self.tasks.get(&id).filter(|task| self.reserver(task).is_none()).map(|task| task.position(id))
+        self.tasks.get(&id).filter(|task| self.reserved_by(task).is_none()).map(|task| task.position(id))
     }
 
     /// Returns the task whose reservation keeps `task` from using its key, if there is one.
-    pub(super) fn reserver(&self, task: &LimitedTask) -> Option<TaskId> {
+    pub(super) fn reserved_by(&self, task: &LimitedTask) -> Option<TaskId> {
         let key = task.one_per.as_ref()?;
         let (found, Reverse(rank), id) =
             self.reserved.get_next(&(key.clone(), Reverse(KeyRank::Undoing), TaskId(0)))?;

@@ -20,7 +20,7 @@ use imbl::OrdSet;
 
 use super::lines::{first, line};
 use super::permit_lines::LinePosition;
-use super::recall::set;
+use super::recall::set_membership;
 use super::{LimitedTask, Permits};
 use crate::types::{JobId, TaskId};
 use crate::{Depth, Requirements};
@@ -93,9 +93,9 @@ impl Permits {
     /// Records the new depth of a task that waits for its first attempt.
     pub(in crate::tasks) fn set_depth(&mut self, id: TaskId, depth: Depth) {
         let Some(task) = self.tasks.get(&id).cloned() else { return };
-        self.leave(id, &task, task.stage);
+        self.leave_stage(id, &task, task.stage);
         if let Some(task) = self.edit(id, |task| task.first_try.iter_mut().for_each(|it| it.depth = depth)) {
-            self.enter(id, &task);
+            self.enter_stage(id, &task);
         }
     }
 
@@ -103,13 +103,13 @@ impl Permits {
     pub(super) fn set_waiting(&mut self, place: LinePosition, is_waiting: bool) {
         let Some(lane) = self.lane_of(place) else { return self.set_head(place, is_waiting) };
         let entry = (self.lanes.shared(&lane), place);
-        self.change_lane(&lane, |lanes| set(&mut lanes.waiting, &entry, is_waiting));
+        self.change_lane(&lane, |lanes| set_membership(&mut lanes.waiting, &entry, is_waiting));
     }
 
     /// Records whether a task is on standby. A lane is closed while any of its tasks is.
-    pub(super) fn close_lane(&mut self, place: LinePosition, is_on_standby: bool) {
+    pub(super) fn set_lane_standby(&mut self, place: LinePosition, is_on_standby: bool) {
         let Some(lane) = self.lane_of(place) else { return };
-        self.change_lane(&lane, |lanes| set(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));
+        self.change_lane(&lane, |lanes| set_membership(&mut lanes.on_standby, &(lane.clone(), place), is_on_standby));
     }
 
     pub(super) fn lane_of(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
@@ -130,7 +130,7 @@ impl Permits {
         self.set_at_gate(place, is_head);
         let Some(task) = self.tasks.get(&place.task).cloned() else { return };
         for name in &task.names {
-            set(&mut self.lanes.heads, &(name.clone(), place), is_head);
+            set_membership(&mut self.lanes.heads, &(name.clone(), place), is_head);
             self.review_contest(name);
         }
     }

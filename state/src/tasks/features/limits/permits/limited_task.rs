@@ -128,7 +128,7 @@ impl LimitedTask {
     }
 
     /// Returns its place among the tasks with its key.
-    pub(super) fn place(&self, id: TaskId) -> KeyPosition {
+    pub(super) fn key_position(&self, id: TaskId) -> KeyPosition {
         (Reverse((self.rank, self.priority)), id)
     }
 

@@ -20,7 +20,7 @@ impl Permits {
             let passed = self.front(name).into_iter().flatten().filter(|next| place < *next);
             self.lines.insert((name.clone(), place));
             passed.for_each(|next| self.review(next));
-            self.compare_line(name);
+            self.review_line_priority(name);
         }
         self.review(place);
     }
@@ -39,7 +39,7 @@ impl Permits {
         for place in self.front(name).into_iter().flatten() {
             self.review(place);
         }
-        self.compare_line(name);
+        self.review_line_priority(name);
     }
 
     /// Checks whether a task in the lines may take its permits, and updates the indexes `ready` and `stalled`.
@@ -48,8 +48,8 @@ impl Permits {
         let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
         let is_ready = free == task.names.len();
         let may_stay = task.stage == PermitStage::Collecting && self.has_claim(place.task, task);
-        recall::set(&mut self.ready, &place, is_ready);
-        recall::set(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);
+        recall::set_membership(&mut self.ready, &place, is_ready);
+        recall::set_membership(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);
     }
 
     pub(super) fn is_free_for(&self, name: &Arc<str>, place: LinePosition) -> bool {
@@ -59,11 +59,11 @@ impl Permits {
 
     /// Returns true if a limit has a free permit that it does not keep for a collector.
     pub(super) fn has_spare(&self, name: &Arc<str>) -> bool {
-        self.accounts.get(name).is_none_or(|account| account.has_room_for(self.kept(name) + 1))
+        self.accounts.get(name).is_none_or(|account| account.has_room_for(self.kept_for_collector(name) + 1))
     }
 
     /// Returns the number of permits that a limit keeps for a collector.
-    pub(super) fn kept(&self, name: &Arc<str>) -> u64 {
+    pub(super) fn kept_for_collector(&self, name: &Arc<str>) -> u64 {
         first(&self.lines, name).is_some_and(|head| self.is_collector(head)).into()
     }
 

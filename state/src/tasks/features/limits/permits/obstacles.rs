@@ -33,7 +33,7 @@ impl Permits {
     pub(in crate::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
         self.busy.get(key).copied().or_else(|| {
             let (_, next) = first_of_key(&self.keyed, &key.into())?;
-            let run = self.reserver(&self.tasks[&next]).filter(|id| self.tasks[id].rank == KeyRank::Begun);
+            let run = self.reserved_by(&self.tasks[&next]).filter(|id| self.tasks[id].rank == KeyRank::Begun);
             Some(run.unwrap_or(next))
         })
     }

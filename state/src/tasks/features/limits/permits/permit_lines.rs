@@ -112,12 +112,12 @@ impl Permits {
     /// permits.
     pub(in crate::tasks) fn set_priority(&mut self, id: TaskId, priority: i32) {
         let Some(old) = self.tasks.get(&id).cloned() else { return };
-        self.index(id, &old, old.stage, false);
-        self.leave(id, &old, old.stage);
+        self.set_indexed(id, &old, old.stage, false);
+        self.leave_stage(id, &old, old.stage);
         let seat = self.next_seat(id, &LimitedTask { priority, ..LimitedTask::clone(&old) }, old.stage);
         if let Some(task) = self.edit(id, |task| (task.priority, task.seat) = (priority, seat)) {
-            self.index(id, &task, task.stage, true);
-            self.enter(id, &task);
+            self.set_indexed(id, &task, task.stage, true);
+            self.enter_stage(id, &task);
         }
     }
 
@@ -134,7 +134,7 @@ impl Permits {
     }
 
     /// For some admissions, moves up the oldest task that the admitted task has overtaken because of its priority.
-    pub(super) fn age(&mut self, id: TaskId, admitted: &LimitedTask) {
+    pub(super) fn move_up_overtaken(&mut self, id: TaskId, admitted: &LimitedTask) {
         // A hash needs no counter in the state, and no pattern of ids can avoid it.
         if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(u64::from(AGED_EVERY)) {
             return;
@@ -143,9 +143,9 @@ impl Permits {
         let fronts = admitted.names.iter().flat_map(|name| self.fronts_below(name, priority));
         let Some(oldest) = fronts.map(|front| front.task).min().filter(|oldest| *oldest < id) else { return };
         let Some(task) = self.tasks.get(&oldest).filter(|task| task.seat.is_some()).cloned() else { return };
-        self.step_out(oldest, &task);
+        self.stop_waiting(oldest, &task);
         if let Some(task) = self.edit(oldest, |task| task.seat = Some(PermitSeat::first(priority))) {
-            self.stand(oldest, &task);
+            self.start_waiting(oldest, &task);
         }
     }
 

@@ -117,14 +117,14 @@ impl Permits {
         }
         let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
         let by_key = self.recalls.overtaken_keys.get_min().and_then(|key| self.busy.get(key).copied());
-        let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus())?;
+        let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus_member())?;
         self.line_up(id);
         Some(id)
     }
 
     /// Returns one task to the lines whose need is unblocked, or removes a ready task with a blocked need from its
     /// lines. Returns false if there is none.
-    pub(super) fn follow_pauses(&mut self) -> bool {
+    pub(super) fn pause_or_unpause(&mut self) -> bool {
         if let Some(id) = self.recalls.unsettled(&self.needs, false) {
             return self.line_up(id);
         }
@@ -137,8 +137,8 @@ impl Permits {
     }
 
     /// Adds a task to the indexes of its stage, or removes it.
-    pub(super) fn index(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
-        self.gates.index(id, task, stage, is_new);
+    pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
+        self.gates.set_indexed(id, task, stage, is_new);
         let entry = (task.need.clone(), id);
         match (stage, is_new) {
             (PermitStage::Admitted, true) => {
@@ -153,7 +153,7 @@ impl Permits {
                     self.recalls.by_limit.remove(&(name.clone(), task.position(id)));
                 }
             }
-            (PermitStage::Standby, _) => set(&mut self.recalls.by_need, &entry, is_new),
+            (PermitStage::Standby, _) => set_membership(&mut self.recalls.by_need, &entry, is_new),
             (PermitStage::Paused, true) => drop(self.recalls.paused.insert(entry)),
             (PermitStage::Paused, false) => drop(self.recalls.paused.remove(&entry)),
             _ => return,
@@ -163,28 +163,28 @@ impl Permits {
 
     /// Records whether the first task in a limit's line has a higher priority than an admitted task whose permit it
     /// needs.
-    pub(super) fn compare_line(&mut self, name: &Arc<str>) {
+    pub(super) fn review_line_priority(&mut self, name: &Arc<str>) {
         let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
         let last = if has_room { None } else { last(&self.recalls.by_limit, name) };
         let is_overtaken =
             last.is_some_and(|last| first(&self.lines, name).is_some_and(|next| next.priority < last.priority));
-        set(&mut self.recalls.overtaken, name, is_overtaken);
+        set_membership(&mut self.recalls.overtaken, name, is_overtaken);
         self.review_contest(name);
     }
 
     /// Records whether the first task that waits for a key takes precedence over the admitted task that has the key.
-    pub(super) fn compare_key(&mut self, key: &Arc<str>) {
+    pub(super) fn review_key_priority(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
         let holder = holder.filter(|task| matches!(task.stage, PermitStage::Admitted | PermitStage::Standby));
         let is_overtaken = holder.is_some_and(|holder| {
             first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
         });
-        set(&mut self.recalls.overtaken_keys, key, is_overtaken);
+        set_membership(&mut self.recalls.overtaken_keys, key, is_overtaken);
     }
 }
 
 /// Adds an entry to an index, or removes it.
-pub(super) fn set<T: Clone + Ord>(index: &mut OrdSet<T>, entry: &T, is_member: bool) {
+pub(super) fn set_membership<T: Clone + Ord>(index: &mut OrdSet<T>, entry: &T, is_member: bool) {
     if is_member {
         index.insert(entry.clone());
     } else {

@@ -24,7 +24,7 @@ use imbl::OrdSet;
 use super::claims::LimitClaims;
 use super::lines::{first, line};
 use super::permit_lines::LinePosition;
-use super::recall::set;
+use super::recall::set_membership;
 use super::{LimitAccount, LimitedTask, PermitStage, Permits};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClusterTime, TaskId};
@@ -90,7 +90,7 @@ impl Permits {
         let place = task.position(id);
         let may_start = task.names.iter().all(|name| self.is_available(name, place));
         if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
-            let refused = if self.claim(id) { vec![id] } else { self.with_successors(id, &task) };
+            let refused = if self.claim(id) { vec![id] } else { self.with_similar_tasks(id, &task) };
             for &id in &refused {
                 self.line_up(id);
             }
@@ -98,7 +98,7 @@ impl Permits {
         }
         let mut recalled = Vec::new();
         for name in &task.names {
-            if let Some(other) = self.yielder(name, place) {
+            if let Some(other) = self.task_to_displace(name, place) {
                 self.line_up(other);
                 recalled.push(other);
             }
@@ -109,7 +109,7 @@ impl Permits {
 
     /// Returns a task on standby, and similar younger tasks that would get the same worker next. Each of them would
     /// cost another refused grant.
-    fn with_successors(&self, id: TaskId, task: &LimitedTask) -> Vec<TaskId> {
+    fn with_similar_tasks(&self, id: TaskId, task: &LimitedTask) -> Vec<TaskId> {
         let is_alike = |it: &LimitedTask| {
             it.stage == PermitStage::Standby && (&it.names, it.priority) == (&task.names, task.priority)
         };
@@ -121,9 +121,9 @@ impl Permits {
     pub(super) fn set_standby(&mut self, id: TaskId, task: &LimitedTask, is_on_standby: bool) {
         let place = task.position(id);
         self.set_busy(id, task, is_on_standby);
-        self.close_lane(place, is_on_standby);
+        self.set_lane_standby(place, is_on_standby);
         for name in &task.names {
-            set(&mut self.standby.by_limit, &(name.clone(), place), is_on_standby);
+            set_membership(&mut self.standby.by_limit, &(name.clone(), place), is_on_standby);
         }
     }
 
@@ -131,7 +131,7 @@ impl Permits {
     pub(super) fn review_contest(&mut self, name: &Arc<str>) {
         let has_admitted = self.accounts.get(name).is_some_and(|account| account.queued > 0);
         let is_contested = has_admitted && !self.has_spare(name) && self.has_rivals(name);
-        set(&mut self.standby.contested, name, is_contested);
+        set_membership(&mut self.standby.contested, name, is_contested);
     }
 
     /// Returns true if a task in line may find a worker although an admitted task finds none. It is enough to look at
@@ -145,13 +145,13 @@ impl Permits {
 
     /// Returns true if a limit has a permit for a task on standby, at least after a recall.
     fn is_available(&self, name: &Arc<str>, standby: LinePosition) -> bool {
-        let (account, freed) = (self.accounts[name], u64::from(self.yielder(name, standby).is_some()));
+        let (account, freed) = (self.accounts[name], u64::from(self.task_to_displace(name, standby).is_some()));
         let rest = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
-        rest.has_room_for(self.kept(name) + 1)
+        rest.has_room_for(self.kept_for_collector(name) + 1)
     }
 
     /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one.
-    fn yielder(&self, name: &Arc<str>, standby: LinePosition) -> Option<TaskId> {
+    fn task_to_displace(&self, name: &Arc<str>, standby: LinePosition) -> Option<TaskId> {
         let last = self.unclaimed(name).next_back()?;
         (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
     }

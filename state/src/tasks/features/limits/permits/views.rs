@@ -32,7 +32,8 @@ impl Permits {
     /// worker instead.
     pub(in crate::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
         let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
-        let running = task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserver(task)));
+        let running =
+            task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserved_by(task)));
         let is_closed = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
         (running.is_some() || !is_closed).then(|| LimitWait {
             limits: task.names.iter().filter_map(|name| self.view(name, now)).collect(),
