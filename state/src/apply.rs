@@ -330,7 +330,7 @@ impl State {
         self.tasks.set_offer(node, run.map(|run| &run.offer));
     }
 
-    /// Does the same for all nodes with a session.
+    /// Calls [`Self::review_offer`] for all nodes with a session.
     pub(super) fn review_offers(&mut self) {
         let nodes: Vec<NodeId> = self.nodes.sessions().iter().map(|(_, session)| session.holder.node).collect();
         nodes.into_iter().for_each(|node| self.review_offer(node));
@@ -639,7 +639,7 @@ impl State {
         Ok(Answer::Ok)
     }
 
-    /// Ends a node's session and takes back its attempts. The cause may differ for each fence.
+    /// Ends a node's session and takes back its attempts. The cause may differ for each fencing token.
     fn end_node(
         &mut self,
         session: SessionId,

@@ -9,7 +9,7 @@
 //! # Invariants
 //!
 //! * The present date is the last one that a leader has reported, however wrong the earlier ones were.
-//! * No lease, session or fence depends on the date.
+//! * No lease, session or fencing token depends on the date.
 //! * There are at most [`SPANS_MAX`] spans.
 
 use serde::{Deserialize, Serialize};

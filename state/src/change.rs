@@ -57,7 +57,7 @@ pub struct LiveTask {
 pub struct Assigned {
     /// The number of the attempt, counted from one.
     pub number: u32,
-    /// The fence of the grant.
+    /// The fencing token of the grant.
     pub fence: Fence,
     /// The node of the worker. The master puts the id of an external worker here.
     pub node: NodeId,
@@ -97,7 +97,7 @@ pub enum ClusterChange {
     Pending {
         /// The attempt that ended.
         attempt: Attempt,
-        /// The fence of that attempt, which is invalid after this change.
+        /// The fencing token of that attempt, which is invalid after this change.
         fence: Fence,
         /// The earliest time of the next attempt.
         not_before: ClusterTime,
@@ -117,7 +117,7 @@ pub enum ClusterChange {
     Judged {
         /// The task.
         task: TaskId,
-        /// The fence under which the worker reported it.
+        /// The fencing token under which the worker reported it.
         fence: Fence,
         /// True if the result was recorded, by this report or by an earlier one.
         recorded: bool,
@@ -189,11 +189,11 @@ pub enum ClusterChange {
     Readmitted(Box<LiveTask>),
     /// An attempt loses its grant and may still run. `Pending` or `Ended` follows.
     Stopping(StoppingAttempt),
-    /// The attempt with this fence is not stopping any more.
+    /// The attempt with this fencing token is not stopping any more.
     Stopped {
         /// The task.
         task: TaskId,
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
     },
     /// A set of shards changed. This is for its members and for watching clients, not for the master.

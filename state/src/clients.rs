@@ -6,8 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * Stored replies have numbers in `first_incomplete .. first_incomplete + WINDOW`. They are never removed to make
-//!   room (F9 in `docs/internals/rules.md`).
+//! * Stored replies have numbers in `first_incomplete .. first_incomplete + WINDOW`. They are never removed to free
+//!   memory (F9 in `docs/internals/rules.md`).
 //! * A session that has ended is never created again.
 //! * The session of a worker that has joined with a token belongs to this worker until it ends.
 

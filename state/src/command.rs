@@ -160,7 +160,7 @@ pub enum Operation {
     Undo {
         /// The task of the attempt.
         task: TaskId,
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The task that undoes it.
         by: Box<TaskSpec>,
@@ -176,7 +176,7 @@ pub enum Operation {
     Report {
         /// The task of the attempt.
         task: TaskId,
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The report.
         report: AttemptReport,
@@ -209,7 +209,7 @@ pub enum Operation {
     AddUndo {
         /// The task of the attempt.
         task: TaskId,
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The task that undoes it.
         by: Box<TaskDefinition>,
@@ -369,21 +369,21 @@ pub enum MasterCommand {
     /// Takes an attempt back. The task is pending again, or ends as `Lost` if it may run only once and may have
     /// started.
     ///
-    /// Changes nothing unless the attempt holds this fence. Evidence of death is not enough to take back an
+    /// Changes nothing unless the attempt holds this fencing token. Evidence of death is not enough to take back an
     /// at-most-once task (F8).
     Release {
         /// The task.
         task: TaskId,
-        /// The fence of the grant that is taken back.
+        /// The fencing token of the grant that is taken back.
         fence: Fence,
         /// The reason.
         cause: ReleaseCause,
     },
-    /// Reports the outcome of an attempt. It is judged only by task and fence (F13).
+    /// Reports the outcome of an attempt. It is judged only by task and fencing token (F13).
     Finish {
         /// The task.
         task: TaskId,
-        /// The fence of the grant under which the attempt ran.
+        /// The fencing token of the grant under which the attempt ran.
         fence: Fence,
         /// The outcome.
         outcome: Outcome,
@@ -403,7 +403,7 @@ pub enum MasterCommand {
     Stopped {
         /// The task.
         task: TaskId,
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
     },
     /// Opens the session of an external worker, or changes and renews it. Changes nothing if the worker has moved
@@ -440,7 +440,7 @@ pub enum MasterCommand {
     Excuse {
         /// The task.
         task: TaskId,
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
     },
 }
@@ -556,7 +556,7 @@ pub struct FailingScope {
 /// The attempts that may have started on a node that leaves. Its other attempts have not started and never will.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Begun {
-    /// All attempts up to this fence may have started. The node cannot say more precisely.
+    /// All attempts up to this fencing token may have started. The node cannot say more precisely.
     pub through: Fence,
     /// Further attempts that may have started.
     pub fences: Vec<Fence>,
@@ -569,8 +569,8 @@ impl Begun {
         self.fences.len() * 10
     }
 
-    /// Shortens a list of more than [`MAX_BEGUN`] fences to its greatest one, as a bound. The result contains at least
-    /// the same attempts.
+    /// Shortens a list of more than [`MAX_BEGUN`] fencing tokens to its greatest one, as a bound. The result contains
+    /// at least the same attempts.
     #[must_use]
     pub fn bounded(self) -> Self {
         if self.fences.len() <= MAX_BEGUN {
@@ -580,7 +580,7 @@ impl Begun {
         Self { through, fences: Vec::new() }
     }
 
-    /// Returns true if the attempt with this fence may have started.
+    /// Returns true if the attempt with this fencing token may have started.
     #[must_use]
     pub fn contains(&self, fence: Fence) -> bool {
         fence <= self.through || self.fences.contains(&fence) || is_on(Bug::GoodbyeLosesAll)

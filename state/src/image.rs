@@ -213,7 +213,8 @@ pub enum Item {
     Token(TokenHash, Arc<Token>),
     /// The plan of a task, with the tasks that it waits for. The tasks come before.
     Plan(TaskId, Conditions, Vec<TaskId>),
-    /// The time in milliseconds by which the date is ahead of the cluster's clock. Absent if no node has told it.
+    /// The time in milliseconds by which the date is ahead of the cluster's clock. Absent if no node has reported the
+    /// date.
     Date(u64),
     /// The old form of [`Item::ScheduleRecord`].
     Schedule(Arc<str>, Box<OldScheduleRecord>),

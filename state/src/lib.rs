@@ -2,9 +2,9 @@
 //! change them.
 //!
 //! Every replica applies the same commands in the same order and reaches the same state. The state holds everything
-//! that is needed to judge a command, for example whether a fence is current and whether a request was executed before.
-//! Time is the cluster time of the log. The master works on a copy of a part of the state, and updates it from the
-//! changes that each command emits.
+//! that is needed to judge a command, for example whether a fencing token is current and whether a request was executed
+//! before. Time is the cluster time of the log. The master works on a copy of a part of the state, and updates it from
+//! the changes that each command emits.
 //!
 //! Start at [`State::apply`] for commands, and at [`State::query`] for reads. Comments use a few short terms:
 //!

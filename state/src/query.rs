@@ -54,7 +54,7 @@ pub enum Query {
     Right {
         /// The primitive.
         right: RightId,
-        /// Only holders with greater fences than this are shown.
+        /// Only holders with greater fencing tokens than this are shown.
         after: Fence,
     },
     /// One primitive, as soon as its revision differs from `after`; zero waits until the primitive is in use.

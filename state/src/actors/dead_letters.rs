@@ -36,7 +36,7 @@ impl Actors {
         self.add_dead(&actor.kind, letter);
     }
 
-    /// Appends a dead letter to its mailbox. Returns false if there is no such letter, or no room.
+    /// Appends a dead letter to its mailbox. Returns false if there is no such letter, or the mailbox is full.
     pub(super) fn retry_dead(&mut self, kind: &SetId, id: MessageId, step: &mut Step<'_>) -> bool {
         let Some(DeadLetter { key, body, .. }) = self.dead.get(&(kind.clone(), id)).cloned() else { return false };
         let (actor, mut letter) = (ActorId { kind: kind.clone(), key }, Letter::one_way(body));

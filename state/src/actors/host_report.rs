@@ -18,7 +18,7 @@ use crate::{Refused, TaskSpec};
 pub struct HostReport {
     /// The key of the actor.
     pub key: Arc<str>,
-    /// The fence of the host's grant.
+    /// The fencing token of the host's grant.
     pub fence: Fence,
     /// The stamp of the batch: the revision at which its mailbox became ready.
     pub stamp: Revision,
@@ -91,7 +91,7 @@ pub enum TurnEffect {
     },
     /// Removes a timer, and its message if that is in the mailbox already.
     CancelTimer(Arc<str>),
-    /// Does the same for all timers of the actor.
+    /// Removes all timers of the actor, and their messages.
     CancelTimers,
     /// Sends this message to the actor itself when the message or task of the preceding effect has ended.
     Await(Bytes),

@@ -119,7 +119,7 @@ pub struct Mail {
 pub struct MessageBatch {
     /// The key of the actor.
     pub key: Arc<str>,
-    /// The fence of the grant under which the host runs the batch.
+    /// The fencing token of the grant under which the host runs the batch.
     pub fence: Fence,
     /// The revision at which the mailbox became ready. The state and the first messages stay while it has this stamp.
     pub stamp: Revision,
@@ -169,7 +169,7 @@ pub struct ActorView {
     pub timers: Vec<(Arc<str>, Duration)>,
     /// The shard of the key.
     pub shard: u32,
-    /// The name of the node that holds the shard, and the fence of its grant.
+    /// The name of the node that holds the shard, and the fencing token of its grant.
     pub host: Option<(Arc<str>, Fence)>,
 }
 
@@ -213,7 +213,7 @@ pub struct ActorCounts {
     pub dead: u64,
 }
 
-/// A message that was set aside, because it failed permanently and had no caller to tell.
+/// A message that was set aside, because it failed permanently and no caller waited for its reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct DeadLetter {

@@ -69,7 +69,7 @@ pub(crate) struct Mailbox {
     pub(super) phase: MailboxPhase,
     /// The number of failed turns of the first letter.
     pub(super) failures: u32,
-    /// The number of hosts that have taken over the first letter, and the fence of the last one.
+    /// The number of hosts that have taken over the first letter, and the fencing token of the last one.
     pub(super) takeovers: (u32, Fence),
     /// The letters up to this one are delivered one by one, because one of them has made a whole batch fail.
     pub(super) singly_through: MessageId,
@@ -94,7 +94,7 @@ pub(crate) struct Reply {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum LetterContent {
-    /// The singleton with this fence has taken the call, and has not answered yet.
+    /// The singleton with this fencing token has taken the call, and has not answered yet.
     Owed(Fence),
     Done(TurnResult),
 }

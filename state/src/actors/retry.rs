@@ -23,7 +23,7 @@ impl ActorRetry {
     /// Five tries, with pauses that double from 100 ms. A call has only one try.
     pub const DEFAULT: Self = Self::tries(MAX_TRIES).except_calls();
 
-    /// Tries every message so many times, and at least once. The pauses double from 100 ms up to a minute.
+    /// Tries every message this many times, and at least once. The pauses double from 100 ms up to a minute.
     #[must_use]
     pub const fn tries(tries: u32) -> Self {
         let (first_pause, longest_pause) = (Duration::from_millis(100), Duration::from_secs(60));
@@ -55,7 +55,7 @@ impl ActorRetry {
         !self.is_reply(is_call, failure) && !matches!(failure, ActorFailure::Rejected { .. })
     }
 
-    /// Returns the pause after a failure that follows so many others, or `None` if it is final.
+    /// Returns the pause after a failure that follows this many earlier failures, or `None` if it is final.
     pub(super) fn pause(self, is_call: bool, failure: &ActorFailure, earlier: u32) -> Option<Duration> {
         // A client's malformed message must not block a mailbox for as long as an outage may.
         if matches!(failure, ActorFailure::UnreadableMessage(_)) && self != Self::DEFAULT {

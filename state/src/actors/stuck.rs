@@ -35,7 +35,7 @@ pub enum StuckCause {
         /// The highest version of a host.
         hosted: u32,
     },
-    /// Its first message has failed so many times, and is still tried again. The text names an exceeded limit.
+    /// Its first message has failed this many times, and is still tried again. The text names an exceeded limit.
     Failing(u32, Option<String>),
     /// Its shard has moved long ago, and its turn at the former host with this session has not ended.
     HeldOver(SessionId),

@@ -333,7 +333,7 @@ pub enum Refused {
     /// The precondition of the operation does not hold.
     #[error("conflict: the key is at revision {current}")]
     Conflict {
-        /// The current revision of the key, or the fence of the task's grant. Zero if there is none.
+        /// The current revision of the key, or the fencing token of the task's grant. Zero if there is none.
         current: Revision,
     },
     /// The session has ended or never existed. The cluster does not know whether an earlier try of the same request was
@@ -378,13 +378,13 @@ pub enum Refused {
     /// The primitive is not free, or other claims already wait for it.
     #[error("the right is not free: its newest fence is {fence}")]
     Held {
-        /// The fence of the newest live grant; zero if the primitive has no holder.
+        /// The fencing token of the newest live grant; zero if the primitive has no holder.
         fence: Fence,
     },
     /// The claim does not hold the primitive: it still waits, has ended, or belongs to another session.
     #[error("the right is not held: its newest fence is {current}")]
     NotHeld {
-        /// The fence of the newest live grant; zero if the primitive has no holder.
+        /// The fencing token of the newest live grant; zero if the primitive has no holder.
         current: Fence,
     },
     /// The once is settled. Its outcome is known and final.

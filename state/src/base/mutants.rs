@@ -62,7 +62,7 @@ deliberate_bugs! {
     /// Takes back at-most-once tasks on mere evidence of their worker's death, so that they may run twice (F8 in
     /// `docs/internals/rules.md`).
     EvidenceMovesAll,
-    /// Accepts a task result without comparing its fence with the current grant (F13).
+    /// Accepts a task result without comparing its fencing token with the current grant (F13).
     JudgesWithoutFence,
     /// Grants a task that is not waiting for a worker (F7).
     AssignsBlindly,
@@ -80,7 +80,7 @@ deliberate_bugs! {
     TransactionReadsOld,
     /// Leaves one ephemeral key when its session ends (I6).
     EphemeralOutlivesSession,
-    /// Gives two grants of a primitive the same fence (F5).
+    /// Gives two grants of a primitive the same fencing token (F5).
     FencesRepeat,
     /// Grants a primitive to the last claim in line instead of the first.
     BargesQueue,

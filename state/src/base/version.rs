@@ -35,8 +35,8 @@ impl Version {
     pub const TREE: Self = Self(3);
 
     /// The first version in which each entry has the date, and the state decides about the dates of schedules. Permits
-    /// wait until an attempt has stopped, tenants take turns under a limit, and checkpoints are checked by their fence.
-    /// External workers have sessions of their own, and tasks have typed options.
+    /// wait until an attempt has stopped, tenants take turns under a limit, and checkpoints are checked by their
+    /// fencing token. External workers have sessions of their own, and tasks have typed options.
     pub const V4: Self = Self(4);
 
     /// The first version in which the tree takes large transactions, values and sessions. Tasks keep the state of their

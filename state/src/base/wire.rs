@@ -118,7 +118,7 @@ pub fn decode<T: DeserializeOwned>(input: &[u8], limit: usize) -> Result<T, Wire
 /// The first byte of all encoded data.
 const FORMAT: u8 = 1;
 
-/// The largest message that every release accepts, in bytes: a log entry of [`MAX_COMMAND`], and room for the other
+/// The largest message that every release accepts, in bytes: a log entry of [`MAX_COMMAND`], and space for the other
 /// fields.
 pub const MAX_MESSAGE: usize = 2 * 1024 * 1024;
 

@@ -171,7 +171,7 @@ pub const MAX_EXPIRED_AT_ONCE: usize = 2_048;
 /// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further
 /// sessions. Also the number of tasks that ended ones have waited for, after which a step ends no further tasks.
 pub(super) const MAX_ENDED_AT_ONCE: usize = 4 * MAX_EXPIRED_AT_ONCE;
-/// The number of attempts of a task whose fences are stored. Older ones are removed.
+/// The number of attempts of a task whose fencing tokens are stored. Older ones are removed.
 pub(super) const MAX_PAST: usize = 16;
 /// The greatest length of the message of a failure or the reason of a cancellation, in bytes. Longer messages are
 /// truncated.

@@ -116,7 +116,7 @@ impl WorkerOffer {
         self.build.as_ref().map_or(FIRST_RELEASE, |build| build.release.as_str())
     }
 
-    /// Returns the number of labels for which the encoding has room beside its other facts.
+    /// Returns the number of labels for which the encoding has space in addition to its other facts.
     #[must_use]
     pub fn max_labels(&self) -> usize {
         (MAX_LABELS - 1 - self.fields().iter().count()).saturating_sub(2 * self.resources.iter().count())

@@ -137,11 +137,11 @@ pub enum Condition {
     },
     /// A client session exists.
     Lives(SessionId),
-    /// The grant of a primitive is live: the claim with this fence still holds the primitive.
+    /// The grant of a primitive is live: the claim with this fencing token still holds the primitive.
     Held {
         /// The primitive.
         right: RightId,
-        /// The fence of the grant.
+        /// The fencing token of the grant.
         fence: Fence,
     },
 }

@@ -50,7 +50,7 @@ impl Growth {
 /// The number of bytes that may be added under one name.
 pub(crate) struct NameRoom {
     pub(crate) bytes: u64,
-    /// The refusal for more bytes, if the prefix has less room than the cluster.
+    /// The refusal for more bytes, if the prefix has less space than the cluster.
     of_prefix: Option<Refusal>,
 }
 
@@ -143,7 +143,7 @@ impl State {
         Some(judge(usage.at(index), self.spare_room(&usage)))
     }
 
-    /// Returns the spare room, in bytes. It is at least a quarter of the free room, so that accepted work can end even
+    /// Returns the spare room, in bytes. It is at least a quarter of the free space, so that accepted work can end even
     /// if the quotas promise more than the cluster has.
     fn spare_room(&self, usage: &PrefixUsage) -> u64 {
         let free = self.quota.left(self.bytes()).min(self.share_of_tasks().left());

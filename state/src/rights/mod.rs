@@ -10,7 +10,7 @@
 //!
 //! * Every claim belongs to a live session. When a session ends, all of its claims end under the revision of that end.
 //!   Only after that are the primitives granted to the next claims (F5 in `docs/internals/rules.md`).
-//! * Every grant has its own revision as its fence, so the fences of a primitive grow.
+//! * Every grant has its own revision as its fencing token, so the fencing tokens of a primitive grow.
 //! * A primitive without claims has no record, unless it is settled or has items.
 //! * Only the session that owns a claim can release, settle or change it.
 
@@ -385,7 +385,7 @@ impl Rights {
         Some((id, claim.session))
     }
 
-    /// Returns a primitive as users see it, with a page of holders that have greater fences than `after`.
+    /// Returns a primitive as users see it, with a page of holders that have greater fencing tokens than `after`.
     pub(super) fn view(&self, right: &RightId, after: Fence) -> RightView {
         self.records.get(right).map_or_else(RightView::default, |record| record.view(after))
     }
@@ -422,7 +422,8 @@ impl Rights {
     }
 
     /// Returns true if a grant was [transferred](Self::transfer) from a lost cluster, so that its session is younger
-    /// than its fence. Such a grant makes others wait, but the lost cluster may have replaced its holder long ago.
+    /// than its fencing token. Such a grant makes others wait, but the lost cluster may have replaced its holder long
+    /// ago.
     pub(super) fn is_inherited(&self, right: &RightId, fence: Fence) -> bool {
         let session = self.records.get(right).and_then(|record| record.session_with(fence));
         session.or_else(|| self.shards.session_with(right, fence)).is_some_and(|session| session.0 > fence.0)

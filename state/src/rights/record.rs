@@ -219,17 +219,17 @@ impl PrimitiveRecord {
         Grant { fence: held.fence, round: held.round, item }
     }
 
-    /// Returns the fence of the newest live grant; zero if the primitive has no holder.
+    /// Returns the fencing token of the newest live grant; zero if the primitive has no holder.
     pub(super) fn newest(&self) -> Fence {
         self.holders.get_max().map_or(Fence(0), |(fence, _)| *fence)
     }
 
-    /// Returns true if the grant with this fence is live.
+    /// Returns true if the grant with this fencing token is live.
     pub(super) fn is_held(&self, fence: Fence) -> bool {
         self.holders.contains_key(&fence)
     }
 
-    /// Returns the session of the live grant with this fence.
+    /// Returns the session of the live grant with this fencing token.
     pub(super) fn session_with(&self, fence: Fence) -> Option<SessionId> {
         Some(self.claim(*self.holders.get(&fence)?)?.session)
     }
@@ -269,7 +269,7 @@ impl PrimitiveRecord {
         self.waiting.clone().into_iter()
     }
 
-    /// Returns the primitive as users see it, with a page of holders that have greater fences than `after`.
+    /// Returns the primitive as users see it, with a page of holders that have greater fencing tokens than `after`.
     pub(super) fn view(&self, after: Fence) -> RightView {
         let mut room = MAX_PAGE_BYTES;
         let behind = |fence| self.holders.range((Bound::Excluded(fence), Bound::Unbounded));

@@ -153,7 +153,7 @@ pub enum RightOperation {
 pub struct Claimed {
     /// The id of the claim.
     pub claim: ClaimId,
-    /// The fence of the grant, if the primitive was granted immediately.
+    /// The fencing token of the grant, if the primitive was granted immediately.
     pub fence: Option<Fence>,
 }
 
@@ -173,10 +173,10 @@ pub enum ClaimState {
 /// The grant of a primitive to a claim.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
-    /// The grant's fence.
+    /// The grant's fencing token.
     pub fence: Fence,
-    /// The first fence of the grants that were made together with this one. The holder of that fence leads the round of
-    /// a barrier.
+    /// The first fencing token of the grants that were made together with this one. The holder of that fencing token
+    /// leads the round of a barrier.
     pub round: Fence,
     /// The item, if the primitive is a queue.
     pub item: Option<Item>,
@@ -198,7 +198,7 @@ pub struct Item {
 pub struct RightView {
     /// The revision of the last change. Zero if the primitive is not in use.
     pub revision: Revision,
-    /// A page of the holders, in the order of their fences.
+    /// A page of the holders, in the order of their fencing tokens.
     pub holders: Vec<Holder>,
     /// True if there are more holders after this page.
     pub has_more: bool,
@@ -217,7 +217,7 @@ pub struct RightLine {
     pub right: RightId,
     /// The revision of the last change.
     pub revision: Revision,
-    /// The session that has held the primitive for the longest time, with the fence of its grant.
+    /// The session that has held the primitive for the longest time, with the fencing token of its grant.
     pub first: Option<(SessionId, Fence)>,
     /// Number of holders.
     pub holders: u64,
@@ -238,9 +238,9 @@ pub struct Holder {
     pub session: SessionId,
     /// The way in which it holds the primitive.
     pub mode: Mode,
-    /// The grant's fence.
+    /// The grant's fencing token.
     pub fence: Fence,
-    /// The first fence of the grants that were made together with this one.
+    /// The first fencing token of the grants that were made together with this one.
     pub round: Fence,
     /// The value that the holder has published.
     pub value: Bytes,

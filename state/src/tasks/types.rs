@@ -252,7 +252,7 @@ pub enum TaskState {
     Assigned {
         /// The number of the attempt, counted from one.
         number: u32,
-        /// The fence of the grant.
+        /// The fencing token of the grant.
         fence: Fence,
         /// The worker.
         node: NodeId,
@@ -373,7 +373,7 @@ pub enum HistoryEvent {
     Done,
     /// The attempt failed.
     Failed(String),
-    /// An outcome arrived with the fence of an attempt that had been taken back, and was refused.
+    /// An outcome arrived with the fencing token of an attempt that had been taken back, and was refused.
     LateResultRefused(Fence),
     /// A client cancelled the task.
     Cancelled,

@@ -320,7 +320,7 @@ struct Run {
     world: World,
     chance: Chance,
     tasks: BTreeMap<TaskId, TaskLimits>,
-    /// The tasks that run, with their fences.
+    /// The tasks that run, with their fencing tokens.
     running: BTreeMap<TaskId, Fence>,
     /// The end of the present window of `rate`, and the starts in it.
     window: (ClusterTime, u32),

@@ -72,7 +72,7 @@ struct Run {
     /// All grants so far, in their order.
     fences: Vec<Fence>,
     seqs: BTreeMap<SessionId, u64>,
-    /// The newest fence of any right.
+    /// The newest fencing token of any right.
     right_fence: Fence,
     /// The newest claims to primitives.
     claims: Vec<ClaimId>,
@@ -670,7 +670,7 @@ impl Run {
         self.chance.pick(from).unwrap_or(TaskId(self.chance.below(20) as u64))
     }
 
-    /// Returns a fence: usually the newest one of this task, otherwise an earlier one of it or of any task.
+    /// Returns a fencing token: usually the newest one of this task, otherwise an earlier one of it or of any task.
     fn fence(&mut self, task: TaskId) -> Fence {
         let past: Vec<_> = self.naive.task(task).map(|task| task.past.clone()).unwrap_or_default();
         match self.chance.below(5) {

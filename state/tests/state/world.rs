@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    /// Grants an attempt to node 1 and returns its fence.
+    /// Grants an attempt to node 1 and returns its fencing token.
     pub(super) fn assign(&mut self, task: TaskId, number: u32) -> Fence {
         let session = self.worker;
         assert_eq!(self.assign_raw(task, number, session), Answer::Ok);

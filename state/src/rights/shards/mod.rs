@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! * Every member is a live session, and a set without members has no record.
-//! * Every grant has its own revision as its fence, so the fences of a shard grow (F5).
+//! * Every grant has its own revision as its fencing token, so the fencing tokens of a shard grow (F5).
 //! * A grant ends only when its holder releases it or leaves, or with its session (H1 in `docs/internals/rules.md`).
 
 mod balance;

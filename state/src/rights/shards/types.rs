@@ -54,7 +54,7 @@ pub enum ShardAction {
         /// The version of the member's code. Only the members with the highest one get shards.
         version: u32,
     },
-    /// Ends these grants, because the member has stopped its work under them. Other fences are ignored.
+    /// Ends these grants, because the member has stopped its work under them. Other fencing tokens are ignored.
     Release(Vec<Fence>),
     /// Revokes all grants of the member, and gives it no more. It leaves when it has released the last one.
     Drain,
@@ -153,7 +153,7 @@ pub struct Holding {
 pub struct ShardGrant {
     /// The number of the shard, counted from zero.
     pub shard: u32,
-    /// The fence of the grant.
+    /// The fencing token of the grant.
     pub fence: Fence,
     /// True if the member must stop its work and release the shard. It holds the shard until then.
     pub is_revoked: bool,

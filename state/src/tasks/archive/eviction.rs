@@ -90,6 +90,8 @@ impl Tasks {
         self.archive.catalog.admit(std::mem::take(&mut self.archive.leaving), room, teams, pressure.now);
     }
 
+    /// Archives the next records in the order of their expiry, until enough memory is free or this command has done
+    /// enough work. Returns the new progress of the sweep.
     fn sweep_portion(&mut self, pressure: Pressure) -> EvictionSweep {
         let MemoryUsage { finished, share, margin } = self.usage(pressure);
         let excess = (finished + margin).saturating_sub(share);

@@ -68,6 +68,8 @@ impl ArchiveListing {
         }
     }
 
+    /// Builds one page. A search for the children of a task first loads that task, which lists them. Any other search
+    /// takes its candidates from the index.
     fn page(&self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         let Self { search, range, limit, .. } = self;
         let Some(parent) = search.parent else {

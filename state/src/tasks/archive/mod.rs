@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `catalog`, `bundle`, `index` | the bundles, and the bundle of each task |
 //! | `eviction` | which records are archived, and when |
-//! | `teams` | the same for the records that count for the quota of a prefix |
+//! | `teams` | the archiving of records that count for the quota of a prefix |
 //! | `removal` | when tasks leave the archive |
 //! | `keys` | the idempotency keys of archived tasks |
 //! | `reading`, `listing` | the answers to queries about archived tasks |

@@ -79,6 +79,8 @@ impl Tasks {
         is_wanted.then(|| leftover.map_or(ClusterTime(0), |it| it.until))
     }
 
+    /// Archives a limited number of the results of one team. If it has visited all of them and some had to stay, it
+    /// records them as a [`Leftover`].
     fn archive_results(&mut self, index: usize, prefix: &String, pressure: Pressure) {
         let results = self.records.results_by_prefix().tasks_of(index);
         let portion = Vec::from_iter(results.filter(|task| self.is_archivable(*task)).take(MAX_EXPIRED_AT_ONCE));

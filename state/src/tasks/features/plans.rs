@@ -101,7 +101,7 @@ pub(in crate::tasks) struct Plans {
     needs: OrdSet<(TaskId, TaskId)>,
     /// The same pairs, with the other task first.
     followers: OrdSet<(TaskId, TaskId)>,
-    /// Ended tasks with followers that have not been told.
+    /// Finished tasks with followers that have not been told.
     ended: OrdSet<TaskId>,
     /// The time in milliseconds by which the date is ahead of cluster time, if a node has reported the date.
     ahead_ms: Option<u64>,

@@ -5,7 +5,7 @@
 //!
 //! * A report counts only if its fencing token belongs to the task's live or stopping attempt. So an attempt that was
 //!   replaced overwrites no report of its successor (D15 in `docs/internals/rules.md`). The output of a cancelled task
-//!   needs the fence of its last attempt.
+//!   needs the fencing token of its last attempt.
 //! * A checkpoint stays until its task is done or restarts, or its record is removed.
 //! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
 //!   and the output of a cancelled task and the cause of a failed one with its record. The progress outlasts a
@@ -240,7 +240,7 @@ impl Reports {
 }
 
 impl Tasks {
-    /// Stores a report, unless its fence is stale. `room` is the number of bytes that may be added.
+    /// Stores a report, unless its fencing token is stale. `room` is the number of bytes that may be added.
     pub(crate) fn report(
         &mut self,
         (id, fence): (TaskId, Fence),
@@ -306,7 +306,7 @@ impl Tasks {
         given.or_else(|| self.records.read(task)?.has_timed_out().then_some(FailureCause::TimedOut))
     }
 
-    /// Returns true if a task is cancelled, and its last attempt had this fence.
+    /// Returns true if a task is cancelled, and its last attempt had this fencing token.
     fn is_cancelled_after(&self, id: TaskId, fence: Fence) -> bool {
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
         let is_last = record.fate(fence).is_some_and(|(number, _)| number == record.attempts);

@@ -32,7 +32,7 @@ use crate::{Assigned, ClusterChange, ReleaseCause, Step};
 pub struct StoppingAttempt {
     /// The task and the number of the attempt.
     pub attempt: Attempt,
-    /// The fence of its grant.
+    /// The fencing token of its grant.
     pub fence: Fence,
     /// The node of the worker.
     pub node: NodeId,
@@ -106,7 +106,7 @@ impl Tasks {
         self.stopping.attempts.get(&id).copied()
     }
 
-    /// Returns the fence of the attempt of a task that may run: the live one, or the stopping one.
+    /// Returns the fencing token of the attempt of a task that may run: the live one, or the stopping one.
     pub fn running_fence(&self, id: TaskId) -> Option<Fence> {
         let live = self.records.get(&id).and_then(|stored| stored.record().grant()).map(|grant| grant.fence);
         live.or_else(|| self.stopping_of(id).map(|stopping| stopping.fence))

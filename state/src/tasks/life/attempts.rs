@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * A task has at most one live grant. Each grant has its own fence, greater than all earlier ones.
+//! * A task has at most one live grant. Each grant has its own fencing token, greater than all earlier ones.
 //! * A task that may run only once is granted again only if the last attempt certainly never started (F8).
 //! * A task that has ended never changes its state.
 
@@ -103,7 +103,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Takes an attempt back by a decision of the master, if the attempt has this fence and the cause is sufficient.
+    /// Takes an attempt back by a decision of the master, if the attempt has this fencing token and the cause is
+    /// sufficient.
     ///
     /// The cause `SessionEnded` is never sufficient here. The end of a session takes back its attempts in the same
     /// entry (see [`Tasks::end_session`]), so an attempt that is still live belongs to a live session.

@@ -64,7 +64,7 @@ impl Tasks {
     }
 }
 
-/// Returns true if a task fails after so many deaths, whatever retries it has left.
+/// Returns true if a task fails after this many worker deaths, whatever retries it has left.
 pub(super) fn is_poisonous(deaths: u32, version: Version) -> bool {
     deaths >= if version < Version::V9 { MAX_DEATHS } else { POISON_DEATHS }
 }

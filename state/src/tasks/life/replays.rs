@@ -140,6 +140,8 @@ impl Tasks {
         Ok(results)
     }
 
+    /// Refuses the replay of a task that is not replayable, that the client may not submit, or that does not have the
+    /// steps that the request names.
     fn check_replay(&self, dead: TaskId, request: &Replay) -> Result<(), Refused> {
         let is_allowed = self.kind_of(dead).is_some_and(|kind| request.kinds.contains(&kind));
         require(is_allowed && self.is_replayable(dead), RefusalCode::NOT_DEAD, dead.0)?;

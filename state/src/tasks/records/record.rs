@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * The outcome of an attempt is decided once. After that, the attempt's fence has no effect.
+//! * The outcome of an attempt is decided once. After that, the attempt's fencing token has no effect.
 //! * History, stored attempts and messages are bounded, however many attempts a task has.
 
 mod command;

@@ -79,7 +79,7 @@ impl TaskFilter {
         self.search_if(records, |_, _| true, range, limit)
     }
 
-    /// Does the same with a further condition.
+    /// Searches like [`Self::search`], with a further condition.
     fn search_if<'a>(
         &self,
         mut records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,

@@ -49,6 +49,9 @@ impl Tasks {
         }
     }
 
+    /// Reviews the dependencies of a job, stops it if too many members have failed, and finishes it if it is closed or
+    /// cancelled and has no unfinished members. A job that finishes submits its hook if it has failed, and notifies its
+    /// owner and the jobs that wait for it.
     fn settle_job(&mut self, id: JobId, step: &mut Step<'_>) {
         self.jobs.review_dependencies(id);
         let mut status = self.jobs.statuses[&id];

@@ -241,6 +241,8 @@ impl ScheduleRecord {
             && due.is_sound(now)
     }
 
+    /// Applies a proposal: submits a task for each due date or skips it, according to the settings `missed` and
+    /// `overlap`. If a date must wait, it becomes the next date, and the later dates are left for another proposal.
     fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) {
         let retry = Some(TickBlocker::Until(to.step.time + RETRY_AFTER));
         self.next = due.next;

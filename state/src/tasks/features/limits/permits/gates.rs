@@ -72,6 +72,7 @@ impl Gates {
         self.review(job);
     }
 
+    /// Updates the indexes `crowded` and `open` for one job.
     fn review(&mut self, job: JobId) {
         let is_crowded = self.free_slots(job) < 0 && self.admitted.contains_key(&job);
         let is_open = self.free_slots(job) > 0 && self.first_parked(job).is_some();

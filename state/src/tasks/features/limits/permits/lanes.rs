@@ -116,6 +116,7 @@ impl Permits {
         self.tasks.get(&place.task)?.lane(place)
     }
 
+    /// Applies a change to a lane, and then updates which of its tasks represents it in the lines.
     fn change_lane(&mut self, lane: &Arc<PermitLane>, change: impl FnOnce(&mut Lanes)) {
         let before = self.lanes.head(lane);
         change(&mut self.lanes);

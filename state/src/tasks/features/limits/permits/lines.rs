@@ -52,6 +52,8 @@ impl Permits {
         recall::set_membership(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);
     }
 
+    /// Returns true if a task is at the front of a limit's line, and the limit has permits for it and for any task
+    /// before it.
     pub(super) fn is_free_for(&self, name: &Arc<str>, place: LinePosition) -> bool {
         let ahead = self.front(name).iter().position(|it| *it == Some(place));
         ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
