@@ -50,7 +50,7 @@ impl ActorThread {
                     Err(error) => drop(ready.send(Err(error))),
                 }
             });
-            // A lookup of a name may still wait for the name server, and cannot be stopped.
+            // A DNS lookup may still be waiting for the name server, and cannot be cancelled.
             runtime.shutdown_background();
             drop(bye);
         })?;

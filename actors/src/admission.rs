@@ -1,12 +1,14 @@
 //! Admits workers that have a join token, and renews the certificates of those that have joined.
 //!
-//! The cluster decides, with one entry of the log. So two members never admit two workers with one token. This node
-//! then issues the certificate.
+//! The member that receives a worker's request proposes it to the cluster, which decides in one log entry. So two
+//! members never admit two workers with the same token. If the cluster admits the worker, this node issues its
+//! certificate.
 //!
 //! # Invariants
 //!
-//! * A process that has neither an unused token nor joined cannot fill the log. One such request is in progress at a
-//!   time, and a pause follows. The cluster is still asked, because this node may not know the newest tokens yet.
+//! * A *stranger*, a process that has neither joined nor has an unused token, cannot fill the log. Only one request of
+//!   a stranger is in progress at a time, and a pause follows it. The request still goes to the cluster, because this
+//!   node may not know the newest tokens yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use crate::client::ClientHandle;
 use crate::links::cluster::{CredentialsError, CredentialsRequest, worker_name};
 
-/// Answers requests until the links are shut down. `workers` has the workers and tokens that this node knows.
+/// Serves requests until the links are shut down. `workers` has the workers and tokens that this node knows.
 pub(crate) async fn run(
     mut requests: mpsc::Receiver<CredentialsRequest>,
     workers: watch::Receiver<Option<Arc<WorkerList>>>,
@@ -66,7 +68,7 @@ impl Strangers {
     ) -> Result<Option<OwnedSemaphorePermit>, CredentialsError> {
         let is_known = known.is_some_and(|known| {
             let has_token = request.token.is_some_and(|token| known.tokens.contains(&TokenHash(token)));
-            // A worker repeats its request if the answer was lost. Then its token is used already.
+            // A worker repeats its request if the response was lost. Then its token is used already.
             has_token || known.admitted.contains(&NodeId(worker_id(&request.key)))
         });
         if is_known {
@@ -103,7 +105,7 @@ async fn admit(
     Ok(grant)
 }
 
-/// Limit for the answer of the cluster. It is shorter than the time that the worker has for its whole request.
+/// Timeout for the cluster's response. It is shorter than the worker's timeout for its whole request.
 const TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// Pause after the request of a stranger. It limits them to ten entries of the log per second.

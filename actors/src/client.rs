@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * At most [`CALLS_MAX`] calls of a process are pending, including those in the mailbox. Further calls are refused at
-//!   once.
+//! * At most [`CALLS_MAX`] calls of a process are pending, including those in the mailbox. Further calls are refused
+//!   immediately.
 //! * If a caller stops waiting while its session is being opened, the session is ended again.
 
 use std::collections::{BTreeMap, HashMap};
@@ -30,7 +30,7 @@ pub struct ClientHandle {
     calls: Arc<Calls>,
 }
 
-/// The numbers and the limit of the calls of a process.
+/// Numbers the calls of a process, and limits how many are pending.
 struct Calls {
     /// One permit for each call that may be pending.
     places: Semaphore,
@@ -69,12 +69,12 @@ impl ClientHandle {
     ///
     /// # Errors
     ///
-    /// [`CallError`] if there is no answer. An [`Answer::Refused`] is an answer.
+    /// [`CallError`] if there is no response. An [`Answer::Refused`] counts as a response.
     pub fn call(&self, work: CallWork, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
         self.ask(work, timeout, ReplySender::Answer)
     }
 
-    /// Opens a session and keeps it alive. If the cluster refuses the session, its answer is returned instead.
+    /// Opens a session and keeps it alive. If the cluster refuses the session, its response is returned instead.
     ///
     /// Cancellation: if the future is dropped, a session that was opened is ended again.
     ///
@@ -89,7 +89,7 @@ impl ClientHandle {
         self.ask(CallWork::Keep(opening), timeout, ReplySender::Session).await
     }
 
-    /// Ends a session in the background. For the application it has ended at once.
+    /// Ends a session in the background. The application sees it as ended immediately.
     pub fn end(&self, session: SessionId) {
         self.mailbox.send(Message::End(session));
     }
@@ -100,7 +100,8 @@ impl ClientHandle {
         CALLS_MAX - self.calls.places.available_permits()
     }
 
-    /// Ends all sessions, so that their locks and other rights are free at once and not only when the sessions expire.
+    /// Ends all sessions, so that their locks and other coordination primitives are released immediately, and not only
+    /// when the sessions expire.
     pub fn close(&self) {
         self.mailbox.send(Message::Close);
     }
@@ -163,7 +164,7 @@ pub(crate) enum Message {
 
 /// Receiver of the result of a call.
 pub(crate) enum ReplySender {
-    /// The caller wants the answer as it is.
+    /// The caller receives the response unchanged.
     Answer(oneshot::Sender<Result<Answer, CallError>>),
     /// The caller opens a session.
     Session(oneshot::Sender<Result<Result<KeptSession, Answer>, CallError>>),
@@ -214,7 +215,7 @@ impl ClientActor {
     fn step(&mut self, input: Input) {
         if let Input::Forget { call } = input {
             match self.waiting.get(&call) {
-                // The session may be open already. Its id is in the answer, and is needed to end it.
+                // The session may be open already. Its id is in the response, and is needed to end it.
                 Some(ReplySender::Session(_)) => return,
                 _ => drop(self.waiting.remove(&call)),
             }
@@ -241,7 +242,7 @@ impl ClientActor {
     }
 
     fn end(&mut self, session: SessionId) {
-        // No caller waits for the answer. If the request is lost, the session expires, because it is not renewed any
+        // No caller waits for the response. If the request is lost, the session expires, because it is not renewed any
         // more.
         let work = CallWork::Write(Operation::EndSession { session, cause: ClientEnd::Closed });
         self.step(Input::Call { call: self.calls.next_number(), work, timeout: END_TIMEOUT });

@@ -39,7 +39,7 @@ impl Clock {
         Self { skipped_ms: self.skipped_ms.clone(), ..Self::rated() }
     }
 
-    /// Returns the date by the wall clock. No lease or fence may depend on it.
+    /// Returns the date by the wall clock. No lease or fencing token may depend on it.
     #[must_use]
     pub fn date(&self) -> UnixTime {
         UnixTime(unix_ms().saturating_add(self.skipped_ms.as_ref().map_or(0, |ms| ms.load(Ordering::Relaxed))))
@@ -87,15 +87,15 @@ impl Rated {
 /// Returns the nanoseconds since the machine booted, including suspend. A lease must also end while a laptop is closed.
 ///
 /// No clock of Linux counts the time in which a hypervisor has paused a virtual machine. Only lease reads and the
-/// guards of rights depend on this clock. Writes, fences and results do not ("Known limits" in
-/// `docs/internals/protocol.md`).
+/// guards of locks and other coordination primitives depend on this clock. Writes, fencing tokens and results do not
+/// ("Known limits" in `docs/internals/protocol.md`).
 #[inline]
 #[must_use]
 pub fn now() -> Nanos {
     Nanos(u64::try_from(platform::uptime().as_nanos()).expect("the machine booted less than 500 years ago"))
 }
 
-/// Returns the milliseconds since 1970 by the wall clock. No lease or fence may depend on it.
+/// Returns the milliseconds since 1970 by the wall clock. No lease or fencing token may depend on it.
 #[must_use]
 pub fn unix_ms() -> u64 {
     std::time::SystemTime::now()

@@ -1,7 +1,7 @@
-//! The actor that drives the [`LinkPlan`] with the join list and the updates from membership. It also passes members
-//! and suspicions of the gossip to the state machines.
+//! The connector: the actor that decides which addresses this node dials. It drives the [`LinkPlan`] with the join list
+//! and the updates from gossip. It also tells the state machines which members exist and which are suspected.
 //!
-//! All of this is only a hint. No lease, lock or other right depends on it.
+//! All of this is only a hint. No lease, lock or other coordination primitive depends on it.
 //!
 //! # Invariants
 //!
@@ -50,7 +50,7 @@ pub enum MemberUpdate {
     },
     /// A member does not answer probes.
     Suspected(NodeId),
-    /// A member was declared dead. Its link is closed if it is silent as well.
+    /// A member was declared dead. Its link is closed if no data arrives on it either.
     Down {
         /// The member.
         node: NodeId,
@@ -90,17 +90,17 @@ pub(crate) enum Message {
     Part(Part),
     /// Looks up the names of the join list at whose addresses no node answers.
     LookUp,
-    /// The lookup of the name at this place of the join list takes long.
+    /// The lookup of the name at this index of the join list is overdue.
     LookupIsLate(usize),
     /// A lookup has ended.
     LookedUp {
-        /// The place of the name in the join list.
+        /// The index of the name in the join list.
         place: usize,
         /// The addresses of the name, at least one, or the reason why there is none.
         answer: Result<Vec<SocketAddr>, String>,
     },
-    /// Checks the link of a member that was declared dead again. At that time it may not have been silent for long
-    /// enough.
+    /// Checks again the link of a member that was declared dead. At the first check, the link may not have been idle
+    /// for long enough.
     LookAgain(NodeId),
 }
 
@@ -121,7 +121,7 @@ pub(crate) struct State {
     identified: BTreeMap<SocketAddr, NodeId>,
 }
 
-/// A living member, as it describes itself.
+/// A live member, as it describes itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Acquaintance {
     link: SocketAddr,
@@ -137,7 +137,7 @@ pub(crate) struct Arguments {
     pub(crate) node: NodeId,
     pub(crate) fatal: Fatal,
     pub(crate) join: Vec<String>,
-    /// Shows the addresses of the join list.
+    /// Publishes the addresses of the join list.
     pub(crate) known_addresses: watch::Sender<JoinAddresses>,
 }
 
@@ -206,8 +206,8 @@ impl State {
             }
             MemberUpdate::Was { node, link } => {
                 if !self.members.contains_key(&node) {
-                    // Its name is not known. The node id takes the place of its hash, which no other name is likely to
-                    // have.
+                    // The member's name is not known. Its node id stands in for the hash of the name, and is unlikely
+                    // to collide with the hash of another name.
                     let member =
                         Acquaintance { link, part: None, is_ephemeral: false, is_observer: false, name: node.0 };
                     self.tell_member(node, member, false);
@@ -340,12 +340,12 @@ impl State {
 }
 
 /// Time without data after which the link of a member that was declared dead is closed. A healthy leader sends
-/// heartbeats forty times as often (F15).
+/// heartbeats forty times as often (F15 in `docs/internals/rules.md`).
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Pause between two lookups of a name at whose address no node answers.
 const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
 
-/// The same pause while this node is in a cluster and linked to another node. The name may belong to a node that is
-/// gone for good. But other nodes may have moved together, and then only their names lead to them.
+/// The same pause while this node is in a cluster and linked to another node. The name may belong to a node that has
+/// left permanently. But other nodes may have moved together, and then only their names lead to them.
 const LOOK_UP_SELDOM: Duration = Duration::from_secs(30);

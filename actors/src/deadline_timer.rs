@@ -10,11 +10,11 @@ use protocol::Nanos;
 
 use crate::clock::Clock;
 
-/// A timer that is moved only if it would ring too late, or too early by [`EARLY`] or more. If it rings a little early,
-/// the state machine finds nothing due, and the timer is set again. That costs less than moving it with each input.
+/// A timer that is reset only if it would fire too late, or too early by [`EARLY`] or more. If it fires a little early,
+/// the state machine finds nothing due, and the timer is set again. That costs less than resetting it for each input.
 ///
-/// Under load, each request brings a near deadline and removes it again. So the timer is postponed at most once per
-/// [`EARLY`], which saves up to three system calls per write.
+/// Under load, each request adds a deadline in the near future and removes it again. So the timer is postponed at most
+/// once per [`EARLY`], which saves up to three system calls per write.
 pub(crate) struct DeadlineTimer {
     set: Option<Nanos>,
     /// The time before which the timer is not postponed again.
@@ -39,7 +39,7 @@ impl DeadlineTimer {
         Ok(Self { set: None, stays_until: Nanos(0), timer, has_rung })
     }
 
-    /// Sets the timer for `deadline`. It may ring earlier, and must then be set again. A deadline in the past is due in
+    /// Sets the timer for `deadline`. It may fire earlier, and must then be set again. A deadline in the past is due in
     /// a millisecond.
     pub(crate) fn set(&mut self, deadline: Nanos, clock: &Clock) {
         if self.has_rung.swap(false, Ordering::Relaxed) {
@@ -53,7 +53,7 @@ impl DeadlineTimer {
                 return;
             }
             let now = clock.now();
-            // A timer that is due is about to ring. If it were moved each time, it would never ring.
+            // A timer that is due is about to fire. If it were postponed each time, it would never fire.
             if at <= now || now < self.stays_until {
                 return;
             }

@@ -1,8 +1,8 @@
 //! The election actor. It drives the replica: votes, the lease, the log and the replicated state.
 //!
-//! These share one actor because a vote depends on the end of the log, and the answer to an append renews the lease.
+//! These share one actor because a vote depends on the end of the log, and the response to an append renews the lease.
 //!
-//! The actor answers requests for the [`Status`] and publishes the [`KnownMaster`].
+//! The actor serves requests for the [`Status`] and publishes the [`KnownMaster`].
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};
@@ -36,7 +36,7 @@ pub(crate) enum Message {
     Stats(oneshot::Sender<Option<Stats>>),
     /// Runs an inspection in one step. Drops it if this node does not hold the log.
     Inspect(Inspection),
-    /// Sends the news of the tree to this feed from now on.
+    /// Sends the changes of the tree to this feed from now on.
     FollowTree(TreeFeed),
     /// Reads the work that is due and the next timer, for a test cluster.
     Outlook(oneshot::Sender<Option<Outlook>>),
@@ -47,7 +47,7 @@ pub(crate) enum Message {
 /// A function that reads the applied state. It runs on the control thread, so it must be short and must not panic.
 pub type Inspection = Box<dyn FnOnce(&State) + Send>;
 
-/// The values and handles through which the actor shows what happened.
+/// The channels and handles through which the actor publishes its events.
 #[derive(Clone)]
 pub(crate) struct Views {
     pub(crate) mastership: watch::Sender<KnownMaster>,
@@ -173,7 +173,8 @@ impl ElectionActor {
         self.note_voters();
     }
 
-    /// Runs an errand on a new thread. Errands are rare and long, so no thread waits for them.
+    /// Runs an errand, a long computation of the replica, on a new thread. Errands are rare, so no thread is kept for
+    /// them.
     fn start_errand(&self, errand: Errand) {
         let (outbound, fatal) = (self.driver.outbound.clone(), self.views.fatal.clone());
         let run = move |errand: Errand| {
@@ -181,7 +182,7 @@ impl ElectionActor {
                 outbound.deliver(LocalInput::Replica(Input::Applied(applied)));
             }
         };
-        // A thread that cannot start drops its closure, so the errand follows through a channel.
+        // A thread that cannot start drops its closure. So the errand is sent through a channel after the start.
         let (sender, receiver) = mpsc::channel::<Errand>();
         let run_there = run.clone();
         let builder = thread::Builder::new().name("tenure-apply".into());

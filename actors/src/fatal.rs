@@ -1,4 +1,4 @@
-//! The reason why a node must stop, and the watch over tasks without which it cannot work.
+//! Fatal errors: the reason why a node must stop, and the monitoring of the async tasks without which it cannot work.
 //!
 //! Tokio ends a task that panics, and the process continues without it. A node that has lost its timer, its listener or
 //! its gossip in this way looks healthy and is not. So such tasks run under [`Fatal::guard`]. The reasons why nothing is
@@ -39,7 +39,7 @@ impl Fatal {
         why.clone().expect("waited for it")
     }
 
-    /// Returns a future that runs `task`, and stops the node if it panics. `name` is the subject of the reason.
+    /// Returns a future that runs `task`, and stops the node if it panics. `name` names the task in the reason.
     pub fn guard<F: Future<Output = ()>>(&self, name: &'static str, task: F) -> impl Future<Output = ()> + use<F> {
         let fatal = self.clone();
         async move {

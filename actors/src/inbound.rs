@@ -5,8 +5,8 @@
 //! * Messages of peers are decoded here, with a size limit. A message that cannot be decoded is dropped and counted.
 //! * A message is delivered only if its sender may send it ([`permission`]).
 //! * The events and messages of one link stay in order.
-//! * A message keeps its credit until a state machine has handled it. So the windows of a peer limit its messages in
-//!   all mailboxes, even if a state machine is slow.
+//! * A message keeps its flow-control credit until a state machine has handled it. So a peer's windows limit its
+//!   messages in all mailboxes, even if a state machine is slow.
 
 use std::net::SocketAddr;
 
@@ -29,9 +29,9 @@ use crate::router::Router;
 pub(crate) enum ProcessKind {
     /// A node.
     Node(Views),
-    /// An outside client that no node has accepted yet. The last refusal is shown to callers that wait for an answer.
+    /// A remote client that no node has accepted yet. The last refusal is shown to callers that wait for a response.
     Outside(watch::Sender<Option<String>>),
-    /// An outside client that a node has accepted. Refusals of other addresses do not matter any more.
+    /// A remote client that a node has accepted. Refusals of other addresses do not matter any more.
     LetIn,
 }
 
@@ -55,7 +55,8 @@ pub(crate) async fn run(
     let router = CloseRouterOnDrop(outbound.router().clone());
     let mut cluster = ClusterId::NONE;
     while let Some((event, credit)) = inbox.take().await {
-        // A node has no links to another cluster, but an outside client follows its addresses.
+        // A node has no links to another cluster, but a remote client connects to whichever cluster runs at its
+        // addresses.
         if !matches!(kind, ProcessKind::Node(_)) {
             let before = std::mem::replace(&mut cluster, outbound.links().peers_cluster());
             if before != cluster && before != ClusterId::NONE {
@@ -163,8 +164,8 @@ impl ProcessKind {
                 if *why == Refusal::Removed {
                     views.mastership.send_modify(|view| view.is_removed = true);
                 }
-                // The original is running. The copy would only wait until the original fails, and then continue with an
-                // older log.
+                // This node runs on a copy of a data directory, and the original is running. If the copy did not stop,
+                // it would wait until the original fails, and then continue with an older log.
                 if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == us) {
                     views
                         .fatal

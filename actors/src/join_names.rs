@@ -8,7 +8,7 @@
 //! * A name keeps its address while a node answers there, and also if the next lookup fails.
 //! * If no node answers, each lookup moves on to the next address of the name. So a host with an IPv6 and an IPv4
 //!   address is found, even if its node listens at only one of them.
-//! * The log names a new reason for a failure at once, and an old one at growing intervals.
+//! * A new reason for a failed lookup is logged immediately, and a repeated one at growing intervals.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 pub struct JoinAddresses {
     /// All addresses of all entries, in the order of the list.
     pub addresses: Vec<SocketAddr>,
-    /// True if every name has an address, or its first lookup has failed or takes long.
+    /// True if every name has an address, or its first lookup has failed or is overdue.
     pub is_complete: bool,
 }
 
@@ -44,13 +44,13 @@ struct JoinListEntry {
     /// The time at which the last lookup began.
     began: Option<Instant>,
     is_in_progress: bool,
-    /// True if the first lookup has ended or takes long.
+    /// True if the first lookup has ended or is overdue.
     is_settled: bool,
     failure: Option<LookupFailure>,
 }
 
 impl JoinNames {
-    /// Creates the entries of this list. `known` shows their addresses.
+    /// Creates the entries of this list. `known` publishes their addresses.
     pub(crate) fn new(list: Vec<String>, known: watch::Sender<JoinAddresses>) -> Self {
         let names = Self { entries: list.into_iter().map(JoinListEntry::new).collect(), known };
         names.publish();
@@ -62,12 +62,12 @@ impl JoinNames {
         self.entries.iter().any(|entry| entry.is_name)
     }
 
-    /// Returns the addresses to connect to, each with its place in the list.
+    /// Returns the addresses to connect to, each with its index in the list.
     pub(crate) fn chosen(&self) -> impl Iterator<Item = (usize, SocketAddr)> {
         self.entries.iter().enumerate().filter_map(|(place, entry)| Some((place, entry.chosen?)))
     }
 
-    /// Returns the names that the caller must look up now, each with its place. A name is due if no node answers at its
+    /// Returns the names that the caller must look up now, each with its index. A name is due if no node answers at its
     /// address and its last lookup began at least `pause` ago. `answering` has the addresses at which a node answers.
     pub(crate) fn due(
         &mut self,
@@ -89,7 +89,7 @@ impl JoinNames {
         due
     }
 
-    /// Notes that the lookup of a name takes long. Its answer may still arrive.
+    /// Notes that the lookup of a name is overdue. Its result may still arrive.
     pub(crate) fn is_late(&mut self, place: usize, now: Instant) {
         let entry = &mut self.entries[place];
         entry.is_settled = true;
@@ -181,8 +181,8 @@ impl JoinListEntry {
     }
 }
 
-/// Looks up a name. Calls `is_late` if there is no answer within [`TIMEOUT`], and waits for the answer all the same:
-/// the system cannot stop a lookup, and a second one would only load the name server.
+/// Looks up a name. Calls `is_late` if there is no result within [`TIMEOUT`], but keeps waiting: the system cannot
+/// cancel a lookup, and a second one would only add load to the name server.
 pub(crate) async fn look_up(name: String, is_late: impl FnOnce()) -> Result<Vec<SocketAddr>, String> {
     let mut lookup = pin!(tokio::net::lookup_host(name));
     let answer = match tokio::time::timeout(TIMEOUT, lookup.as_mut()).await {

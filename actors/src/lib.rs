@@ -53,7 +53,8 @@ pub use task_history::HistorySettings;
 pub use tree_feed::TreeFeed;
 pub use worker::{Executor, ResultReporter, WorkerLease};
 
-/// A future that is compiled in this crate. Each crate that awaits an `async fn` compiles all that it starts, too.
+/// A boxed future, which is compiled in this crate. With an `async fn`, each crate that awaits it would compile all the
+/// code that it calls again.
 pub type Boxed<'a, T> = std::pin::Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Carries out the effects of a state machine, always in the same order: persist (batches, then images), send, deliver
-//! to the other state machines, publish.
+//! Carries out the effects of a state machine, always in the same order: persist (batches, then snapshots), send,
+//! deliver to the other state machines, publish.
 //!
 //! A driver owns a state machine, its timer and the buffer of its effects. Each actor is a driver with a mailbox. The
 //! actor connects its state machine to the outside and never makes a decision.
@@ -67,7 +67,7 @@ impl<M: Machine> MachineDriver<M> {
         self.step_and_look(input, |_, _| {}, publish);
     }
 
-    /// Does the same, but lets `look` see the state machine and the time before any effect is carried out.
+    /// Does the same, but passes to `look` the state machine and the time before any effect is carried out.
     pub(crate) fn step_and_look(
         &mut self,
         input: M::Input,

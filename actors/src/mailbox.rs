@@ -1,16 +1,17 @@
 //! Mailboxes that hand messages to an actor in batches.
 //!
-//! A message of ractor costs more than most steps of a state machine. So the actor gets only one, and serves a list while
-//! it handles that message. Senders append to the list, and the first of them wakes the actor, which takes the whole
-//! list. Work that a batch needs only once, such as sending the gathered messages of the links, follows at its end.
+//! Sending a ractor message costs more than most steps of a state machine. So the actor receives only one ractor
+//! message, and serves a list of our own for as long as it handles that message. Senders append to the list, and the
+//! first of them wakes the actor, which takes the whole list. Work that a batch needs only once, such as sending the
+//! gathered messages of the links, follows at the end of the batch.
 //!
 //! # Invariants
 //!
 //! * Messages are handled in the order in which they were sent.
-//! * A message never waits for a time. A batch contains what has arrived while the actor or the sender was busy.
+//! * No timer delays a message. A batch contains what has arrived while the actor or the sender was busy.
 //! * After [`BATCH_MAX`] messages, the other tasks of the thread get their turn.
 //! * Only a kill or a panic ends the actor. A supervisor that stops kills its children.
-//! * When the actor has ended, all its messages are dropped. So no caller waits for an answer that cannot come.
+//! * When the actor has ended, all its messages are dropped. So no caller waits for a response that cannot come.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -102,7 +103,7 @@ impl<M: Send + 'static> Drop for WakeOnDrop<M> {
 }
 
 /// Lets the calls of this thread wake the actors only when its other ready tasks have run. So requests that arrive
-/// together travel together. The thread must run a tokio runtime of its own whose tasks never block.
+/// together are handled in one batch. The thread must run a tokio runtime of its own whose tasks never block.
 pub fn gather_calls_of_this_thread() {
     IS_GATHERING.set(true);
 }
@@ -121,14 +122,14 @@ struct QueuedMessages<M>(Mutex<Option<MailboxQueue<M>>>);
 
 struct MailboxQueue<M> {
     messages: Vec<M>,
-    /// True if the actor was told of these messages.
+    /// True if the actor was woken for these messages.
     is_woken: bool,
     /// The waker of the actor, while it waits.
     waker: Option<Waker>,
 }
 
 impl<M> QueuedMessages<M> {
-    /// Exchanges the messages for the empty list `taken`, as soon as the actor is told of them.
+    /// Swaps the queued messages with the empty list `taken`, as soon as the actor has been woken for them.
     fn poll_take(&self, cx: &Context<'_>, taken: &mut Vec<M>) -> Poll<()> {
         let mut waiting = self.0.lock();
         let queue = waiting.as_mut().expect("the queue ends with the actor");
@@ -195,11 +196,11 @@ impl<R: Recipient> Drop for State<R> {
     }
 }
 
-/// The most messages in one batch. With fewer, other threads can begin sooner with its results. With more, they are
-/// woken less often.
+/// The maximum number of messages in one batch. With smaller batches, other threads get their results sooner. With
+/// larger ones, they are woken less often.
 const BATCH_MAX: usize = 64;
 
-/// The number of messages at which a gathering thread wakes the actor at once, so that both threads work.
+/// The number of messages at which a gathering thread wakes the actor immediately, so that both threads work.
 const GATHERED_MAX: usize = 32;
 
 /// The number of messages for which a list keeps its memory after a burst.

@@ -13,7 +13,8 @@ pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 /// The actor.
 pub(crate) struct MasterActor {
     driver: MachineDriver<Mastership>,
-    /// The results since the last other input of this batch. Alone, the first one would get a log entry of its own.
+    /// The results of attempts that have arrived since the last other input of this batch. They are passed on together,
+    /// because otherwise the first one would get a log entry of its own.
     results: Vec<Input>,
 }
 

@@ -4,8 +4,8 @@
 //! # Invariants
 //!
 //! * A message to this node itself is delivered like one from another node, but without a link.
-//! * Nothing here waits. A message that cannot be sent at once is dropped and counted, and the state machines send it
-//!   again. If it was the dispatch of a task, the master is told, because the loss would otherwise be noticed late.
+//! * Nothing here waits. A message that cannot be sent immediately is dropped and counted, and the state machines send
+//!   it again. If it was the dispatch of a task, the master is told, because the loss would otherwise be noticed late.
 
 use std::sync::{Arc, OnceLock};
 
@@ -39,7 +39,7 @@ struct Inner {
     routes: OnceLock<LocalActors>,
 }
 
-/// The actors of this process. An outside client has only `client`.
+/// The actors of this process. A remote client has only `client`.
 pub(crate) struct LocalActors {
     pub(crate) election: Option<Mailbox<election::Message>>,
     pub(crate) master: Option<Mailbox<master_actor::Message>>,
@@ -84,8 +84,8 @@ impl Outbound {
         self.inner.store.as_ref().expect("only a replica persists, and it has a store").persist(batch);
     }
 
-    /// Passes work on images to the store, after the batches that it already has. The store cuts a saved state into
-    /// chunks, one at a time.
+    /// Queues work on snapshot images at the store, after the batches that it already has. The store splits a saved
+    /// state into chunks, one at a time.
     pub(crate) fn image(&self, work: ImageWork) {
         let store = self.inner.store.as_ref().expect("only a replica has images, and it has a store");
         match work {
@@ -97,7 +97,7 @@ impl Outbound {
         }
     }
 
-    /// Sends a message at once.
+    /// Sends a message immediately.
     pub(crate) fn send(&self, to: NodeId, body: Body) {
         self.gather(to, body);
         self.links().flush();

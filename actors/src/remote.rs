@@ -1,4 +1,5 @@
-//! A client in a process without a node. It connects to all nodes that it was given, and follows their names.
+//! A client in a process without a node. It connects to all nodes that it was given, and looks their host names up
+//! again if it cannot reach them.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -23,7 +24,7 @@ use crate::outbound::{LocalActors, Outbound};
 use crate::supervisor::{ShutdownFlag, Supervisor};
 use crate::{Boxed, clock, inbound, join_names};
 
-/// Settings of an outside client.
+/// Settings of a remote client.
 #[derive(Clone, Debug)]
 pub struct RemoteSettings {
     /// The cluster's name.
@@ -78,7 +79,8 @@ impl Remote {
         self.parts.refusal.borrow().clone()
     }
 
-    /// Returns the cluster that this client has heard last. It changes if the nodes are restored or rebuilt.
+    /// Returns the cluster from which this client has last received a frame. It changes if the nodes are restored or
+    /// rebuilt.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         Some(self.parts.outbound.links().peers_cluster()).filter(|cluster| *cluster != ClusterId::NONE)
@@ -181,7 +183,7 @@ async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
     NamedAddresses::start(Arc::clone(&links), settings.nodes);
     // The process belongs to the application, so only the client stops. Its calls then fail instead of waiting, and it
-    // renews no sessions whose answers it cannot hear.
+    // renews no sessions because it could not receive the responses.
     let parent = supervisor.clone();
     tokio::spawn(async move { parent.stop(Some(fatal.raised().await)) });
     Ok(RemoteThreadParts { parts: RemoteParts { outbound, client, refusal }, links, supervisor })
@@ -200,7 +202,8 @@ struct NamedAddresses {
 }
 
 impl NamedAddresses {
-    /// Dials the known addresses, and follows the names until the runtime ends. A slow lookup delays no other name.
+    /// Dials the known addresses, and keeps their names resolved until the runtime ends. A slow lookup delays no other
+    /// name.
     fn start(links: Arc<dyn Links>, names: BTreeMap<String, Vec<SocketAddr>>) {
         let targets = Arc::new(Self { links, names: Mutex::new(names) });
         targets.dial();

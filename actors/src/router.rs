@@ -1,11 +1,12 @@
 //! The router: it carries the frames of sharded actors between endpoints, over the application class of the links.
 //!
 //! Nodes without the log have links only to the nodes that hold it, and a client only to the nodes that it was given.
-//! So a frame for a node without a link is relayed by a peer. A response takes the way of its request.
+//! So a frame for a node without a link is relayed by a peer. A response returns along the path of its request.
 //!
 //! # Invariants
 //!
-//! * A frame is delivered once or not at all. A request that the router knows it has not delivered is bounced.
+//! * A frame is delivered once or not at all. A request that the router knows it has not delivered is *bounced*: the
+//!   router tells the sender so.
 //! * The frames that wait for one link are bounded, and a frame crosses at most `HOPS_MAX` links.
 //! * Workers that have joined with a token can neither send nor relay frames.
 
@@ -35,8 +36,8 @@ pub struct Port {
     address: Endpoint,
 }
 
-/// The frames and news for one endpoint. The windows of the links and of the senders limit their number. It ends when
-/// the links do.
+/// The frames and disconnections for one endpoint. The windows of the links and of the senders limit their number. It
+/// ends when the links do.
 pub type Deliveries = mpsc::UnboundedReceiver<RouterDelivery>;
 
 /// An item of [`Deliveries`].
@@ -53,7 +54,7 @@ pub(crate) enum RouterMessage<P = Packet> {
     Packet(P),
     /// The links of this process are about to end.
     Leaving,
-    /// The answer to `Leaving`. No batch follows it on this link.
+    /// The response to `Leaving`. No batch follows it on this link.
     LeavingConfirmed,
 }
 
@@ -225,7 +226,8 @@ impl Tables {
 
     /// Gives a packet to the link to its node, or else to a relay. Returns false if none takes it.
     fn forward(&mut self, packet: &Packet, came_from: Option<NodeId>) -> bool {
-        // Only a batch can be sent again. Those of this process are limited by the buffers of its senders already.
+        // Only a batch can be sent again. The batches of this process are already limited by the buffers of its
+        // senders.
         let is_foreign_batch = came_from.is_some() && packet.is_batch();
         let node = packet.to.node;
         if (is_foreign_batch && self.shutdown.is_draining()) || (packet.is_batch() && self.is_leaving(node)) {
@@ -271,7 +273,8 @@ impl Tables {
         self.links.upgrade().map(|links| links.peers()).unwrap_or_default().into_iter()
     }
 
-    /// Returns the peers that may relay, in a circle that begins after `last`, or else at a place of this node's own.
+    /// Returns the peers that may relay, in round-robin order. The order begins after `last`, or else at a position
+    /// that depends on this node.
     fn peers_after(&self, last: Option<NodeId>) -> Vec<NodeId> {
         let mut peers = Vec::from_iter(self.peers().filter(|peer| peer.role == LinkRole::Node).map(|peer| peer.node));
         peers.sort_unstable();
@@ -288,16 +291,17 @@ impl Tables {
     }
 }
 
-/// The most links that a frame crosses: from a client to its node, to a voter, and to a host without the log.
+/// The maximum number of links that a frame crosses: from a client to its node, to a voter, and to a host without the
+/// log.
 const HOPS_MAX: u8 = 3;
 
-/// The size of a link's queue from which on it takes no more batches of other processes, in bytes.
+/// The size at which a link's queue stops accepting the batches of other processes, in bytes.
 const RELAYED_BYTES: usize = 8 << 20;
 
-/// The size from which on it takes no frame at all.
+/// The size at which a link's queue stops accepting any frames, in bytes.
 const QUEUE_BYTES: usize = 128 << 20;
 
-/// The most nodes and clients whose relays are remembered. Clients come and go without notice.
+/// The maximum number of nodes and clients whose relays are remembered. Clients come and go without notice.
 const RELAYS_MAX: usize = 65_536;
 
 #[cfg(test)]

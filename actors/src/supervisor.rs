@@ -14,7 +14,7 @@ use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use crate::fatal::Fatal;
 
-/// The parent of the actors of a node, of an outside client, or of the links.
+/// The parent of the actors of a node, of a remote client, or of the links.
 pub(crate) struct Supervisor;
 
 /// Tells the supervisor that the node stops on purpose, so that its actors may end.

@@ -293,7 +293,7 @@ async fn status(node: &NodeRuntime) -> Status {
 const ACTORS: [&str; 5] = ["client", "connector", "election", "master", "worker"];
 
 /// Timers that tolerate a machine that pauses for seconds: no master is replaced and no session ends. A killed node is
-/// noticed at once all the same.
+/// noticed immediately all the same.
 const CALM: Profile =
     Profile { election_timeout: Duration::from_secs(3), session: Duration::from_secs(120), ..Profile::DEV };
 

@@ -1,4 +1,5 @@
-//! The feed that carries the news of the tree from the replica to a server on another thread.
+//! The feed that carries the changes of the tree (its *news*) from the replica to the ZooKeeper gateway, which runs on
+//! another thread.
 
 use std::sync::Arc;
 
@@ -8,7 +9,8 @@ use protocol::replica::{Replica, TreeNews};
 use protocol::state::TreeChange;
 use tokio::sync::Notify;
 
-/// The news of the tree that have not been taken. The replica never waits for the reader: its news add up. Cheap to clone.
+/// The changes that the reader has not taken yet. The replica never waits for the reader, so they accumulate. Cheap to
+/// clone.
 #[derive(Clone, Debug, Default)]
 pub struct TreeFeed(Arc<Shared>);
 
@@ -21,7 +23,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct PendingChanges {
     news: Option<TreeNews>,
-    /// True if the reader wants each change at once.
+    /// True if the reader wants each change immediately.
     is_eager: bool,
 }
 
@@ -32,7 +34,7 @@ impl TreeFeed {
         self.0.waiting.lock().news.take()
     }
 
-    /// Sets whether the reader wants each change at once. That costs every write two messages and a wake-up.
+    /// Sets whether the reader wants each change immediately. That costs every write two messages and a wake-up.
     pub fn set_eager(&self, is_eager: bool) {
         let mut waiting = self.0.waiting.lock();
         waiting.is_eager = is_eager;
@@ -63,5 +65,6 @@ impl TreeFeed {
     }
 }
 
-/// The number of waiting changes for which any reader is woken. It is far below the number that leaves a gap.
+/// The number of waiting changes for which any reader is woken. It is far below the number at which changes are
+/// dropped.
 const MANY: usize = 4_096;

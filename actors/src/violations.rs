@@ -1,9 +1,10 @@
-//! Reports of the invariant monitor: a metric, an error in the log, and a file with the last changes.
+//! Reports of the invariant monitor, which checks the replicated state at run time. A violation increments a metric,
+//! logs an error, and writes a file with its history, the last changes before it.
 //!
 //! # Invariants
 //!
 //! * The replica never waits for these files, because the disk may hang.
-//! * The folder holds at most [`FILES_MAX`] files. The oldest one is removed first.
+//! * The directory holds at most [`FILES_MAX`] files. The oldest one is removed first.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io, thread};
@@ -15,12 +16,12 @@ use crate::clock;
 /// Reports violations.
 #[derive(Clone, Debug)]
 pub(crate) struct Violations {
-    /// The folder for the files. `None` if the node stores nothing.
+    /// The directory for the files. `None` if the node stores nothing.
     folder: Option<PathBuf>,
 }
 
 impl Violations {
-    /// Creates the metric with the value zero for every rule, so that the first violation shows as an increase.
+    /// Creates the metric with the value zero forevery rule, so that the first violation shows as an increase.
     pub(crate) fn new(data: Option<&Path>) -> Self {
         Rule::ALL.into_iter().for_each(|rule| count(rule, 0));
         Self { folder: data.map(|data| data.join("violations")) }
@@ -66,7 +67,7 @@ fn save(folder: &Path, name: &str, violation: &Violation) -> io::Result<()> {
     files.iter().take(surplus).try_for_each(fs::remove_file)
 }
 
-/// The number of files in the folder.
+/// The number of files in the directory.
 const FILES_MAX: usize = 16;
 
 #[cfg(test)]

@@ -16,22 +16,23 @@ use crate::machine_driver::MachineDriver;
 use crate::mailbox::Recipient;
 use crate::outbound::Outbound;
 
-/// Runs attempts. All methods must return at once and do the work elsewhere, because they run on the thread that sends
-/// heartbeats.
+/// Runs attempts. All methods must return immediately and do the work elsewhere, because they run on the thread that
+/// sends heartbeats.
 pub trait Executor: Send + Sync + 'static {
     /// Starts an attempt and reports through `done` how it ended.
     fn start(&self, run: Run, done: ResultReporter);
     /// Stops an attempt. A failure that it reports later is ignored. A success may still be recorded.
     fn abort(&self, fence: Fence, why: AbortCause);
-    /// Passes an attempt on to an outside worker. An executor that registers none need not implement this.
+    /// Passes an attempt on to an external worker. An executor that registers none need not implement this.
     fn relay(&self, _worker: Address, _run: Run, _done: ResultReporter) {}
-    /// Handles other news of an outside worker.
+    /// Handles any other event of an external worker.
     fn hear(&self, _worker: Address, _news: ExternalWorkerEvent) {}
-    /// Notes the present lease of the node's own worker.
+    /// Notes the current lease of the node's own worker.
     fn note_lease(&self, _lease: WorkerLease) {}
 }
 
-/// The right of a worker to run attempts. After a freeze, a handler may run before the worker can stop it.
+/// The lease under which a worker may run attempts. After the process was frozen, a handler may run before the worker
+/// can stop it.
 #[derive(Clone, Debug)]
 pub struct WorkerLease {
     clock: Clock,
@@ -129,7 +130,7 @@ impl Recipient for WorkerActor {
                 executor.abort(fence, why);
             }
             Event::Drained => {
-                // The node may stop as soon as it hears this, so the leave message goes first.
+                // The node may stop as soon as it receives this, so the leave message goes first.
                 outbound.links().flush();
                 self.is_idle.send_replace(true);
             }

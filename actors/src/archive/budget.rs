@@ -1,4 +1,4 @@
-//! The budget of the archive on a disk: the space that is left when the log is at its largest.
+//! The disk budget of the archive: the space that is left when the log is at its largest.
 //!
 //! The log is small while the archive works, and grows exactly when the archive stalls. So the space for the log must be
 //! set aside in advance, whatever its present size.
@@ -13,10 +13,11 @@ use protocol::archive::DiskDemand;
 
 use crate::store::spare::{self, ARCHIVE};
 
-/// The measurement of the budget.
+/// Measures the budget.
 #[derive(Default)]
 pub(super) struct DiskBudget {
-    /// The size of the files that would be evicted for the log, and the time of that measurement. It visits every file.
+    /// The size of the files that would be evicted for the log, and the time of that measurement. It is cached, because
+    /// measuring visits every file.
     evictable: Option<(u64, Instant)>,
 }
 
@@ -60,7 +61,8 @@ fn reserve(quota: u64, size: u64, log: u64) -> u64 {
     largest_log.saturating_sub(log).max(log + spare::margin(size))
 }
 
-/// The greatest size of the log in quotas: the old snapshot, the new one, and the entries between them.
+/// The maximum size of the log, as a multiple of the quota: the old snapshot, the new one, and the entries between
+/// them.
 const LOG_QUOTAS: u64 = 3;
 
 const EVICTABLE_AGE_MAX: Duration = Duration::from_secs(10);

@@ -60,14 +60,14 @@ impl ArchiveDirectory {
         Ok(())
     }
 
-    /// Writes a file under another name first, so that every file with a proper name is whole.
+    /// Writes a file under a temporary name and then renames it, so that every file with a final name is complete.
     fn write_durably(&mut self, file: FileName, content: &[u8]) -> io::Result<()> {
         let mut draft = Draft::at(self.create()?.join(DRAFT), PRIVATE)?;
         draft.write_all(content)?;
         draft.replace_durably(&self.path(file))
     }
 
-    /// Moves the files that release 0.10.0 has put into a second directory, after their `keep` times had passed.
+    /// Moves the files that release 0.10.0 has put into a second directory, after their retention periods had passed.
     fn merge_old_results(&mut self) -> io::Result<()> {
         let old = self.data.join(OLD_RESULTS);
         let files = files_in(&old)?;
@@ -83,7 +83,7 @@ impl ArchiveDirectory {
         if !files.is_empty() {
             sync_directory(&self.data.join(ARCHIVE))?;
         }
-        // It stays if it has files of another program.
+        // The directory stays if it contains files of another program.
         let _ = fs::remove_file(old.join(DRAFT));
         let _ = fs::remove_dir(old);
         Ok(())
@@ -182,7 +182,7 @@ fn words(doing: &str, path: &Path, error: &io::Error) -> String {
     format!("cannot {doing} {}: {error}", path.display())
 }
 
-/// The name of a file that is not whole yet.
+/// The temporary name of a file that is still being written.
 const DRAFT: &str = "draft";
 
 /// The second directory of release 0.10.0.

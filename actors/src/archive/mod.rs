@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * The replica never waits for the thread, and no error of these files stops the node.
-//! * The work that waits is bounded. Clients and other archivers repeat what is dropped.
+//! * The queue of work is bounded. Clients and other archivers retry the requests that are dropped.
 
 mod budget;
 mod directory;
@@ -22,7 +22,7 @@ pub(crate) use self::directory::{ArchiveDirectory, count_missing_results};
 use crate::fatal::Fatal;
 use crate::outbound::Outbound;
 
-/// The way to the thread. Cheap to clone.
+/// A handle to the archive's thread. Cheap to clone.
 #[derive(Clone, Default)]
 pub struct ArchiveHandle(Arc<Shared>);
 
@@ -35,7 +35,7 @@ struct Shared {
 #[derive(Default)]
 struct WorkQueue {
     work: Vec<ArchiveWork>,
-    /// The callers that wait until no file has a removed task.
+    /// The callers that wait until no file contains an erased task.
     erasers: Vec<oneshot::Sender<Result<(), String>>>,
     /// True if the thread lacks files, or has not compared them with the newest catalog yet.
     is_behind: bool,
@@ -44,7 +44,7 @@ struct WorkQueue {
     is_closed: bool,
 }
 
-/// The thread. It ends soon after this value.
+/// The archive's thread. It ends soon after this value is dropped.
 pub(crate) struct ArchiveThread {
     pub(crate) handle: ArchiveHandle,
     has_ended: oneshot::Receiver<()>,
@@ -108,7 +108,7 @@ impl ArchiveHandle {
         self.0.inbox.lock().failure.clone()
     }
 
-    /// Passes work on to the thread. Reads that find no room are refused.
+    /// Queues work for the thread. Reads are refused if the queue is full.
     pub(crate) fn push(&self, work: Vec<ArchiveWork>, outbound: &Outbound) {
         if work.is_empty() {
             return;
@@ -174,7 +174,7 @@ fn send(effects: &mut Effects, outbound: &Outbound) {
     effects.send.drain(..).for_each(|outgoing| outbound.send(outgoing.to, outgoing.body));
 }
 
-/// Shows the condition of the files in the metrics, and its changes in the log.
+/// Publishes the health of the archive in the metrics, and logs its changes.
 fn show(before: &ArchiveHealth, health: &ArchiveHealth) {
     metrics::gauge!("tenure_archive_failing").set(if health.failure.is_some() { 1.0 } else { 0.0 });
     metrics::gauge!("tenure_archive_missing_files").set(health.missing as f64);
@@ -198,5 +198,5 @@ fn show(before: &ArchiveHealth, health: &ArchiveHealth) {
 /// The number of reads and messages that may wait for the thread.
 const WAITING_MAX: usize = 1_024;
 
-/// The longest sleep. It only keeps the sum of times small.
+/// The longest sleep. Its only purpose is to keep the wake-up time from overflowing.
 const WAIT_MAX: Duration = Duration::from_secs(3600);

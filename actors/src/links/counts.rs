@@ -5,13 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The numbers of dropped messages and connections since the start, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DropCounts {
-    /// Control messages for which the window had no room.
+    /// Control messages that were dropped because the window was full.
     pub control_full: u64,
     /// Messages of a link that was replaced by a newer one.
     pub stale: u64,
     /// Envelopes for another receiver, from another sender than the peer of their link, or from another cluster.
     pub foreign: u64,
-    /// Frames that are no valid envelope, or exceed the window.
+    /// Frames that are not a valid envelope, or exceed the window.
     pub malformed: u64,
     /// Connections closed before they became a link, because they were silent, invalid or too many.
     pub strangers: u64,

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * Every field is mandatory (F8). So neither another node at the same address nor an earlier process of the same node
-//!   can answer for the receiver.
+//! * Every field is mandatory (F8 in `docs/internals/rules.md`). So neither another node at the same address nor an
+//!   earlier process of the same node can respond in place of the receiver.
 //! * `link` is a random number that the receiver chose and told only this peer in its hello. All peers write to the
 //!   same gateway, and this number shows over which session an envelope came.
 //! * An envelope has at most [`MAX_ENVELOPE`] bytes. Longer messages are sent in pieces.
@@ -49,7 +49,7 @@ pub(super) enum Body {
     /// The sender closes the link on purpose. This is its last frame.
     Bye,
     /// Several whole messages of the data class, in order. Each needs credit of its own. Only a peer that has said that
-    /// it reads this form gets it (`Wire::takes_bundles`).
+    /// it reads this variant gets it (`Wire::takes_bundles`).
     Bundle(Vec<Bytes>),
     /// Like [`Body::Credit`], for the application class. Only a peer that has sent messages of that class gets it.
     ApplicationCredit(Total),

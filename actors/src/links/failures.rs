@@ -1,4 +1,8 @@
 //! Links that keep failing although both processes run, for example behind a firewall that cuts connections.
+//!
+//! Suppose that a firewall resets every new connection after a second. The nodes reconnect each time, so no node looks
+//! dead, and nothing would tell the operator why the cluster is slow. This module counts the consecutive failures of
+//! the links to each process, and reports a link when there are several.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -41,7 +45,7 @@ pub enum LinkFault {
     /// Nothing is received, or nothing can be sent.
     #[error("connections open, but then no data gets through")]
     Stalled,
-    /// A connection has stalled, and a new one has worked at once. One such failure is reported, too.
+    /// A connection has stalled, and a new one has worked immediately. Even a single such failure is reported.
     #[error("a connection was dropped silently, although a new one worked at once")]
     Dropped,
     /// A dial times out, or the kernel has no route.
@@ -89,7 +93,7 @@ impl LinkFault {
 }
 
 impl LinkFailures {
-    /// Notes the end of a link of this age. Returns the cause if the failures in a row should be logged.
+    /// Notes the end of a link of this age. Returns the cause if the consecutive failures should be logged.
     pub(super) fn note(&mut self, peer: Peer, why: Closed, age: Duration, now: Instant) -> Option<LinkFault> {
         let fault = match why {
             Closed::ByPeer if age < SHORT_LIFE => LinkFault::Closed,
@@ -102,7 +106,7 @@ impl LinkFailures {
         (streak.is_long() && streak.log.is_due(now, LOG_INTERVAL)).then_some(fault)
     }
 
-    /// Notes that a stalled link was replaced at once. Its end is noted like that of any other link.
+    /// Notes that a stalled link was replaced immediately. Its end is noted in the same way as for any other link.
     pub(super) fn note_dropped(&mut self, peer: Peer, now: Instant) {
         let streak = self.streak(peer, now);
         (streak.last, streak.dropped) = (now, Some(now));
@@ -133,7 +137,7 @@ impl Streak {
     }
 }
 
-/// The number of failures in a row from which a link is reported. Two nodes that dial each other cause one or two.
+/// The number of consecutive failures at which a link is reported. Two nodes that dial each other cause one or two.
 const REPORTED_FROM: u32 = 4;
 
 /// The same number if the last failure was a stall, which concurrent dials do not cause.
@@ -145,7 +149,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// The time after which a failure is forgotten. A silent link takes ten seconds to fail.
 const MEMORY: Duration = Duration::from_secs(30);
 
-/// The age below which a link that the peer closes has failed.
+/// A link that the peer closes before this age counts as failed.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -53,7 +53,7 @@ impl Inbox {
         Self { items, common }
     }
 
-    /// Waits for the next event and gives back its credit at once. Returns `None` after the links were shut down.
+    /// Waits for the next event and gives back its credit immediately. Returns `None` after the links were shut down.
     pub async fn recv(&mut self) -> Option<LinkEvent> {
         self.take().await.map(|(event, _)| event)
     }

@@ -1,4 +1,8 @@
-//! One link: it cuts messages into pieces, joins them again, and keeps to the windows of its classes.
+//! One link: it splits long messages into pieces, reassembles them, and enforces flow control.
+//!
+//! Each class of messages has a *window*, which limits the data in flight. Sending a frame takes *credit* from the
+//! window, and the receiver returns the credit when it has handled the message. For example, a message of 1 MiB travels
+//! as pieces of at most 64 KiB, and the sender pauses whenever its credit is used up.
 //!
 //! # Invariants
 //!
@@ -6,9 +10,10 @@
 //!   lock.
 //! * Each piece of a long message needs credit of its own. While pieces wait for credit, further messages of the class
 //!   are refused with `Busy`. So the pieces of two messages never mix, and at most one message per class waits.
-//! * The receiver gives back the credit of early pieces while it joins a message. So a message may be longer than the
-//!   window. The complete message keeps up to half a window of credit until the consumer has handled it.
-//! * Gathered messages take their credit at once, and leave before any message that is sent after them.
+//! * The receiver gives back the credit of early pieces while it reassembles a message. So a message may be longer than
+//!   the window. The complete message keeps up to half a window of credit until the consumer has handled it.
+//! * Gathered messages, which wait to share a frame, take their credit immediately, and leave before any message that
+//!   is sent after them.
 
 use std::mem;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,9 +39,9 @@ pub const MAX_CONTROL: usize = MAX_PIECE;
 pub(super) trait Wire: Send + Sync {
     /// Returns true if frames can be sent.
     fn is_ready(&self) -> bool;
-    /// Returns true if the peer reads [`Body::Bundle`]. Those of earlier releases do not.
+    /// Returns true if the peer reads [`Body::Bundle`]. Peers of earlier releases do not.
     fn takes_bundles(&self) -> bool;
-    /// Returns true if the peer reads [`MessageClass::Application`]. Those of earlier releases do not.
+    /// Returns true if the peer reads [`MessageClass::Application`]. Peers of earlier releases do not.
     fn takes_application(&self) -> bool;
     /// Sends one frame.
     fn put(&self, frame: Vec<u8>);
@@ -117,14 +122,14 @@ struct SendState {
     window: SendWindow,
     /// The part of a long message that waits for credit.
     rest: Bytes,
-    /// True if a sender got `Busy` and must be told when there is room.
+    /// True if a sender got `Busy` and must be told when the window opens again.
     owes_writable: bool,
 }
 
 struct Incoming {
     class: MessageClass,
     ledger: ReceiveWindow,
-    /// The length of the message that is being joined, in bytes. Zero if there is none.
+    /// The length of the message that is being reassembled, in bytes. Zero if there is none.
     total: usize,
     buffer: Vec<u8>,
     /// The credit that the pieces of this message use.
@@ -132,7 +137,7 @@ struct Incoming {
 }
 
 impl Link {
-    /// Creates a link on which both sides agreed. The two names are ours and the peer's number for it.
+    /// Creates a link on which both sides agreed. The two names are our number and the peer's number for the link.
     pub(super) fn new(
         peer: Peer,
         (name, peers_name): (u64, u64),
@@ -503,7 +508,7 @@ impl SendState {
         self.rest.is_empty() && self.window.take(cost(len))
     }
 
-    /// Returns the error for a full window, and notes that its sender must hear when there is room.
+    /// Returns the error for a full window, and notes that its sender must be told when the window opens again.
     fn busy(&mut self) -> SendError {
         self.owes_writable = true;
         SendError::Busy

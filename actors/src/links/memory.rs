@@ -1,15 +1,16 @@
-//! Links between nodes of one process, over a [`Hub`] that can cut, delay and kill.
+//! Links between nodes of one process, over a [`Hub`] that can simulate partitions, delays and killed nodes.
 //!
 //! `TestCluster` and the tests of the actors use it. Envelopes, windows, pieces and their order are the same code as
 //! for real links. Only the dialling is different: the hub connects nodes to their targets.
 //!
 //! # Invariants
 //!
-//! * A partition loses no frames by itself. They wait until it heals, as in a socket, or until the links are closed
-//!   after ten seconds of silence.
+//! * A partition alone loses no frames. They wait until it heals, as in a socket, or until the links are closed after
+//!   ten seconds without data.
 //! * The links of a killed node end as if the kernel had closed them: its peers get `Down` with `ByPeer`, then
 //!   `Evidence`. Peers behind a partition get both when it heals, or only `Down` with `Idle` if that takes too long.
-//! * Lock order: the hub, then a table. Connections and couriers never take the hub's lock while they hold another one.
+//! * Lock order: the hub, then a table. Connections and couriers, the async tasks that carry frames, never take the
+//!   hub's lock while they hold another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -198,7 +199,7 @@ impl Hub {
         let (to_b, from_a) = mpsc::unbounded_channel();
         let (to_a, from_b) = mpsc::unbounded_channel();
         let (name_a, name_b) = (rand::random(), rand::random());
-        // The greater node counts as the dialler, so an older link always gives way.
+        // The greater node counts as the dialler, so an older link is always replaced.
         let dialler = a.id().max(b.id());
         let wire_a = MemoryWire { hub: self.clone(), ends: (a.id(), b.id()), parcels: to_b };
         let wire_b = MemoryWire { hub: self.clone(), ends: (b.id(), a.id()), parcels: to_a };
@@ -239,7 +240,7 @@ impl Hub {
         }
     }
 
-    /// Waits until the two nodes are not cut apart.
+    /// Waits until there is no partition between the two nodes.
     async fn passable(&self, ends: (NodeId, NodeId)) {
         let mut changes = self.changes.subscribe();
         while self.world.lock().cuts.contains(&ends) {
@@ -257,7 +258,7 @@ impl Hub {
         }
     }
 
-    /// Closes the links between two nodes if they stay cut apart for too long.
+    /// Closes the links between two nodes if their partition lasts for too long.
     fn give_up_later(&self, a: NodeId, b: NodeId) {
         let hub = self.clone();
         tokio::spawn(async move {

@@ -7,7 +7,7 @@
 //!
 //! # Invariants
 //!
-//! * No code outside this folder knows which implementation is used, or that ractor_cluster exists.
+//! * No code outside this directory knows which implementation is used, or that ractor_cluster exists.
 //! * At most one link per peer is current. A link to a newer incarnation replaces an older one, unless the older
 //!   process is alive at another address. Messages of the replaced link that are still in the inbox are dropped.
 //! * The windows of its classes limit the data in flight to a peer. A window opens again only when the consumer drops
@@ -72,7 +72,8 @@ pub trait Links: Send + Sync + 'static {
     /// Sets the cluster of this node. Until then it is in none, and accepts nodes of any cluster with its name.
     fn set_cluster(&self, cluster: ClusterId);
 
-    /// For a process that is in no cluster: returns the cluster of the peer that it has heard last, if there is one.
+    /// For a process that is in no cluster: returns the cluster of the peer from which it has last received a frame, if
+    /// there is one.
     fn peers_cluster(&self) -> ClusterId;
 
     /// For a process that is in no cluster: returns the cluster of a linked node, once that node has named it.
@@ -81,12 +82,12 @@ pub trait Links: Send + Sync + 'static {
     /// Closes the link to `node`, if there is one. It is dialled again if it is still a target.
     fn close(&self, node: NodeId);
 
-    /// Closes the link to `node` if nothing was received on it for `silence`. For suspicions of the gossip, which are
-    /// wrong too often to close an active link (F15).
+    /// Closes the link to `node` if nothing was received on it for `silence`. It is called when gossip suspects a node,
+    /// because gossip is wrong too often to close an active link (F15 in `docs/internals/rules.md`).
     fn close_if_silent(&self, node: NodeId, silence: std::time::Duration);
 
-    /// Searches again for evidence of death of a node whose side closed the link. After each such close, this happens
-    /// for a while without a call. Evidence is reported as an event.
+    /// Searches again for evidence of death of a node whose side closed the link. After each such close, the search
+    /// runs automatically for a while. Evidence is reported as an event.
     fn probe(&self, node: NodeId);
 
     /// Returns the peers whose links are up.
@@ -200,7 +201,7 @@ pub enum LinkEvent {
         /// The message.
         body: Bytes,
     },
-    /// The window has room again after a `Busy`, so the sender can try again.
+    /// The window has opened again after a `Busy`, so the sender can try again.
     Writable {
         /// The peer.
         node: NodeId,
@@ -281,7 +282,7 @@ pub enum Refusal {
     /// The other side uses another version of the protocol, or another protocol.
     #[error("it is not a Tenure node, or uses another protocol version")]
     Version,
-    /// An earlier process of the node is alive and linked, so the later one runs on a copy of its data folder.
+    /// An earlier process of the node is alive and linked, so the later one runs on a copy of its data directory.
     #[error("this is a copy of the data directory of node {node}, which runs at {at}")]
     RunsElsewhere {
         /// The node.
@@ -292,13 +293,13 @@ pub enum Refusal {
     /// The other side has no certificate of this cluster, or the certificate of another process.
     #[error("{why}")]
     Untrusted {
-        /// The reason, in words.
+        /// A description of the reason.
         why: String,
     },
     /// The other side encrypts its links, and this process has no secret.
     #[error("it was started with a secret, and this process without one")]
     SecretNeeded,
-    /// One side is a worker that has joined with a token, and the other one is no member.
+    /// One side is a worker that has joined with a token, and the other one is not a member.
     #[error("a worker that has joined with a token has links only to members")]
     MembersOnly,
     /// One side is a worker that has joined with a token, and the other one does not know which of them are valid.

@@ -62,13 +62,13 @@ pub(super) const SAMPLE_INTERVAL: Duration = Duration::from_secs(2);
 /// The time for which a sample counts.
 const WINDOW: Duration = Duration::from_secs(20);
 
-/// The number of samples with a loss from which the loss is lasting.
+/// The minimum number of samples with a loss for the loss to count as lasting.
 const LOSSY_SAMPLES_MIN: usize = 6;
 
-/// The number of lost packets below which the share is mere chance. An idle link sends very few packets.
+/// The number of lost packets below which the share is not significant. An idle link sends very few packets.
 const LOST_MIN: u64 = 10;
 
-/// The share from which a loss is heavy. TCP itself causes about one percent when it fills a path.
+/// The share at which a loss counts as heavy. TCP itself causes about one percent when it saturates a path.
 const HEAVY_PERCENT: u8 = 3;
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
-//! The wait for a port that was closed a moment ago, by a search for free ports or by a node that has stopped.
+//! Retries for binding a port that was closed a moment ago, by a search for free ports or by a node that has stopped.
 //!
-//! Another thread of the application may be starting a child at that moment. The child has a copy of each socket until it
-//! runs its program, and so keeps the port in use.
+//! Another thread of the application may be starting a child process at that moment. The child has a copy of each
+//! socket until it runs its program, and so keeps the port in use.
 
 use std::error::Error;
 use std::time::Duration;

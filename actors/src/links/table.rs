@@ -39,7 +39,7 @@ pub(super) struct LinkTable {
 #[derive(Default)]
 struct All {
     current: BTreeMap<NodeId, Arc<Link>>,
-    /// Links that ended but are still in use, because the inbox may hold messages of theirs.
+    /// Links that ended but are still in use, because the inbox may hold their messages.
     ended: Vec<Weak<Link>>,
     /// True if no new link is accepted.
     is_shut: bool,

@@ -1,4 +1,8 @@
-//! Flow control: the window of the sender and the ledger of the receiver limit the data in flight.
+//! Flow control, which limits the data in flight on a link.
+//!
+//! The *window* is the number of messages and bytes of one class that may be in flight. The sender takes *credit* from
+//! it for each frame. The receiver frees the credit when it has handled the frame, and announces its new total to the
+//! sender. So if the receiver is slow, the window fills up and the sender pauses.
 //!
 //! # Invariants
 //!
@@ -41,7 +45,7 @@ impl SendWindow {
         Self { limit: limit(class), sent: Total::default(), freed: Total::default() }
     }
 
-    /// Takes credit for one frame that costs `cost` bytes. Returns false if the window has no room for it.
+    /// Takes credit for one frame that costs `cost` bytes. Returns false if the window is too full for it.
     pub(super) fn take(&mut self, cost: u64) -> bool {
         let has_room = self.sent.messages - self.freed.messages < self.limit.messages
             && self.sent.bytes - self.freed.bytes + cost <= self.limit.bytes;
@@ -51,7 +55,7 @@ impl SendWindow {
         has_room
     }
 
-    /// Updates the totals that the receiver has freed. Returns true if the window has more room now.
+    /// Updates the totals that the receiver has freed. Returns true if that has freed credit.
     pub(super) fn credit(&mut self, freed: Total) -> bool {
         let before = self.freed;
         self.freed.messages = before.messages.max(freed.messages.min(self.sent.messages));
@@ -111,7 +115,7 @@ pub(super) fn limit(class: MessageClass) -> Total {
 /// Approximate cost of the header, allocation and queue entries of one frame, in bytes.
 pub(super) const OVERHEAD: u64 = 64;
 
-/// Credit is announced when the receiver has freed one part in this many of the window.
+/// Credit is announced when the receiver has freed the size of the window divided by this number.
 const ANNOUNCE_PART: u64 = 8;
 
 #[cfg(test)]

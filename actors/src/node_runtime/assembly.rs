@@ -95,7 +95,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     };
     let known = known(&settings).await;
     refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
-    // Not earlier: until the store was open, the folder could belong to another process.
+    // The notes cannot be written earlier: until the store was open, the directory could belong to another process.
     settings.notes.at_start.iter().try_for_each(NoteFile::write)?;
     let store = Box::new(Noting { store, at_genesis: settings.notes.at_genesis.clone() });
     let (node, incarnation) = (durable.node, durable.incarnation);
@@ -249,7 +249,7 @@ pub(super) async fn end(inside: ActorThreadParts) {
     links.shutdown().await;
     let _ = supervisor.stop_and_wait(None, Some(STOP_MAX)).await;
     if let Some(history) = history {
-        // The store still locks the folder. If the disk hangs, the next start takes the tasks from the log.
+        // The store still locks the directory. If the disk hangs, the next start takes the tasks from the log.
         let _ = tokio::time::timeout(STOP_MAX, history.finish()).await;
     }
     let _ = tokio::time::timeout(STOP_MAX, archive.finish()).await;
@@ -259,9 +259,10 @@ pub(super) async fn end(inside: ActorThreadParts) {
 
 /// Opens and reads the store.
 ///
-/// A damaged log is replaced by an empty one, and the node gets a new identity (F2). This happens only if other nodes
-/// may hold the lost entries: some are known from the join list or from before the restart, and this node was not the
-/// only voter. Otherwise the node would create an empty cluster, and the loss would not be noticed.
+/// A damaged log is replaced by an empty one, and the node gets a new identity (F2 in `docs/internals/rules.md`). This
+/// happens only if other nodes may hold the lost entries: some are known from the join list or from before the restart,
+/// and this node was not the only voter. Otherwise the node would create an empty cluster, and the loss would not be
+/// noticed.
 fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), StoreError> {
     let worker = worker_of(settings);
     let fresh = || worker.unwrap_or_else(|| NodeId(rand::random_range(1..=u64::MAX)));

@@ -1,5 +1,5 @@
-//! The search for another process with the identity of this node, which means that one of both runs on a copy of the
-//! data folder.
+//! The search for another process with the identity of this node. If there is one, one of the two runs on a copy of the
+//! data directory, such as a cloned disk image.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -18,7 +18,7 @@ use crate::links::{self, Links, cluster};
 /// node must not connect.
 pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
     let Transport::Tcp { insecure, keyring, .. } = &settings.transport else { return BTreeSet::new() };
-    // A node without a folder has a new identity, so it cannot be a copy.
+    // A node without a directory has a new identity, so it cannot be a copy.
     if matches!(settings.storage, Storage::Memory) {
         return BTreeSet::new();
     }
@@ -58,8 +58,8 @@ pub(super) async fn refuse_copy(
 
 /// Repeats the search for another process with this identity until another node is linked.
 ///
-/// At the start, maybe no node could answer. Gossip does not answer a copy, so without this search the copy would wait
-/// forever and not report why.
+/// At the start, no node may have been reachable. Gossip does not respond to a copy, so without this search the copy
+/// would wait forever and not report why.
 pub(super) async fn look_for_original(
     identity: links::LinkIdentity,
     tls: Option<Arc<Tls>>,
@@ -83,7 +83,8 @@ pub(super) async fn look_for_original(
 /// Pause between two searches for another process with this identity, while no node is linked.
 const LOOK_AGAIN: Duration = Duration::from_secs(5);
 
-/// The most members from before the restart that are asked. The first ones hold the log, so they have links to all nodes.
+/// The maximum number of members from before the restart that are asked. The first ones hold the log, so they have
+/// links to all nodes.
 const KNOWN_MAX: usize = 8;
 
 /// Limit for resolving the join list before the node starts.

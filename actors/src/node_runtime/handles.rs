@@ -72,7 +72,7 @@ impl StatusReader {
         stats.await.ok().flatten()
     }
 
-    /// Shows an inspection the state that stale reads see. Drops it if the node does not hold the log or has stopped.
+    /// Runs an inspection on the state that stale reads see. Drops it if the node does not hold the log or has stopped.
     pub fn inspect(&self, inspection: election::Inspection) {
         self.election.send(election::Message::Inspect(inspection));
     }
@@ -92,16 +92,16 @@ impl StatusReader {
         is_skipped.await.unwrap_or(false)
     }
 
-    /// Returns a feed with the news of the tree. A node has one: an earlier feed gets no more news.
+    /// Returns a feed with the changes of the tree. A node has only one feed, so an earlier feed gets no more changes.
     #[must_use]
     pub fn follow_tree(&self) -> crate::TreeFeed {
         let feed = crate::TreeFeed::default();
-        // If this fails, the node is stopping and has no news.
+        // If this fails, the node is stopping and has no changes to report.
         self.election.send(election::Message::FollowTree(feed.clone()));
         feed
     }
 
-    /// Passes on an operator's order: create the cluster without the nodes at these places of the join list.
+    /// Passes on an operator's command to bootstrap the cluster without the nodes at these indexes of the join list.
     pub fn found_without(&self, places: BTreeSet<usize>) {
         // If this fails, the node is stopping and creates no cluster.
         let input = replica::Input::FoundWithout { places };

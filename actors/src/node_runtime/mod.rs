@@ -105,13 +105,14 @@ impl NodeRuntime {
         self.parts.outbound.links().output()
     }
 
-    /// Returns a handle to the store, for checks that the disk still answers.
+    /// Returns a handle to the store, for checks that the disk still responds.
     #[must_use]
     pub fn store(&self) -> StoreHandle {
         self.parts.store.clone()
     }
 
-    /// Returns a handle to the task history, unless the node has no data folder, or its history is off and has no files.
+    /// Returns a handle to the task history, unless the node has no data directory, or its history is off and has no
+    /// files.
     #[must_use]
     pub fn history(&self) -> Option<HistoryHandle> {
         self.parts.history.clone()
@@ -163,8 +164,8 @@ impl NodeRuntime {
         async move { fatal.raised().await }
     }
 
-    /// Takes no new work, and waits at most `drain` for running attempts. All else goes on until [`Self::shutdown`], which
-    /// also explains `is_last`.
+    /// Takes no new work, and waits at most `drain` for running attempts. Everything else keeps running until
+    /// [`Self::shutdown`], which also explains `is_last`.
     pub async fn finish_attempts(&self, drain: Duration, is_last: impl Future<Output = ()>) {
         tokio::select! {
             _ = drain_worker(&self.parts, drain) => {}
@@ -178,10 +179,10 @@ impl NodeRuntime {
     /// running attempts, stops the rest, and ends its sessions and links.
     ///
     /// `is_last` resolves when so many voters have left the cluster that no quorum can form again. From then on the
-    /// node still waits for running attempts, but not for a new leader or for an answer.
+    /// node still waits for running attempts, but not for a new leader or for a response.
     ///
-    /// `last_calls` is awaited before the client closes, for at most half a second. The calls that it waits for still get
-    /// their answers. Calls that take longer fail when the client closes.
+    /// `last_calls` is awaited before the client closes, for at most half a second. The calls that it waits for still
+    /// get their responses. Calls that take longer fail when the client closes.
     pub async fn shutdown(
         self,
         drain: Duration,
@@ -236,7 +237,7 @@ async fn leave(parts: &RuntimeParts, drain: Duration) {
     await_quorum_of(parts, &followers).await;
 }
 
-/// Lets the worker take no new work. Returns true if its attempts have ended in time, and the master knows.
+/// Stops the worker from taking new work. Returns true if its attempts have ended in time, and the master knows it.
 async fn drain_worker(parts: &RuntimeParts, time: Duration) -> bool {
     parts.outbound.deliver(LocalInput::Worker(worker::Input::Drain));
     let mut is_idle = parts.is_idle.subscribe();
@@ -250,7 +251,7 @@ async fn idle_without_quorum(parts: &RuntimeParts, is_last: impl Future<Output =
     let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;
 }
 
-/// Time in which the last calls get their answers. Without a quorum, there may be none.
+/// Time in which the last calls get their responses. Without a quorum, there may be none.
 const LAST_CALLS: Duration = Duration::from_millis(500);
 
 /// Time to send the end of the client's sessions. If that is too short, the sessions expire instead.

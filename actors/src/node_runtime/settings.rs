@@ -34,8 +34,8 @@ pub struct Settings {
     pub had_others: bool,
     /// Small files that are written next to the log.
     pub notes: NoteFiles,
-    /// Addresses at which other nodes listened before the restart. They are asked whether this data folder is a copy in
-    /// use.
+    /// Addresses at which other nodes listened before the restart. They are asked whether this data directory is a copy
+    /// in use.
     pub known: Vec<SocketAddr>,
     /// The wanted number of voters. Read only when this node creates a cluster.
     pub voters: Option<u8>,
@@ -47,21 +47,21 @@ pub struct Settings {
     pub gpu_ids: Vec<String>,
     /// Time that a voter may be unreachable before another member replaces it.
     pub replace_after: Duration,
-    /// The function that computes the dates of cron expressions.
+    /// The function that computes the scheduled times of cron expressions.
     pub cron: protocol::state::NextDate,
     /// Rules for snapshots: when to write one, and how many older log entries to keep.
     pub compaction: replica::Compaction,
-    /// The bounds of the task history. A node without a data folder keeps none.
+    /// The bounds of the task history. A node without a data directory keeps none.
     pub history: HistorySettings,
     /// The settings that this node proposes for the archive.
     pub archive: ArchiveSettings,
-    /// The build of this node, which the other nodes learn.
+    /// The build of this node, which is reported to the other nodes.
     pub build: Build,
     /// The clock of the node's timers.
     pub clock: Clock,
 }
 
-/// Small files of the data folder that the next start reads. If one cannot be written, the node stops.
+/// Small files of the data directory that the next start reads. If one cannot be written, the node stops.
 #[derive(Clone, Debug, Default)]
 pub struct NoteFiles {
     /// Files that are durable before the node opens its links.
@@ -73,7 +73,7 @@ pub struct NoteFiles {
 /// Location of a node's data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Storage {
-    /// A folder, which is created if it does not exist.
+    /// A directory, which is created if it does not exist.
     Folder(PathBuf),
     /// Memory only. After a restart, the node has a new identity.
     Memory,
@@ -86,7 +86,7 @@ pub enum Transport {
     Tcp {
         /// The address to listen at. Port 0 picks a free port.
         listen: SocketAddr,
-        /// The keys that encrypt all connections. Without them, connections are open.
+        /// The keys that encrypt all connections. Without them, connections are unencrypted.
         keyring: Option<Arc<Keyring>>,
         /// The address that other nodes use, if it is not the one to listen at.
         advertise: Option<SocketAddr>,
@@ -120,24 +120,24 @@ pub enum StartError {
     /// The timers of the profile contradict each other. The text says how.
     #[error("inconsistent profile: {0}")]
     Profile(String),
-    /// The data folder cannot be opened or read.
+    /// The data directory cannot be opened or read.
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The links cannot be started, for example because the address is in use.
     #[error(transparent)]
     Links(#[from] cluster::StartError),
-    /// The data folder belongs to another node than the credentials of the worker.
+    /// The data directory belongs to another node than the credentials of the worker.
     #[error("the data directory belongs to node {found}, and the credentials of the worker to node {expected}")]
     OtherWorker {
-        /// The node of the data folder.
+        /// The node of the data directory.
         found: NodeId,
         /// The node of the credentials.
         expected: NodeId,
     },
-    /// The node must never vote, but its data folder makes it the only voter of a new cluster.
+    /// The node must never vote, but its data directory makes it the only voter of a new cluster.
     #[error("this node has --never-vote, but would be the only voter of a recovered or restored cluster")]
     MustVote,
-    /// The data folder is a copy, and a process is running on the original.
+    /// The data directory is a copy, and a process is running on the original.
     #[error("this data directory is a copy of the directory of node {node}, which runs at {at}")]
     Copy {
         /// The node.

@@ -1,4 +1,5 @@
-//! The leadership of a node that stops: it passes to another voter, and the node stays until that voter can do without it.
+//! Leadership transfer during a shutdown: the leader passes its role to another voter, and keeps running until that
+//! voter has a quorum without it.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +12,13 @@ use tokio::time::{sleep, timeout};
 use super::StatusReader;
 use super::assembly::RuntimeParts;
 
-/// Transfers leadership if this node leads, so that the cluster is hardly interrupted. Returns the other nodes that have
-/// answered this leader. If none of them can lead, each of two attempts takes a little longer than an election timeout.
+/// Transfers leadership if this node leads, so that the cluster is hardly interrupted. Returns the other nodes that
+/// have responded to this leader. If none of them can lead, each of two attempts takes a little longer than an election
+/// timeout.
 pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
     let (mut mastership, mut followers) = (parts.mastership.subscribe(), BTreeSet::new());
-    // The first transfer target may be stopping as well and not answer. The second attempt then picks another one. It is
-    // refused while the first one still waits for slow disks.
+    // The first transfer target may be stopping as well and not respond. The second attempt then picks another one. It
+    // is refused while the first one still waits for slow disks.
     for _ in 0..2 {
         if mastership.borrow_and_update().role != Role::Leader {
             return followers;
@@ -33,10 +35,10 @@ pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
     followers
 }
 
-/// Waits until a quorum of these former followers answers the next leader, as far as they can form one.
+/// Waits until a quorum of these former followers responds to the next leader, as far as they can form one.
 ///
-/// A voter answers only when its disk has stored the new epoch. If this node left before that, the next leader would lose
-/// its quorum, and no session could be renewed until another election had passed through that slow disk.
+/// A voter responds only when its disk has stored the new epoch. If this node left before that, the next leader would
+/// lose its quorum, and no session could be renewed until another election had passed through that slow disk.
 pub(super) async fn await_quorum_of(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) {
     let wait = async {
         while !followers.is_empty() && is_needed(parts, followers).await {

@@ -4,7 +4,7 @@
 //! because a sender may be stalled, or about to send its first batch.
 //!
 //! 1. The process stops relaying batches, and sends `Leaving` to its peers.
-//! 2. Each peer answers with `LeavingConfirmed`. From then on it bounces the batches for that process, so that their
+//! 2. Each peer responds with `LeavingConfirmed`. From then on it bounces the batches for that process, so that their
 //!    senders send them again.
 //! 3. The process ends its links when all peers that may have batches for it have confirmed and the traffic has
 //!    stopped, or else after [`DRAIN_MAX`].
@@ -18,7 +18,7 @@ use protocol::{NodeId, wire};
 use super::{Packet, QUEUE_BYTES, Router, RouterMessage, SendFailure, Tables};
 use crate::links::{LinkRole, Peer};
 
-/// The state of the handshake, both for the shutdown of this process and for that of its peers.
+/// The state of the handshake, both when this process shuts down and when its peers do.
 #[derive(Default)]
 pub(super) struct Shutdown {
     /// True if the links are about to end, so that batches must take another relay.

@@ -15,13 +15,15 @@
 //! The commits that the journal held before are then either still there and written again, or overwritten by the next
 //! round, which is detected.
 //!
+//! A *round* of the journal is the series of commits between two such transactions.
+//!
 //! # Invariants
 //!
 //! * The identity is durable before [`DiskStore::open`] returns it, and so is an incarnation greater than all before.
 //! * The transaction that copies the journal into the redb file also ends the journal's round, so no commit is copied
 //!   twice.
 //! * No content of the disk causes a panic here. If redb panics, the file is reported as damaged.
-//! * A commit is acknowledged only if both files are still in the data folder after the sync.
+//! * A commit is acknowledged only if both files are still in the data directory after the sync.
 //! * A file of a newer format is refused before anything is written to it, and is never treated as damaged.
 
 use std::collections::BTreeSet;
@@ -48,22 +50,22 @@ use super::tables::{self, Extent, TableReader, TableWriter};
 use super::yielding::Yielding;
 use super::{LogStore, StoreChange, StoreError};
 
-/// The store that uses two files of the data folder.
+/// The store that uses two files of the data directory.
 #[derive(Debug)]
 pub struct DiskStore {
-    /// Must come before `folder`: closing the redb file writes to it, and that needs the folder's lock.
+    /// Must come before `folder`: closing the redb file writes to it, and that needs the directory's lock.
     engine: RedbFile,
     path: PathBuf,
     node: NodeId,
     incarnation: Incarnation,
     extent: Extent,
-    /// True if all entries up to the base have been removed.
+    /// True if all entries up to the base, the entry before the start of the log, have been removed.
     is_swept: bool,
     snapshots: Snapshots,
     journal: Journal,
     /// The commits that are in the journal but not yet in the redb file.
     ahead: Vec<Persist>,
-    /// The first error. It is final.
+    /// The first error. After it, every operation fails.
     failed: Option<String>,
     /// `None` in tests that provide a disk.
     folder: Option<LockedDirectory>,
@@ -71,7 +73,7 @@ pub struct DiskStore {
 
 impl DiskStore {
     /// Opens the store in `folder`, and creates both if they do not exist. `unix_ms` is the wall clock. It makes the
-    /// incarnation grow even if the folder was restored from a backup. `fresh` is a random identity for a new store.
+    /// incarnation grow even if the directory was restored from a backup. `fresh` is a random identity for a new store.
     ///
     /// # Errors
     ///
@@ -139,7 +141,7 @@ impl DiskStore {
         Ok(Some((node, conf.voters.into_iter().chain(conf.outgoing).collect())))
     }
 
-    /// Opens the store on a disk that a test provides. `fresh` is set if the disk is empty.
+    /// Opens the store on a simulated disk that a test provides. `fresh` is set if the disk is empty.
     #[cfg(test)]
     pub(super) fn over(
         disk: &super::tests::platter::Platter,
@@ -191,7 +193,7 @@ impl DiskStore {
         Ok(store)
     }
 
-    /// Deletes the log and retires the identity: it never votes again, and the folder cannot be opened any more.
+    /// Deletes the log and retires the identity: it never votes again, and the directory cannot be opened any more.
     ///
     /// # Errors
     ///
@@ -233,13 +235,13 @@ impl DiskStore {
                 entries: rows.log(self.extent)?,
                 commit_hint: self.extent.commit_hint,
                 // Only the process that began to receive a snapshot can continue with it. After a restart its chunks
-                // are removed, like those of an old snapshot.
+                // are removed, like the chunks of an old snapshot.
                 staged: None,
             })
         })
     }
 
-    /// Makes a commit durable in the journal. Returns false if the journal does not take it.
+    /// Makes a commit durable in the journal. Returns false if the journal is full, or does not accept such changes.
     fn note(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         let batches: Vec<_> =
             changes.iter().map_while(|change| change.batch().filter(|b| b.install.is_none())).collect();
@@ -477,7 +479,7 @@ fn mend_journal(folder: &LockedDirectory, node: NodeId) -> Result<(), StoreError
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
         Err(cause) => return Err(StoreError::io("look at", &path, cause)),
     }
-    // A file of the right length whose content did not reach the disk would look damaged.
+    // A full-length file whose content did not reach the disk would look damaged.
     let draft = folder.file(JOURNAL_DRAFT);
     Journal::create(&JournalFile(create_file(&draft)?), &draft, node)?;
     fs::rename(&draft, &path).map_err(|cause| StoreError::io("create", &path, cause))?;
@@ -564,7 +566,7 @@ pub(super) fn guarded<T>(path: &Path, run: impl FnOnce() -> Result<T, StoreError
         .unwrap_or_else(|panic| Err(StoreError::corrupt(path, super::thread::reason(panic.as_ref()))))
 }
 
-/// The name of the redb file in the data folder, and its name until it is complete.
+/// The name of the redb file in the data directory, and its name until it is complete.
 pub(super) const FILE: &str = "tenure.redb";
 const DRAFT: &str = "tenure.redb.new";
 

@@ -9,12 +9,12 @@ use protocol::wire::WireError;
 /// The reason why the store cannot be opened, read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The data folder or a file in it cannot be created, opened or written. Check owner, mode and mount.
+    /// The data directory or a file in it cannot be created, opened or written. Check owner, mode and mount.
     #[error("cannot {doing} {}: {cause}", path.display())]
     Io {
         /// The operation, as a verb.
         doing: &'static str,
-        /// The folder or file.
+        /// The directory or file.
         path: PathBuf,
         /// The error of the operating system.
         #[source]
@@ -25,21 +25,21 @@ pub enum StoreError {
     Full {
         /// The operation, as a verb.
         doing: &'static str,
-        /// The folder or file.
+        /// The directory or file.
         path: PathBuf,
         /// The error of the operating system.
         #[source]
         cause: io::Error,
     },
-    /// Another process uses the folder. Stop it, or choose another folder.
+    /// Another process uses the directory. Stop it, or choose another directory.
     #[error("data directory {} is in use by {}", path.display(), process(*pid))]
     InUse {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The id of the process, if it is in the lock file.
         pid: Option<u32>,
     },
-    /// The folder was removed, moved or replaced while the node was running. The next start will not find what was
+    /// The directory was removed, moved or replaced while the node was running. The next start will not find what was
     /// written since then.
     #[error(
         "the data directory {} was removed, moved or replaced while this node ran: its file {file} is not there any \
@@ -48,7 +48,7 @@ pub enum StoreError {
         folder.display()
     )]
     Gone {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
         /// The name of the file that is missing or was replaced.
         file: String,
@@ -83,7 +83,7 @@ pub enum StoreError {
         /// The damage and its place.
         what: String,
     },
-    /// The node with this identity has given up its log and never votes again. Use an empty folder.
+    /// The node with this identity has given up its log and never votes again. Use an empty directory.
     #[error("{} belongs to node {node}, which has given up this log and never votes again", path.display())]
     Retired {
         /// The file.
@@ -141,7 +141,7 @@ impl StoreError {
 /// The format of redb files that our version of redb writes and reads.
 pub(super) const ENGINE_FORMAT: u8 = 3;
 
-/// Returns a description of the process that uses a folder.
+/// Returns a description of the process that uses a directory.
 fn process(pid: Option<u32>) -> String {
     pid.map_or_else(|| String::from("another process"), |pid| format!("process {pid}"))
 }

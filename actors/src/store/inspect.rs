@@ -1,4 +1,4 @@
-//! Inspection of a data folder. It changes nothing in the folder.
+//! Inspection of a data directory. It changes nothing in the directory.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use super::StoreError;
 use super::disk::{self, FILE, JOURNAL};
 use super::locked_directory;
 
-/// The log in a data folder.
+/// The log in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredLog {
     /// There is no log.
@@ -17,13 +17,13 @@ pub enum StoredLog {
     Unknown,
 }
 
-/// Returns the contents of the data folder `path`. The folder need not exist.
+/// Returns the kind of log in the data directory `path`. The directory need not exist.
 ///
 /// The files are locked while they are read, for some milliseconds. A node that starts in this time finds them in use.
 ///
 /// # Errors
 ///
-/// [`StoreError::InUse`] if a process uses the folder. [`StoreError::Format`] or [`StoreError::Engine`] if a later
+/// [`StoreError::InUse`] if a process uses the directory. [`StoreError::Format`] or [`StoreError::Engine`] if a later
 /// release wrote the log. Other errors if the log is missing beside its journal, or if a file cannot be read.
 pub fn inspect(path: &Path) -> Result<StoredLog, StoreError> {
     locked_directory::check_unused(path)?;

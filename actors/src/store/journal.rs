@@ -11,15 +11,15 @@
 //!
 //! The file has a fixed length and is filled with zeros when it is created. So a commit changes no metadata of the file
 //! system. A new round begins at the front again and overwrites the old records. The tag and the checksum depend on the
-//! node, the round and the place. So remains of another round, node or place never count as records.
+//! node, the round and the offset. So remains of another round, node or offset never count as records.
 //!
 //! # Invariants
 //!
 //! * A record is one commit, and counts as a whole or not at all.
 //! * Only the last record of a round can be incomplete, because each is durable before the next is written. A valid
 //!   record after an invalid one therefore means that the file is damaged.
-//! * The first record of each round has the same place. If its round is later than the redb file expects, the redb file
-//!   is an older copy that does not belong to this journal.
+//! * The first record of each round has the same offset. If its round is later than the redb file expects, the redb
+//!   file is an older copy that does not belong to this journal.
 //! * A process never reads again what it has written.
 //! * The head record has an empty body in this format. A later format has its number there (like [`FORMAT`], a `u32`),
 //!   and is refused.
@@ -42,7 +42,7 @@ pub(super) struct Journal {
     file: Box<dyn StorageBackend>,
     path: PathBuf,
     key: RecordSeal,
-    /// The place of the next record.
+    /// The offset of the next record.
     end: usize,
 }
 
@@ -116,8 +116,8 @@ impl Journal {
         image
     }
 
-    /// Makes a commit durable. Returns false if there is no room for it, or if it is so large that it should not be
-    /// written twice.
+    /// Makes a commit durable. Returns false if it does not fit, or if it is so large that it should not be written
+    /// twice.
     pub(super) fn append(&mut self, batches: &[&Persist]) -> Result<bool, StoreError> {
         if batches.iter().map(|batch| payload_bytes(batch)).sum::<usize>() > RECORD_MAX {
             return Ok(false);
@@ -169,7 +169,7 @@ struct RecordSeal {
 }
 
 impl RecordSeal {
-    /// Returns the record of `body` for this place.
+    /// Returns the record of `body` for this offset.
     fn record(self, at: usize, body: Vec<u8>) -> Vec<u8> {
         let tag = self.tag(at);
         // The writer fills the rest of the page.
@@ -184,11 +184,12 @@ impl RecordSeal {
         record
     }
 
-    /// Returns the body of the record at this place, if it is valid.
+    /// Returns the body of the record at this offset, if it is valid.
     fn body(self, image: &[u8], at: usize) -> Option<&[u8]> {
         let (header, rest) = image.get(at..)?.split_first_chunk::<HEADER>()?;
         let word = |n: usize| u32::from_le_bytes([header[n], header[n + 1], header[n + 2], header[n + 3]]);
-        // The round comes first, because the tag is a checksum and a start tries every place of the file.
+        // The round is compared first, because the tag is a checksum, which costs more, and recovery tries every offset
+        // of the file.
         if header[ROUND_AT..] != self.round.to_le_bytes() {
             return None;
         }
@@ -291,7 +292,7 @@ fn checksum(tag: u32, body: &[u8]) -> u32 {
     crc32c::crc32c_append(tag, body)
 }
 
-/// Returns the length rounded up to a place where the next record may begin.
+/// Returns the length rounded up to an offset at which the next record may begin.
 fn padded(len: usize) -> usize {
     len.next_multiple_of(ALIGN)
 }
@@ -300,7 +301,7 @@ fn padded(len: usize) -> usize {
 /// That takes one or two milliseconds for each thousand small entries.
 pub(super) const LEN: usize = if cfg!(test) { 32 * 1024 } else { 1024 * 1024 };
 
-/// The place of the first record of each round. It is after the first page, so the head is never written again.
+/// The offset of the first record of each round. It is after the first page, so the head is never written again.
 const FRONT: usize = PAGE;
 
 /// The smallest unit in which the kernel reads and writes, in bytes. The length of the file is a multiple of it.
@@ -324,5 +325,5 @@ const HEADER: usize = ROUND_AT + 8;
 /// Length of the number of a later format, in bytes.
 const FORM_LEN: usize = 4;
 
-/// The place of the round in a record.
+/// The offset of the round in a record.
 const ROUND_AT: usize = 12;

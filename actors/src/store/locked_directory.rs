@@ -1,11 +1,12 @@
-//! The data folder. One process at a time can use it.
+//! The data directory. One process at a time can use it.
 //!
 //! # Invariants
 //!
 //! * While a [`LockedDirectory`] exists, no other process has one for the same path. The kernel releases the lock when
 //!   a process ends, for any reason. So a free lock proves that the earlier process has ended.
-//! * After [`LockedDirectory::sync`], the names in the folder are durable, and so is the folder itself.
-//! * After [`LockedDirectory::claim`], the log and the names in the folder are durable as this process reads them.
+//! * After [`LockedDirectory::sync`], the names in the directory are durable, and so is the directory itself.
+//! * After [`LockedDirectory::claim`], the log and the names in the directory are durable in the state in which this
+//!   process reads them.
 //! * The lock file says [`SYNCED`] only if the last process has closed the log, and no write of the log has failed.
 //! * The path is absolute, so it stays valid if the process changes its working directory.
 
@@ -17,7 +18,7 @@ use std::path::{Path, PathBuf};
 use super::disk::{FILE, JOURNAL};
 use super::{StoreError, page_cache, recovery, spare};
 
-/// A data folder that this process has locked.
+/// A data directory that this process has locked.
 #[derive(Debug)]
 pub(super) struct LockedDirectory {
     path: PathBuf,
@@ -35,12 +36,13 @@ struct WatchedFile {
     path: PathBuf,
     /// The device and the inode.
     identity: (u64, u64),
-    /// Linux reports a failed write to each open file. So this one learns of the errors that redb ignores as it closes.
+    /// Linux reports a failed write to each open file. So this handle receives the errors that redb ignores as it
+    /// closes.
     file: File,
 }
 
 impl LockedDirectory {
-    /// Locks the folder, and creates it if it does not exist. Frees the space that the log needs, completes an
+    /// Locks the directory, and creates it if it does not exist. Frees the space that the log needs, completes an
     /// interrupted recovery, and makes durable what earlier processes have left.
     pub(super) fn claim(path: &Path) -> Result<Self, StoreError> {
         let path = &std::path::absolute(path).map_err(|cause| StoreError::io("find", path, cause))?;
@@ -60,7 +62,7 @@ impl LockedDirectory {
             Err(TryLockError::Error(cause)) => return Err(StoreError::io("lock", path, cause)),
         }
         let is_synced = read_lock(&mut lock).lines().nth(1) == Some(SYNCED);
-        // On a full disk, even the next line needs their space.
+        // On a full disk, even the next statement needs the space of the evictable files.
         spare::clear(path);
         sign(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
         let folder = Self { path: path.to_path_buf(), watched: Vec::new(), is_closed: false, lock };
@@ -79,7 +81,7 @@ impl LockedDirectory {
         self.is_closed = true;
     }
 
-    /// Makes the names in the folder durable.
+    /// Makes the names in the directory durable.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         sync(&self.path)
     }
@@ -94,13 +96,13 @@ impl LockedDirectory {
         Ok(())
     }
 
-    /// Returns an error if the next start would not find the watched files, because the folder or a file was removed,
-    /// moved or replaced. Writing to the open files gives no error in these cases.
+    /// Returns an error if the next start would not find the watched files, because the directory or a file was
+    /// removed, moved or replaced. Writing to the open files gives no error in these cases.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         for WatchedFile { path, identity: expected, .. } in &self.watched {
             let is_gone = match identity(path) {
                 Ok(found) => found != *expected,
-                // Other errors prove nothing. For example, the process may have lost the permission to read a folder
+                // Other errors prove nothing. For example, the process may have lost the permission to read a directory
                 // above.
                 Err(cause) => matches!(cause.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory),
             };
@@ -112,7 +114,7 @@ impl LockedDirectory {
         Ok(())
     }
 
-    /// Makes the names of all parent folders durable. An operator may have created them a moment ago.
+    /// Makes the names of all parent directories durable. An operator may have created them a moment ago.
     pub(super) fn sync_ancestors(&self) -> Result<(), StoreError> {
         self.path.ancestors().skip(1).try_for_each(sync_foreign)
     }
@@ -120,7 +122,7 @@ impl LockedDirectory {
     /// Renames a file to `name` and a free number, durably. Returns the new path.
     pub(super) fn set_aside(&self, file: &str, name: &str) -> Result<PathBuf, StoreError> {
         let from = self.file(file);
-        // Only this process uses the folder, so the name stays free until the rename.
+        // Only this process uses the directory, so the name stays free until the rename.
         let free = (0..).map(|n| self.file(&format!("{name}{n}"))).find(|path| !path.exists());
         let aside = free.expect("a folder has fewer files than there are numbers");
         fs::rename(&from, &aside).map_err(|cause| StoreError::io("move", &from, cause))?;
@@ -128,22 +130,23 @@ impl LockedDirectory {
         Ok(aside)
     }
 
-    /// Returns the path of the folder.
+    /// Returns the path of the directory.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Returns the path of a file in the folder.
+    /// Returns the path of a file in the directory.
     pub(super) fn file(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
 }
 
 impl Drop for LockedDirectory {
-    /// Spares the next process the comparison of the log with the disk, if all is durable.
+    /// Records a clean shutdown if everything is durable, so that the next process need not compare the page cache with
+    /// the disk.
     fn drop(&mut self) {
         if self.is_closed && self.watched.iter().all(|log| log.file.sync_all().is_ok()) && self.sync().is_ok() {
-            // The word speaks of the page cache, so neither it nor its removal needs to survive a reboot.
+            // The marker describes the page cache, so neither it nor its removal needs to survive a reboot.
             let _ = writeln!(self.lock, "{SYNCED}");
         }
         // Closing is not enough: a child that another thread is starting has a copy of the file until its exec.
@@ -179,13 +182,13 @@ fn create(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Makes the names in the folder `path` durable.
+/// Makes the names in the directory `path` durable.
 pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
     File::open(path).and_then(|folder| folder.sync_all()).map_err(|cause| StoreError::io("sync", path, cause))
 }
 
-/// Makes the names in a folder durable that may belong to another user. If this process cannot read or sync the folder,
-/// it has not created anything in it.
+/// Makes the names in a directory durable that may belong to another user. If this process cannot read or sync the
+/// directory, it has not created anything in it.
 fn sync_foreign(path: &Path) -> Result<(), StoreError> {
     use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem};
     match sync(path) {
@@ -198,7 +201,7 @@ fn sync_foreign(path: &Path) -> Result<(), StoreError> {
     }
 }
 
-/// Returns an error if a process uses the folder. Changes nothing.
+/// Returns an error if a process uses the directory. Changes nothing.
 pub(super) fn check_unused(path: &Path) -> Result<(), StoreError> {
     let mut lock = match File::open(path.join(LOCK)) {
         Ok(lock) => lock,
@@ -230,7 +233,7 @@ fn read_lock(lock: &mut File) -> String {
     io::read_to_string(lock.take(32)).unwrap_or_default()
 }
 
-/// The second line of the lock file after an orderly end.
+/// The second line of the lock file after a clean shutdown.
 const SYNCED: &str = "synced";
 
 /// The lock file's name.

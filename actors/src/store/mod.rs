@@ -1,17 +1,17 @@
 //! The durable storage of a node: its log, votes and snapshots.
 //!
 //! The trait [`LogStore`] reads everything once at the start and then makes changes durable in order. There are two
-//! stores: [`DiskStore`] uses two files in the data folder, and [`MemoryStore`] is for `--ephemeral` nodes and tests. A
-//! [`StoreThread`] owns the store and runs it on its own thread. It merges all queued changes into one commit, and adds
-//! at most one chunk of the node's own snapshot to each.
+//! stores: [`DiskStore`] uses two files in the data directory, and [`MemoryStore`] is for `--ephemeral` nodes and
+//! tests. A [`StoreThread`] owns the store and runs it on its own thread. It merges all queued changes into one commit,
+//! and adds at most one chunk of the node's own snapshot to each.
 //!
 //! # Invariants
 //!
 //! * A batch is acknowledged only after it is durable. After a crash it exists as a whole or not at all.
-//! * The first error is final. After it, nothing is written and nothing is acknowledged. A failed fsync is never
+//! * The first error is permanent. After it, nothing is written and nothing is acknowledged. A failed fsync is never
 //!   repeated, because the kernel may have dropped the pages that it could not write.
 //! * A process builds only on data that is on the disk, whatever an earlier one has left in the page cache.
-//! * One process at a time uses a folder. The identity in the folder is durable before another node learns of it.
+//! * One process at a time uses a directory. The identity in the directory is durable before another node learns of it.
 
 use bytes::Bytes;
 use protocol::LogId;
@@ -86,7 +86,7 @@ pub trait LogStore: Send {
 pub enum StoreChange {
     /// A batch of the replica.
     Batch(Persist),
-    /// The next chunk of the node's own snapshot. Place zero begins a new one and drops an unfinished one. An installed
+    /// The next chunk of the node's own snapshot. Chunk zero begins a new one and drops an unfinished one. An installed
     /// snapshot also drops it, because it is newer.
     Save {
         /// The number of the chunk, counted from zero without gaps.
@@ -102,9 +102,9 @@ pub enum StoreChange {
         /// The last entry of that snapshot.
         last: LogId,
     },
-    /// The version of the cluster. From then on, builds that do not speak it refuse the data.
+    /// The version of the cluster. From then on, builds that do not support it refuse the data.
     Version(Version),
-    /// The next chunk of a snapshot from another node. It has no effect until a batch installs the snapshot. Place zero
+    /// The next chunk of a snapshot from another node. It has no effect until a batch installs the snapshot. Chunk zero
     /// drops an unfinished one.
     Stage {
         /// The last entry of the snapshot.

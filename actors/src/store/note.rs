@@ -1,4 +1,5 @@
-//! Small files in the data folder that the next start reads, in addition to the log.
+//! Notes: small files in the data directory that the next start reads in addition to the log, such as the cluster's
+//! name.
 //!
 //! # Invariants
 //!

@@ -24,7 +24,8 @@ use nix::fcntl::OFlag;
 use super::spare::with_room;
 use super::{StoreError, locked_directory};
 
-/// Makes the readable content of a file in the folder `data` durable, if the file exists. The caller has locked the folder.
+/// Makes the readable content of a file in the directory `data` durable, if the file exists. The caller has locked the
+/// directory.
 pub(super) fn reconcile(data: &Path, name: &str) -> Result<(), StoreError> {
     // The name may be a link to another disk. The store reports a file that it cannot use.
     let Some(path) = fs::canonicalize(data.join(name)).ok().filter(|path| path.is_file()) else { return Ok(()) };
@@ -87,7 +88,7 @@ fn replace(data: &Path, file: &File, path: &Path) -> Result<File, StoreError> {
 fn copy(data: &Path, file: &File, draft: &Path) -> io::Result<File> {
     let about = file.metadata()?;
     let new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
-    // Root may open the folder of a service. Other users cannot give a file away.
+    // Root may open the directory of a service. Other users cannot change the owner of a file.
     let _ = fchown(&new, Some(about.uid()), Some(about.gid()));
     new.set_permissions(about.permissions())?;
     new.set_len(about.len())?;

@@ -1,16 +1,17 @@
-//! Recovery of a data folder: creates a new cluster from the data of one node.
+//! Recovery of a data directory: creates a new cluster from the data of one node.
 //!
-//! 1. The old files are copied, and the copy is read. So the folder does not change until the new files are complete.
-//! 2. The new files are written in a folder inside the data folder. One rename makes them valid.
-//! 3. The old and new files are exchanged one by one. After a crash, the next process that locks the folder continues.
-//!    The old files stay in a folder of their own.
+//! 1. The old files are copied, and the copy is read. So the directory does not change until the new files are
+//!    complete.
+//! 2. The new files are written in a directory inside the data directory. One rename makes them valid.
+//! 3. The old and new files are exchanged one by one. After a crash, the next process that locks the directory
+//!    continues. The old files stay in a directory of their own.
 //!
 //! An undamaged log is read as it is. If there is none, or if it is damaged or belongs to no cluster, the damaged logs
-//! in the folder are read as far as possible (see [`super::salvage`]). A normal start of a node never does that.
+//! in the directory are read as far as possible (see [`super::salvage`]). A normal start of a node never does that.
 //!
 //! # Invariants
 //!
-//! * A process that locks the folder finds only old files or only new ones, never a mixture.
+//! * A process that locks the directory finds only old files or only new ones, never a mixture.
 //! * The old files are neither changed nor removed.
 
 use std::fs;
@@ -27,7 +28,7 @@ use super::locked_directory::{self, LockedDirectory};
 use super::spare::ARCHIVE;
 use super::{LogStore, NoteFile, StoreChange, StoreError, salvage};
 
-/// A data folder that can be recovered. It stays locked until this is dropped.
+/// A data directory that can be recovered. It stays locked until this is dropped.
 #[derive(Debug)]
 pub struct Recovery {
     folder: LockedDirectory,
@@ -39,31 +40,31 @@ pub struct Recovery {
     pub damaged: Option<PathBuf>,
 }
 
-/// The reason why a data folder cannot be recovered.
+/// The reason why a data directory cannot be recovered.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoveryError {
-    /// The folder contains no log.
+    /// The directory contains no log.
     #[error("{} holds no data of a node", .0.display())]
     NoData(PathBuf),
-    /// The folder contains a log, but not enough data to create a cluster.
+    /// The directory contains a log, but not enough data to create a cluster.
     #[error("nothing can be recovered from {}: {why}", path.display())]
     Unrecoverable {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The missing data.
         why: Unrecoverable,
     },
-    /// The folder is in use, damaged, or cannot be read or written.
+    /// The directory is in use, damaged, or cannot be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl Recovery {
-    /// Reads the data in a folder that no node uses. `unix_ms` is the wall clock.
+    /// Reads the data in a directory that no node uses. `unix_ms` is the wall clock.
     ///
     /// # Errors
     ///
-    /// [`RecoveryError`], and nothing in the folder has changed.
+    /// [`RecoveryError`], and nothing in the directory has changed.
     pub fn read(path: &Path, unix_ms: u64) -> Result<Self, RecoveryError> {
         if salvage::databases(path).is_empty() && !path.join(EXCHANGE).exists() {
             return Err(RecoveryError::NoData(path.to_path_buf()));
@@ -89,18 +90,19 @@ impl Recovery {
             .map_err(|why| StoreError::io("check the archive in", path, std::io::Error::other(why)))
     }
 
-    /// Returns true if the folder is the result of a recovery, and no node has used it since.
+    /// Returns true if the directory is the result of a recovery, and no node has used it since.
     #[must_use]
     pub fn is_done_already(&self) -> bool {
         let has_old_files = self.folder.file(&format!("{ASIDE}0")).exists();
         has_old_files && self.damaged.is_none() && self.remembered.is_unused()
     }
 
-    /// Turns the folder into that of a new cluster with this name. Returns the folder with the old files.
+    /// Turns the directory into the data directory of a new cluster with this name. Returns the directory with the old
+    /// files.
     ///
     /// # Errors
     ///
-    /// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
+    /// [`StoreError`]. The next process that uses the directory finds only old files or only new ones.
     pub fn finish(&self, new: RecoveredIdentity, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { folder, remembered, .. } = self;
         let new = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
@@ -108,12 +110,12 @@ impl Recovery {
     }
 }
 
-/// Replaces the files in the folder by those of a new cluster with this name. Returns the folder with the old files.
-/// Without a new `archive`, the present one stays.
+/// Replaces the files in the directory by the files of a new cluster with this name. Returns the directory with the old
+/// files. Without a new `archive`, the present one stays.
 ///
 /// # Errors
 ///
-/// [`StoreError`]. The next process that uses the folder finds only old files or only new ones.
+/// [`StoreError`]. The next process that uses the directory finds only old files or only new ones.
 pub(super) fn begin_anew(
     folder: &LockedDirectory,
     (new, version): (Durable, Version),
@@ -127,7 +129,7 @@ pub(super) fn begin_anew(
         rename(archive, &draft.join(NEW).join(ARCHIVE)).and_then(|()| locked_directory::sync(&draft.join(NEW)))
     });
     if let Err(error) = written.and_then(|()| rename(&draft, &folder.file(EXCHANGE))) {
-        // Usually the disk is full. The node that uses the folder next needs the room.
+        // Usually the disk is full. The node that uses the directory next needs the space.
         let _ = remove(&draft);
         return Err(error);
     }
@@ -147,8 +149,8 @@ fn write_files(draft: &Path, new: Durable, version: Version, name: &str, unix_ms
     locked_directory::sync(draft)
 }
 
-/// Completes the exchange of files that a recovery has begun in this folder, if there is one. Returns the folder with
-/// the old files.
+/// Completes the exchange of files that a recovery has begun in this directory, if there is one. Returns the directory
+/// with the old files.
 pub(super) fn complete(folder: &LockedDirectory) -> Result<Option<PathBuf>, StoreError> {
     // A recovery that was killed has left a draft, which may be as large as the data. It does no other harm.
     let _ = remove(&folder.file(DRAFT));
@@ -159,7 +161,7 @@ pub(super) fn complete(folder: &LockedDirectory) -> Result<Option<PathBuf>, Stor
     let files = exchange.join(NEW);
     for name in [ARCHIVE, FILE, JOURNAL, NAME, MEMBERS, JOIN] {
         let (new, place) = (files.join(name), folder.file(name));
-        // While the new file is still here, its place in the data folder has the old file or none.
+        // As long as the new file has not been moved, the data directory has the old file under this name, or none.
         if !new.exists() {
             continue;
         }
@@ -176,11 +178,11 @@ pub(super) fn complete(folder: &LockedDirectory) -> Result<Option<PathBuf>, Stor
     folder.set_aside(EXCHANGE, ASIDE).map(Some)
 }
 
-/// Completes an interrupted recovery. Called before anything in the folder is read.
+/// Completes an interrupted recovery. Called before anything in the directory is read.
 ///
 /// # Errors
 ///
-/// [`StoreError`] if the folder is in use or cannot be changed.
+/// [`StoreError`] if the directory is in use or cannot be changed.
 pub fn complete_recovery(path: &Path) -> Result<(), StoreError> {
     if path.join(EXCHANGE).exists() { LockedDirectory::claim(path).map(drop) } else { Ok(()) }
 }
@@ -195,8 +197,8 @@ struct RecoveredLog {
 }
 
 impl RecoveredLog {
-    /// Reads a copy of the folder's log, because opening a log writes to it. With `damaged`, reads a copy of that log
-    /// as far as possible.
+    /// Reads a copy of the directory's log, because opening a log writes to it. With `damaged`, reads a copy of that
+    /// log as far as possible.
     fn read(folder: &LockedDirectory, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
         let draft = new_draft(folder)?;
         let database = damaged.clone().unwrap_or_else(|| folder.file(FILE));
@@ -223,7 +225,7 @@ impl RecoveredLog {
         Ok(Self { remembered: Remembered::of(&durable).map_err(unrecoverable)?, journal, damaged })
     }
 
-    /// Reads the damaged logs in the folder. `error` is the reason why its own log cannot be used. Among the logs of
+    /// Reads the damaged logs in the directory. `error` is the reason why its own log cannot be used. Among the logs of
     /// the node's last cluster, returns the one with the newest last entry.
     fn salvage(folder: &LockedDirectory, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
         let mut newest: Option<Self> = None;
@@ -239,7 +241,7 @@ impl RecoveredLog {
                     }
                 }
                 Err(other) if !other.is_of_the_log() => return Err(other),
-                // The error of a damaged log tells more than that another log is empty.
+                // The error of a damaged log is more useful than the fact that another log is empty.
                 Err(other) if error.is_of_an_empty_log() => error = other,
                 Err(_) => {}
             }
@@ -296,7 +298,7 @@ fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Res
     Ok(())
 }
 
-/// Creates the folder for the new files. Removes one that was left after a crash.
+/// Creates the directory for the new files. Removes one that was left after a crash.
 fn new_draft(folder: &LockedDirectory) -> Result<PathBuf, StoreError> {
     let draft = folder.file(DRAFT);
     remove(&draft)?;
@@ -304,7 +306,7 @@ fn new_draft(folder: &LockedDirectory) -> Result<PathBuf, StoreError> {
     Ok(draft)
 }
 
-/// Removes a folder, if it exists.
+/// Removes a directory, if it exists.
 fn remove(path: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(path) {
         Err(cause) if cause.kind() != io::ErrorKind::NotFound => Err(StoreError::io("remove", path, cause)),
@@ -316,17 +318,17 @@ fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
     fs::rename(from, to).map_err(|cause| StoreError::io("move", from, cause))
 }
 
-/// The folder in which a recovery works. Its content has no effect.
+/// The directory in which a recovery works. Its content has no effect.
 pub(super) const DRAFT: &str = "recovery.new";
 
-/// The folder of a recovery that has taken effect. The old files are exchanged with those in its folder [`NEW`].
+/// The directory of a recovery that has taken effect. The old files are exchanged with those in its directory [`NEW`].
 const EXCHANGE: &str = "recovery";
 const NEW: &str = "new";
 
-/// The first part of the names of folders with old files. A number follows.
+/// The first part of the names of directories with old files. A number follows.
 const ASIDE: &str = "before-recovery-";
 
-/// Files in the data folder that the crate `node` writes: the cluster's name, the addresses of its members, and the
+/// Files in the data directory that the crate `node` writes: the cluster's name, the addresses of its members, and the
 /// join list of the last start.
 const NAME: &str = "cluster";
 const MEMBERS: &str = "members";

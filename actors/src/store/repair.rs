@@ -11,7 +11,7 @@
 //! * A log is never replaced if it may be the only copy. That is the log of the only voter. It is also a log whose
 //!   voters cannot be read, if no other voter is known.
 //! * A node that gave up its log never creates a cluster, not even after another restart. All nodes may have lost their
-//!   logs at once, and a new cluster would replace data that can still be saved. See [`has_given_up`].
+//!   logs at the same time, and a new cluster would replace data that can still be saved. See [`has_given_up`].
 //! * Only damage is handled in this way. If a disk fails, is full or cannot be reached, that may be temporary.
 
 use std::fmt;

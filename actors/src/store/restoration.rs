@@ -1,12 +1,12 @@
-//! Restoration: creates the data folder of a new cluster from a backup.
+//! Restoration: creates the data directory of a new cluster from a backup.
 //!
-//! The files are written and exchanged like those of a recovery (see [`super::recovery`]), but there are no old ones.
+//! The files are written and exchanged as in a recovery (see [`super::recovery`]), but there are no old ones.
 //!
 //! # Invariants
 //!
-//! * A folder that contains anything else is refused, and does not change.
-//! * After a crash, the folder has no log, or has all files of the new cluster. Without a log it is still empty, apart
-//!   from the files in an `archive` that the operator has provided.
+//! * A directory that contains anything else is refused, and does not change.
+//! * After a crash, the directory has no log, or has all files of the new cluster. Without a log it is still empty,
+//!   apart from the files in an `archive` that the operator has provided.
 
 use std::fs;
 use std::io;
@@ -21,25 +21,26 @@ use super::recovery::{DRAFT, begin_anew};
 use super::spare::ARCHIVE;
 use crate::archive::ArchiveDirectory;
 
-/// The reason why a backup cannot be restored into a folder.
+/// The reason why a backup cannot be restored into a directory.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The folder contains something. Choose an empty one.
+    /// The directory contains something. Choose an empty one.
     #[error("{} is not empty: it contains {}", folder.display(), file.display())]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
         /// A file in it.
         file: PathBuf,
     },
-    /// The folder is in use or cannot be written.
+    /// The directory is in use or cannot be written.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
-/// A restoration that is under way. The files of the archive are removed if it is not finished.
+/// A restoration that is in progress. The files of the archive are removed if it is not finished.
 ///
-/// They wait in a draft, unless the data directory has an empty `archive`, such as a link to another disk.
+/// Until then, these files are in a temporary directory, unless the data directory has an empty `archive`, such as a
+/// link to another disk.
 pub struct Restoration {
     path: PathBuf,
     /// The locked data directory, from the first write on.
@@ -86,7 +87,7 @@ impl Restoration {
         let archive = folder.file(ARCHIVE_DRAFT).join(ARCHIVE);
         let (durable, version) = (saved.succeeded_by(new, unix_ms), saved.state().successor_version());
         let aside = begin_anew(folder, (durable, version), Some(&*archive).filter(|it| it.exists()), name, unix_ms)?;
-        // There were no old files. An empty folder that stays does no harm.
+        // There were no old files. An empty directory that stays does no harm.
         let _ = fs::remove_dir(aside);
         Ok(())
     }
@@ -101,7 +102,8 @@ impl Restoration {
 
     fn claim(&mut self) -> Result<&LockedDirectory, RestoreError> {
         if self.folder.is_none() {
-            // Checked before anything is created in a folder that may belong to another program, and again under the lock.
+            // Checked before anything is created in a directory that may belong to another program, and again under the
+            // lock.
             check_empty(&self.path)?;
             let folder = LockedDirectory::claim(&self.path)?;
             check_empty(folder.path())?;
@@ -125,12 +127,13 @@ impl Drop for Restoration {
     }
 }
 
-/// Creates the data folder of a new cluster with this name, in which `saved` is the first state. The folder must be
-/// empty or missing. `unix_ms` is the wall clock.
+/// Creates the data directory of a new cluster with this name, in which `saved` is the first state. The directory must
+/// be empty or missing. `unix_ms` is the wall clock.
 ///
 /// # Errors
 ///
-/// [`RestoreError`]. If the folder was empty, it still is, or the next process that uses it completes the restoration.
+/// [`RestoreError`]. If the directory was empty, it still is, or the next process that uses it completes the
+/// restoration.
 pub fn restore(
     path: &Path,
     saved: &SavedState,
@@ -141,7 +144,7 @@ pub fn restore(
     Restoration::new(path).finish(saved, new, name, unix_ms)
 }
 
-/// Refuses a folder that contains anything but an empty archive and the traces of a process that has ended.
+/// Refuses a directory that contains anything but an empty archive and the traces of a process that has ended.
 fn check_empty(path: &Path) -> Result<(), RestoreError> {
     let archive = path.join(ARCHIVE);
     let empty_archive = archive.is_dir().then_some(ARCHIVE);
@@ -165,7 +168,7 @@ fn check_contains_only(path: &Path, names: &[&str]) -> Result<(), RestoreError> 
     Ok(())
 }
 
-/// The folder that a new file system has at its top.
+/// The directory that a new file system has at its top.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// The directory in which the files of the archive wait.

@@ -1,13 +1,13 @@
 //! Salvage: reads the undamaged parts of damaged logs, for a recovery that has nothing better.
 //!
 //! A log is a redb file and a journal of the commits after it. The redb file is read as a whole or not at all. The
-//! journal is read up to the first damaged place. Each of its records names its node, round and place. So every journal
-//! in the folder can be tried, and only the records that continue the redb file count.
+//! journal is read up to the first damaged record. Each of its records names its node, round and offset. So every
+//! journal in the directory can be tried, and only the records that continue the redb file count.
 //!
 //! # Invariants
 //!
-//! * Only copies are opened, so nothing in the data folder changes.
-//! * The result is a state that the node's disk has had. No commit is skipped, and none counts in part.
+//! * Only copies are opened, so nothing in the data directory changes.
+//! * The result is a state that the node's disk has had. No commit is skipped, and none is applied in part.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use super::disk::{self, DAMAGED, FILE, JOURNAL, JOURNAL_DAMAGED};
 use super::journal::Journal;
 use super::tables::{self, TableReader};
 
-/// Returns the redb files in a data folder that may hold data: first its own, then those that were moved away, the
+/// Returns the redb files in a data directory that may hold data: first its own, then those that were moved away, the
 /// newest first.
 pub(super) fn databases(folder: &Path) -> Vec<PathBuf> {
     files(folder, FILE, DAMAGED)

@@ -1,5 +1,5 @@
 //! The snapshots in the redb file. The table `chunks` has one row per chunk, with the generation of its snapshot and
-//! its place as the key.
+//! its index as the key.
 //!
 //! A snapshot is written by many commits, and becomes valid only when it is complete. The row `snapshot` in the table
 //! `meta` names the generation of the current one. The other generations are incomplete or old. Incomplete ones of an
@@ -162,7 +162,7 @@ impl Snapshots {
 }
 
 impl Partial {
-    /// Returns the key of the next chunk, which must have this place.
+    /// Returns the key of the next chunk, which must have this index.
     fn next(&mut self, place: u32) -> ChunkKey {
         assert_eq!(place, self.count, "an image has no gaps");
         self.count += 1;
@@ -248,7 +248,7 @@ impl TableWriter<'_> {
     }
 }
 
-/// The generation of a snapshot and the place of a chunk in it.
+/// The generation of a snapshot and the index of a chunk in it.
 type ChunkKey = (u64, u32);
 
 const CHUNKS: TableDefinition<'_, ChunkKey, &'static [u8]> = TableDefinition::new("chunks");

@@ -1,20 +1,24 @@
-//! Spare files: the files of tasks in the data folder, which give way to the log when the disk gets short.
+//! Spare files: the files of tasks in the data directory, which are evicted when the log needs their disk space.
 //!
-//! They go in the order of their [`Worth`], and the occasion decides how far:
+//! Suppose that task logs have nearly filled the disk, and the node must write a snapshot. A failed write of the log
+//! would stop the node. So the node keeps a reserve of free space for the log, and removes old task logs to restore it.
+//!
+//! Files are evicted in the order of their [`Worth`]. The occasion determines up to which worth:
 //!
 //! 1. A writer of such files calls [`make_room`], and writes nothing if that fails.
-//! 2. Before the log is opened, and while the node runs, a [`DiskShortage`] costs files up to the history.
-//! 3. If a write of the log finds the disk full nevertheless, the same files go, and the write is repeated. This
-//!    covers a disk that fills suddenly, and a quota, which the number of free bytes does not show.
+//! 2. Before the log is opened, and while the node runs, a [`DiskShortage`] evicts files up to and including the task
+//!    history.
+//! 3. If a write of the log finds the disk full nevertheless, the same files are evicted, and the write is repeated.
+//!    This covers a disk that fills suddenly, and a quota, which the number of free bytes does not show.
 //!
-//! The files into which running commands report are trimmed first.
+//! *Reports*, the files into which running commands write their effects and progress, are trimmed first.
 //!
 //! # Invariants
 //!
-//! * A needed output never gives way. Any copy may be the last one, and a node that stops loses nothing.
-//! * Only files and folders with the names that a node gives them are changed.
+//! * A needed output is never evicted. Any copy may be the last one, and a node that stops loses nothing.
+//! * Only files and directories with the names that a node gives them are changed.
 //! * A report loses only bytes that the node would not use.
-//! * Other files in the folder of a command lose their content only after its file [`INTACT`] is removed.
+//! * Other files in the directory of a command lose their content only after its file [`INTACT`] is removed.
 
 mod worth;
 
@@ -41,7 +45,8 @@ pub struct DiskShortage {
 }
 
 impl DiskShortage {
-    /// Returns the shortage of the disk of a data folder, after `adding` more bytes. A disk of unknown size has none.
+    /// Returns the shortage of the disk of a data directory, after `adding` more bytes. A disk of unknown size has
+    /// none.
     #[must_use]
     pub fn of(data: &Path, adding: u64) -> Self {
         let Ok(disk) = measure_disk(data) else { return Self::default() };
@@ -83,8 +88,8 @@ pub(crate) fn evictable_size(data: &Path) -> u64 {
     Worth::History.and_less().map(|worth| worth.space(data)).sum()
 }
 
-/// Removes files up to this worth, the least and oldest first, until `adding` bytes fit beside the log's reserve.
-/// Returns true if they do.
+/// Removes files up to this worth, the least valuable and oldest first, until `adding` bytes fit beside the log's
+/// reserve. Returns true if they do.
 pub fn make_room(data: &Path, adding: u64, up_to: Worth) -> bool {
     DiskShortage::of(data, adding).end(data, up_to)
 }
@@ -102,22 +107,23 @@ pub fn headroom(data: &Path) -> u64 {
     HEADROOM.min(disk_size(data).unwrap_or(0) / 10)
 }
 
-/// Returns true if the node has stored outputs, and their room is smaller than the [`headroom`]. That room never reaches
-/// zero, because a refused output is removed.
+/// Returns true if the node has stored outputs, and the space that is left for them is smaller than the [`headroom`].
+/// That space never reaches zero, because a refused output is removed.
 #[must_use]
 pub fn is_short(data: &Path) -> bool {
     let has_outputs = [Worth::Output, Worth::Copy].iter().any(|worth| data.join(worth.folder()).exists());
     has_outputs && DiskShortage::of(data, 2 * headroom(data)).exists()
 }
 
-/// Returns the size of the disk of a folder in bytes, if it is known.
+/// Returns the size of the disk of a directory in bytes, if it is known.
 #[must_use]
 pub fn disk_size(data: &Path) -> Option<u64> {
     measure_disk(data).ok().map(|disk| disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|size| *size > 0)
 }
 
 /// Frees the space of all but the last [`REPORT_MAX`] bytes of each report of a running command. The files keep their
-/// lengths, so the commands go on writing. Empties the other files of a command if they are too large for drafts.
+/// lengths, so the commands can continue to write. Empties the other files of a command if they are too large for
+/// drafts.
 pub fn trim_reports(data: &Path) {
     for folder in reports(data) {
         let own = [EFFECTS, PROGRESS].map(|name| folder.join(name));
@@ -130,14 +136,14 @@ pub fn trim_reports(data: &Path) {
         if others.iter().map(|(_, space)| space).sum::<u64>() > DRAFTS_MAX {
             let _ = fs::remove_file(folder.join(INTACT));
             for (path, _) in others {
-                // The file stays, because a writer could go on filling a removed one.
+                // The file is emptied and not removed, because a writer could keep filling a removed file.
                 let _ = open(&path).and_then(|file| file.set_len(0));
             }
         }
     }
 }
 
-/// Returns the regular files in a folder and its subfolders, each with its space in bytes. Follows no link.
+/// Returns the regular files in a directory and its subdirectories, each with its space in bytes. Follows no link.
 fn files_below(folder: &Path) -> Vec<(PathBuf, u64)> {
     let (mut files, mut pending) = (Vec::new(), vec![folder.to_owned()]);
     while let Some(path) = pending.pop() {
@@ -162,7 +168,7 @@ fn trim(path: &Path) -> io::Result<()> {
 }
 
 /// Removes the reports of an earlier process, and as many other files as the reserve needs. The caller has locked the
-/// folder.
+/// directory.
 pub(super) fn clear(data: &Path) {
     for path in reports(data) {
         let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
@@ -170,7 +176,7 @@ pub(super) fn clear(data: &Path) {
     make_room(data, 0, Worth::History);
 }
 
-/// Runs a write that may be repeated. If the disk is full, gives up files of the least worth and tries again.
+/// Runs a write that may be repeated. If the disk is full, evicts the least valuable files and tries again.
 ///
 /// It must not be an fsync: after a failed one, the kernel may have dropped the pages.
 pub(super) fn with_room(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
@@ -199,7 +205,7 @@ fn reports(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     named(&data.join(REPORTS), |name| name.starts_with(REPORT_PREFIX))
 }
 
-/// Returns the entries of a folder that have such a name. A missing folder has none.
+/// Returns the entries of a directory whose names match the predicate. A missing directory has none.
 fn named(folder: &Path, is_meant: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     entries.filter(move |entry| entry.file_name().to_str().is_some_and(is_meant)).map(|entry| entry.path())
@@ -213,35 +219,36 @@ fn open(path: &Path) -> io::Result<File> {
     if about.is_file() && about.nlink() == 1 { Ok(file) } else { Err(io::ErrorKind::InvalidInput.into()) }
 }
 
-/// The folder in the data folder with the output of attempts.
+/// The directory in the data directory with the output of attempts.
 pub const OUTPUT: &str = "task-logs";
 
-/// The folder in the data folder with the task history.
+/// The directory in the data directory with the task history.
 pub const HISTORY: &str = "history";
 
 /// The directory in the data directory with the files of the archive. They are never evicted.
 pub const ARCHIVE: &str = "archive";
 
-/// The beginning of the name of a copy or a failed log that is not whole yet.
+/// The beginning of the name of a copy or a failed log that is still being written.
 pub const DRAFT_PREFIX: &str = "draft-";
 
-/// The folder in the data folder that has one folder for each running command.
+/// The directory in the data directory that has one directory for each running command.
 pub const REPORTS: &str = "effects";
 
 /// The beginning of the names in [`REPORTS`].
 pub const REPORT_PREFIX: &str = "tenure-";
 
-/// The file in the folder of a command with its effects.
+/// The file in the directory of a command with its effects.
 pub const EFFECTS: &str = "effects";
 
-/// The file in the folder of a command with its progress.
+/// The file in the directory of a command with its progress.
 pub const PROGRESS: &str = "progress";
 
-/// The empty file in the folder of a command that is removed when its other files give way. The attempt then fails,
-/// because the command may have read an emptied file. A removal works on a full disk, and a creation may not.
+/// The empty file in the directory of a command that is removed when its other files are emptied to free space. The
+/// attempt then fails, because the command may have read an emptied file. A removal works on a full disk, and a
+/// creation may not.
 pub const INTACT: &str = ".intact";
 
-/// The space in bytes that the other files of a command may keep on a short disk: one draft of each report.
+/// The space in bytes that the other files of a command may keep on a nearly full disk: one draft of each report.
 const DRAFTS_MAX: u64 = 2 * REPORT_MAX;
 
 /// Maximum useful size of a report, in bytes. Larger effects are refused, and only the end of the progress is read.
@@ -262,10 +269,10 @@ const BLOCK: u64 = 512;
 /// Number of times that a write is repeated although no file is left to remove. Trimmed reports free space, too.
 const RETRIES: usize = 8;
 
-/// Maximum number of repetitions while files give way.
+/// Maximum number of repetitions while files are being evicted.
 const RETRIES_MAX: usize = 256;
 
-/// The bytes of valuable files that each further retry removes more than the one before. The first removes none.
+/// Each retry removes this many more bytes of valuable files than the previous one. The first removes none.
 const STEP: u64 = 4 << 20;
 
 #[cfg(test)]
@@ -275,7 +282,7 @@ mod tests {
 
     use super::*;
 
-    /// Returns a data folder with these files of output, of which the first is the oldest.
+    /// Returns a data directory with these files of output, of which the first is the oldest.
     fn with_output(names: &[&str]) -> tempfile::TempDir {
         let data = tempfile::tempdir().unwrap();
         fs::create_dir(data.path().join(OUTPUT)).unwrap();
@@ -317,7 +324,7 @@ mod tests {
         assert!(left(&data.path().join(OUTPUT)).is_empty());
     }
 
-    /// Returns a data folder with these files, and their paths.
+    /// Returns a data directory with these files, and their paths.
     fn with_files(names: &str) -> (tempfile::TempDir, Vec<PathBuf>) {
         let data = tempfile::tempdir().unwrap();
         let paths = Vec::from_iter(names.split_whitespace().map(|name| data.path().join(name)));

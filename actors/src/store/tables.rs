@@ -9,8 +9,8 @@
 //!
 //! * Every row of `meta` except [`CLOSED`] exists from the first commit on. If one is missing, the file is damaged.
 //! * The extent is written with every change of the log. So missing entries at the end are detected as damage too.
-//! * Entries up to the base do not count. The base moves at once, and later commits remove these entries in parts, so
-//!   that no commit takes long.
+//! * Entries up to the base do not count. The base moves immediately, and later commits remove these entries in parts,
+//!   so that no commit takes long.
 
 use std::path::Path;
 
@@ -318,8 +318,8 @@ fn follower(last: Index, index: u64, row: &[u8]) -> Result<Entry, String> {
 }
 
 /// The format version of the tables, of their rows and commands, and of the journal. Format 2 added snapshots, 3 the
-/// journal, 4 the effects of tasks, 5 the rounds in the journal's records. Format 6 added the answers that a client has
-/// received, and leave messages that name the attempts that had begun.
+/// journal, 4 the effects of tasks, 5 the rounds in the journal's records. Format 6 added the responses that a client
+/// has received, and leave messages that name the attempts that had begun.
 ///
 /// A new file has this format. It grows with the version of the cluster, see [`of_version`].
 pub(super) const FORMAT: u32 = 6;
@@ -352,7 +352,7 @@ pub(super) const NODE: &str = "node";
 pub(super) const RETIRED: &str = "retired";
 /// Row of `meta`: the incarnation of the last process.
 pub(super) const INCARNATION: &str = "incarnation";
-/// Row of `meta`: the promise for creating a cluster.
+/// Row of `meta`: the promise that the node has made during bootstrap.
 pub(super) const PROMISED: &str = "promised";
 /// Row of `meta`: the accepted genesis, if there is one.
 pub(super) const GENESIS_ROW: &str = "genesis";

@@ -60,8 +60,8 @@ pub enum StoreEvent {
     },
 }
 
-/// A running store. Dropping it commits the queue and waits for that, so that the folder is free afterwards. A snapshot
-/// that is not complete by then is dropped.
+/// A running store. Dropping it commits the queue and waits for that, so that the directory is free afterwards. A
+/// snapshot that is not complete by then is dropped.
 #[derive(Debug)]
 pub struct StoreThread {
     shared: Arc<Shared>,
@@ -111,14 +111,14 @@ pub struct StoreHandle {
 }
 
 impl StoreHandle {
-    /// Queues a batch. The answer is [`StoreEvent::Persisted`], or [`StoreEvent::Failed`], which comes only once. After
-    /// the store was shut down there is no answer.
+    /// Queues a batch. The response is [`StoreEvent::Persisted`], or [`StoreEvent::Failed`], which comes only once.
+    /// After the store was shut down there is no response.
     pub fn persist(&self, batch: Persist) {
         self.shared.push(StoreJob::Persist(batch));
     }
 
     /// Queues the node's own snapshot. It must have at least one chunk. The chunks are made on the store's thread, one
-    /// per commit. The answer is [`ImageWorkDone::Saved`] when the snapshot is durable.
+    /// per commit. The response is [`ImageWorkDone::Saved`] when the snapshot is durable.
     pub fn save(&self, meta: SnapMeta, chunks: impl Iterator<Item = Bytes> + Send + 'static) {
         let chunks: Box<dyn Iterator<Item = Bytes> + Send> = Box::new(chunks);
         self.shared.push(StoreJob::Save(Saving { meta, chunks: chunks.peekable(), place: 0, written: 0, log: 0 }));
@@ -129,23 +129,23 @@ impl StoreHandle {
         self.shared.push(StoreJob::Forget { last });
     }
 
-    /// Notes the version of the cluster. Builds that do not speak it then refuse the data folder.
+    /// Notes the version of the cluster. Builds that do not support it then refuse the data directory.
     pub fn note_version(&self, version: Version) {
         self.shared.push(StoreJob::Version(version));
     }
 
-    /// Queues a chunk of a snapshot from another node. The answer is [`ImageWorkDone::Staged`] with `turn`.
+    /// Queues a chunk of a snapshot from another node. The response is [`ImageWorkDone::Staged`] with `turn`.
     pub fn stage(&self, turn: u64, last: LogId, place: u32, chunk: Bytes) {
         self.shared.push(StoreJob::Stage { turn, last, place, chunk });
     }
 
-    /// Reads a chunk of the current snapshot, or of the one before it, for the node `to`. The answer is
+    /// Reads a chunk of the current snapshot, or of the one before it, for the node `to`. The response is
     /// [`ImageWorkDone::Read`].
     pub fn read(&self, to: NodeId, last: LogId, place: u32) {
         self.shared.push(StoreJob::Read { to, last, place });
     }
 
-    /// Checks that the disk still answers. The receiver gets its answer when everything queued before is durable. If
+    /// Checks that the disk still responds. The receiver is notified when everything queued before is durable. If
     /// nothing was queued, there is an empty commit. If the store has failed or was shut down, the receiver gets an
     /// error.
     #[must_use]
@@ -333,7 +333,7 @@ impl Worker {
         (self.is_untidy || !self.saving.is_empty()).then_some(self.rest_until)
     }
 
-    /// Makes the changes of all jobs durable in one commit, answers them, and then reads chunks.
+    /// Makes the changes of all jobs durable in one commit, acknowledges them, and then reads chunks.
     fn round(
         &mut self,
         jobs: Vec<StoreJob>,
@@ -428,17 +428,17 @@ pub(super) fn reason(panic: &(dyn Any + Send)) -> String {
     format!("panicked: {}", crate::panic_message(panic))
 }
 
-/// The most bytes that may wait for the disk. It is far more than the state machines allow, and far less than the
-/// memory of a machine.
+/// The maximum number of bytes that may wait for the disk. It is far more than the state machines allow, and far less
+/// than the memory of a machine.
 const QUEUE_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// The number of bytes of a snapshot that are written for each byte of the log, or more.
+/// The minimum number of snapshot bytes that are written for each byte of the log.
 const PACE: usize = 2;
 
-/// The most chunks in one commit.
+/// The maximum number of chunks in one commit.
 const CHUNKS_MAX: usize = 8;
 
-/// The pause after a chunk is so many times as long as the chunk took.
+/// The pause after a chunk, as a multiple of the time that writing the chunk took.
 const REST_PART: u32 = 3;
 
 /// The longest pause. If a chunk takes a disk longer than this, a pause does not help the batches.

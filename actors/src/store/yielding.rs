@@ -1,4 +1,4 @@
-//! File access for the log that takes the space of [spare files](super::spare) when the disk is full.
+//! File access for the log. If the disk is full, a write evicts [spare files](super::spare) and is retried.
 
 use std::io;
 use std::ops::Bound;
@@ -8,7 +8,7 @@ use redb::{BackendError, StorageBackend};
 
 use super::spare::with_room;
 
-/// A file of the data folder to which the spare files yield.
+/// A file of the log, whose writes may evict spare files.
 #[derive(Debug)]
 pub(super) struct Yielding<F> {
     file: F,

@@ -1,10 +1,11 @@
-//! The classes of tasks, and the names of their files.
+//! The three classes into which the history sorts finished tasks, and the names of their files.
 
 use protocol::state::TaskStage;
 use protocol::task_history::{HistorySearch, PastTask};
 use serde::{Deserialize, Serialize};
 
-/// A class of tasks. Each has files of its own, so that a flood of one neither evicts the others nor slows their search.
+/// A class of tasks. Each has files of its own, so that a flood of tasks in one class neither evicts the other classes
+/// nor slows down their search.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) enum HistoryClass {
     /// Tasks without a schedule that are done or cancelled.

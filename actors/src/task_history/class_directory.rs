@@ -1,4 +1,4 @@
-//! The files of one class in the folder of the history.
+//! File operations on the segments of one class of tasks, in the directory of the task history.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -24,7 +24,8 @@ impl ClassDirectory {
         Self { path: path.into(), class }
     }
 
-    /// Returns the segments, oldest first. Rebuilds damaged heads, and removes the drafts of an earlier process.
+    /// Returns the segments, oldest first. Rebuilds damaged heads, and removes the temporary files of an earlier
+    /// process.
     pub(super) fn read_heads(&self, now: ClusterTime) -> io::Result<Vec<Segment>> {
         let entries = match fs::read_dir(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -42,14 +43,14 @@ impl ClassDirectory {
                 }
             }
         }
-        // A replica that replays its log is behind the files.
+        // A replica that is replaying its log has an earlier time than the files.
         let now = segments.iter().map(|segment| segment.times.1).fold(now, Ord::max);
         for (path, after) in headless {
             segments.extend(self.rebuild(&path, after, now)?);
         }
         segments.order_by_key(|segment| segment.after);
         for next in 1..segments.len() {
-            // The head of a torn segment may reach into the next one.
+            // After a torn write, the range in a segment's head may overlap the next segment.
             segments[next - 1].last = segments[next - 1].last.min(segments[next].after);
         }
         Ok(segments)
@@ -74,7 +75,8 @@ impl ClassDirectory {
         segment.write(&OpenOptions::new().write(true).open(self.path(segment))?, records)
     }
 
-    /// Writes excerpts durably. All are drafts before the first replaces a file, so a full disk changes nothing.
+    /// Writes excerpts durably. All are written to temporary files before the first one is renamed, so a full disk
+    /// changes nothing.
     pub(super) fn publish(&self, excerpts: &[Excerpt]) -> io::Result<()> {
         let drafts = || excerpts.iter().zip((0..excerpts.len()).map(|index| self.path.join(format!("{DRAFT}{index}"))));
         drafts()
@@ -93,7 +95,7 @@ impl ClassDirectory {
             fs::create_dir(&self.path)?;
         }
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        // No bound counts a file without a head.
+        // A file without a head is removed, because the size limit would not count it.
         segment.write(&file, records).or_else(|error| remove(path).and(Err(error)))?;
         Ok(file)
     }

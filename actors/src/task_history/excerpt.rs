@@ -1,4 +1,8 @@
-//! An excerpt: a part of a segment, which becomes a segment of its own after damage, an erasure or a transfer.
+//! An excerpt: a part of a segment of the task history, which is stored as a segment of its own.
+//!
+//! For example, if the middle of a segment is damaged, the intact records before and after the damage become two
+//! excerpts, with a gap between them. Excerpts are also made to rewrite a segment without its erased tasks, and to send
+//! tasks to a node that lacks them.
 
 use bytes::Bytes;
 use protocol::erasure::TaskSet;
@@ -8,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::frames;
 use super::segment::Segment;
 
-/// All tasks of one class in a range of ends. It may have none.
+/// All tasks of one class that finished within a range of serial numbers. There may be none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excerpt {
     pub(super) head: Segment,
@@ -16,7 +20,7 @@ pub struct Excerpt {
 }
 
 impl Excerpt {
-    /// Creates an excerpt with the range and the age of a head, and with the tasks that are not erased.
+    /// Creates an excerpt with the range and the age of the segment `like`, and with the tasks that are not erased.
     pub(super) fn new<'a>(like: Segment, bodies: impl IntoIterator<Item = &'a [u8]>, erased: &TaskSet) -> Self {
         let (mut head, mut records) = (Segment { len: 0, ..like }, Vec::new());
         for task in frames::tasks(bodies).filter(|task| !erased.contains(task.id)) {
@@ -25,7 +29,8 @@ impl Excerpt {
         Self { head: Segment { times: like.times, ..head }, records: records.into() }
     }
 
-    /// Returns the last tasks in the range of a head, as many as fit into `bytes`, but at least one if there is any.
+    /// Returns the last tasks in the range of a segment's head, as many as fit into `bytes`, but at least one if there
+    /// is any.
     pub(super) fn newest(mut head: Segment, bodies: &[&[u8]], bytes: usize, erased: &TaskSet) -> Self {
         let mark_of = |body: &[u8]| frames::decode::<PastTask>(body).as_ref().map(Mark::from).unwrap_or_default();
         let up_to = |mark: Mark| bodies.partition_point(|body| mark_of(body).serial <= mark.serial);

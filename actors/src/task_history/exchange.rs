@@ -1,4 +1,4 @@
-//! The messages with which nodes fill and complete each other's histories.
+//! The messages with which nodes fill the gaps in each other's task histories, and search them.
 
 use protocol::task_history::{GapCause, HistoryPage, HistorySearch, Mark};
 use serde::{Deserialize, Serialize};
@@ -9,11 +9,11 @@ use super::excerpt::Excerpt;
 /// A request to the history of another node. It may be repeated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HistoryRequest {
-    /// Asks for the newest part of a gap that the node has. Answered with `Excerpt` or `Missing`.
+    /// Asks for the newest part of a gap that the node can supply. The reply is `Excerpt` or `Missing`.
     Fetch(Wanted),
-    /// Searches only the node's own files. Answered with `Page`.
+    /// Searches only the node's own files. The reply is `Page`.
     Search(Box<HistorySearch>),
-    /// Tells the node to fill its gaps from the caller. Answered with `Filled` or `Filling`.
+    /// Tells the node to fill its gaps from the caller. The reply is `Filled` or `Filling`.
     Fill,
 }
 
@@ -22,7 +22,7 @@ pub enum HistoryRequest {
 pub enum HistoryReply {
     /// A part of the gap.
     Excerpt(Box<Excerpt>),
-    /// The node has no part of the gap, for this reason. `None` if it has not come so far.
+    /// The node has no part of the gap, for this reason. `None` if its history has not reached the gap yet.
     Missing(Option<GapCause>),
     /// The result of the search.
     Page(Box<HistoryPage>),
@@ -34,12 +34,13 @@ pub enum HistoryReply {
     Failed(String),
 }
 
-/// A gap that a node wants to fill. It names ends, because the boundaries of the files differ between nodes.
+/// A gap that a node wants to fill. It is given as a range of finished tasks, because the boundaries of the files
+/// differ between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Wanted {
     pub(super) class: HistoryClass,
     pub(super) after: Mark,
     pub(super) last: Mark,
-    /// The greatest length of the records in one reply, in bytes.
+    /// The maximum length of the records in one reply, in bytes.
     pub(super) bytes: u64,
 }

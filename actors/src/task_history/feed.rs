@@ -1,4 +1,8 @@
-//! The bounded queue from the replica and the node to the thread of the history.
+//! The bounded queue that carries work to the thread of the task history.
+//!
+//! The replica adds *news*, such as a task that has finished or a client's search. The node adds *orders*, which are
+//! functions that work on the files. The thread takes everything that is queued as one batch. If it falls too far
+//! behind, news are dropped, and the history has a gap there.
 
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +15,7 @@ use protocol::{ClusterId, ClusterTime, NodeId};
 
 use super::history_store::HistoryStore;
 
-/// The news that the thread has not taken. Cheap to clone.
+/// The queue of the news and orders that the thread has not taken yet. Cheap to clone.
 #[derive(Clone, Default)]
 pub(crate) struct HistoryFeed(Arc<Shared>);
 
@@ -22,14 +26,15 @@ struct Shared {
     completion: OnceLock<PageCompleter>,
 }
 
-/// The work that the thread takes at once.
+/// The work that the thread takes as one batch.
 #[derive(Default)]
 pub(super) struct FeedBatch {
     /// The lists as the replica has made them, so that no item is copied.
     pub(super) news: Vec<Vec<TaskNews>>,
-    /// The orders, which follow the news.
+    /// The orders, which run after the news.
     pub(super) orders: Vec<HistoryJob>,
-    /// The last end that found no room. All ends between the news and this one are dropped, too.
+    /// The last finished task that was dropped because the queue was full. All tasks between the news and this one were
+    /// dropped, too.
     dropped: Option<Mark>,
     pub(super) position: ReplicaPosition,
     pub(super) is_last: bool,
@@ -38,10 +43,10 @@ pub(super) struct FeedBatch {
     searches: usize,
 }
 
-/// Work of the node with the files.
+/// An order: a function of the node that works on the files.
 pub(super) type HistoryJob = Box<dyn FnOnce(&mut HistoryStore) + Send>;
 
-/// The function that adds the tasks of other nodes to a page, before the asking process gets it.
+/// The function that adds the tasks of other nodes to a page, before the requesting process gets it.
 pub(super) type PageCompleter =
     Box<dyn Fn(NodeId, HistorySearch, HistoryPage) -> Pin<Box<dyn Future<Output = HistoryPage> + Send>> + Send + Sync>;
 
@@ -61,7 +66,7 @@ impl HistoryFeed {
         self.push(replica.take_task_news(), position);
     }
 
-    /// Adds news, or drops them if too many wait. A client repeats a search that gets no answer.
+    /// Adds news, or drops them if the queue is full. A client retries a search that gets no response.
     pub(super) fn push(&self, mut news: Vec<TaskNews>, position: ReplicaPosition) {
         let mut round = self.0.round.lock();
         round.position = position;
@@ -109,7 +114,7 @@ impl HistoryFeed {
         self.0.round.lock().position
     }
 
-    /// Waits for urgent news, at most for [`INTERVAL`], and returns all that there are.
+    /// Waits for urgent news, at most for [`INTERVAL`], and returns everything that is queued.
     pub(super) fn take(&self) -> FeedBatch {
         let mut waiting = self.0.round.lock();
         self.0.is_urgent.wait_while_for(&mut waiting, |round| !round.is_urgent(), INTERVAL);
@@ -119,7 +124,7 @@ impl HistoryFeed {
         round
     }
 
-    /// Makes the next round the last one.
+    /// Makes the next batch the last one.
     pub(super) fn close(&self) {
         self.0.round.lock().is_last = true;
         self.0.is_urgent.notify_one();
@@ -152,7 +157,7 @@ impl FeedBatch {
     }
 }
 
-/// The longest time for which news wait. Waking the thread for each end would cost more than writing it.
+/// The longest time for which news wait. Waking the thread for each finished task would cost more than writing it.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// The size of the news for which the thread is woken, in bytes.
@@ -161,8 +166,8 @@ const URGENT_BYTES: usize = 512 << 10;
 /// The size of the news above which further ones are dropped, in bytes.
 pub(super) const WAITING_MAX: usize = 64 << 20;
 
-/// The number of searches in one round. Ends wait meanwhile.
+/// The maximum number of searches in one batch. Finished tasks are not written while a search runs.
 const SEARCHES_MAX: usize = 16;
 
-/// The number of orders in one round.
+/// The maximum number of orders in one batch.
 const ORDERS_MAX: usize = 64;

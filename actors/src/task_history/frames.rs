@@ -1,4 +1,5 @@
-//! Frames: values with a length and a checksum, and the search for intact ones in a damaged file.
+//! Frames, the format of the records in the task history: each value has a length and a checksum. This module also
+//! finds the intact frames in a damaged file.
 
 use std::ops::Range;
 
@@ -10,7 +11,7 @@ use serde::de::DeserializeOwned;
 /// Intact frames of tasks that follow each other in a file, with rising serial numbers. There is at least one.
 pub(super) struct Chain<'a> {
     pub(super) bodies: Vec<&'a [u8]>,
-    /// Its place among the bytes of the records.
+    /// Its byte range among the records.
     pub(super) place: Range<usize>,
     /// The position just before its first task.
     pub(super) after: Mark,
@@ -54,15 +55,15 @@ pub(super) fn tasks<'a>(bodies: impl IntoIterator<Item = &'a [u8]>) -> impl Iter
     bodies.into_iter().filter_map(decode::<PastTask>)
 }
 
-/// Returns the chains with the ends after one serial number, up to another.
+/// Returns the chains of the tasks whose serial numbers are greater than `after` and at most `last`.
 ///
 /// The input of a task may look like a frame. So a chain behind damage counts only if it is longer than any record, or
-/// reaches the end.
+/// reaches the end of the records.
 pub(super) fn chains(records: &[u8], mut after: u64, last: u64) -> Vec<Chain<'_>> {
     let is_genuine = |place: &Range<usize>| place.start == 0 || place.end == records.len() || place.len() > RECORD_MAX;
     let (mut found, mut start) = (Vec::new(), 0);
     while let Some(len) = records[start..].first_chunk() {
-        // This test spares most checksums over random bytes.
+        // This test avoids computing most checksums over random bytes.
         let may_begin = usize::from(u16::from_le_bytes(*len)) <= RECORD_MAX;
         if may_begin
             && let Some(chain) = chain_at(records, start, after, last)

@@ -1,4 +1,4 @@
-//! The handle through which the node gives orders to the thread of the history.
+//! The handle through which the node runs operations, called orders, on the thread of the task history.
 
 use std::io;
 use std::path::PathBuf;
@@ -20,7 +20,8 @@ use crate::store::spare::{self, Worth};
 
 /// The task history of this node. Cheap to clone.
 ///
-/// Each order handles one file, so ends and searches go on between them. An error is a reason in words.
+/// Each order handles one file, so the thread can record finished tasks and serve searches between two orders. Errors
+/// are returned as messages.
 #[derive(Clone)]
 pub struct HistoryHandle {
     pub(super) feed: HistoryFeed,
@@ -48,16 +49,16 @@ impl HistoryHandle {
         self.order(|store| Ok(store.wanted())).await
     }
 
-    /// Answers a node that wants to fill a gap.
+    /// Responds to a node that wants to fill a gap.
     pub async fn fetch(&self, wanted: Wanted) -> Result<HistoryReply, String> {
         self.order(move |store| store.fetch(wanted)).await
     }
 
-    /// Stores the answer of another node to [`Self::fetch`], durably.
+    /// Stores the response of another node to [`Self::fetch`], durably.
     pub async fn fill(&self, wanted: Wanted, reply: HistoryReply) -> Result<(), String> {
         let data = self.data.clone();
         self.order(move |store| {
-            // With this margin, a short disk does not remove the file at once.
+            // With this margin, the new file is not evicted immediately from a nearly full disk.
             if matches!(reply, HistoryReply::Excerpt(_)) && !spare::make_room(&data, SEGMENT_MAX, Worth::SpareOutput) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -66,7 +67,8 @@ impl HistoryHandle {
         .await
     }
 
-    /// Answers the search of another node. It passes the replica, which waits for the last ends and hides erased tasks.
+    /// Serves the search of another node. The search goes through the replica, which waits for the most recently
+    /// finished tasks and hides erased ones.
     pub async fn search(&self, search: Box<HistorySearch>, timeout: Duration) -> Result<HistoryReply, String> {
         match self.client.call(CallWork::Read(Query::TaskHistory(search), Consistency::Linearizable), timeout).await {
             Ok(Answer::TaskHistory(page)) => Ok(HistoryReply::Page(page)),
@@ -75,8 +77,9 @@ impl HistoryHandle {
         }
     }
 
-    /// Passes each page with gaps for another process through this function, which gets the id of that process. It runs
-    /// on the thread of the heartbeats. Only the first call counts.
+    /// Sets the function that completes a page of search results if the page has gaps and is for another process. The
+    /// function gets the id of that process, and runs on the thread that sends heartbeats. Only the first call has an
+    /// effect.
     pub fn complete_with<F>(&self, complete: impl Fn(NodeId, HistorySearch, HistoryPage) -> F + Send + Sync + 'static)
     where
         F: Future<Output = HistoryPage> + Send + 'static,
@@ -85,7 +88,7 @@ impl HistoryHandle {
         self.feed.complete_with(completion);
     }
 
-    /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.
+    /// Sets the erased tasks and the cluster time, and returns when no file contains these tasks.
     pub async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
         let begin = move |store: &mut HistoryStore| {
             store.set_time(now);

@@ -1,4 +1,4 @@
-//! The union of the pages with which two nodes have answered one search.
+//! Merges the pages of results that two nodes have returned for the same search of the task history.
 
 use std::cmp::Reverse;
 
@@ -37,7 +37,8 @@ fn shared(own: HistoryGap, other: HistoryGap) -> Option<HistoryGap> {
     (from <= until).then(|| HistoryGap::new(cause, from, until))
 }
 
-/// Returns the end of a gap, or `None` if its tasks may have any date: it lasts, or the date has gone back within it.
+/// Returns the end of a gap, or `None` if its tasks may have any date, because the gap is still open or the wall clock
+/// was set back within it.
 fn end_of(gap: HistoryGap) -> Option<UnixTime> {
     gap.until.filter(|_| gap.from <= gap.until)
 }

@@ -1,8 +1,13 @@
-//! The task history of this node: a thread that stores the ends of tasks in files, and searches them.
+//! The task history of this node: a thread that stores a summary of each finished task in files, and searches them.
 //!
-//! The replica puts its news into the `feed`. The `writer` takes them about once a second, and at once for a search.
-//! The `history_store` sorts tasks into three `series` of files, and removes old ones. `segment` has the format of a
-//! file. Through the `handle`, the node erases tasks, and fills gaps with the `excerpt`s of other nodes.
+//! Suppose that an operator looks for the tasks that failed last night. Their records may have left the replicated
+//! state, but each node that applied the log has written their summaries. The event that a task finishes is called an
+//! *end*, and ends have rising serial numbers. A *gap* is a range of ends that this node's files lack.
+//!
+//! The replica puts ends and searches, its *news*, into the `feed`. The `writer` takes them about once a second, and
+//! immediately for a search. The `history_store` sorts tasks into three `series` of files, and removes old files.
+//! `segment` defines the format of a file. Through the `handle`, the node erases tasks, and fills gaps with `excerpt`s
+//! from other nodes.
 //!
 //! # Invariants
 //!
@@ -48,7 +53,7 @@ use crate::store::spare;
 /// Settings of the task history.
 #[derive(Clone, Copy, Debug)]
 pub struct HistorySettings {
-    /// The time for which an ended task is kept. Zero turns the history off.
+    /// The time for which a finished task is kept. Zero turns the history off.
     pub keep: Duration,
     /// The size of all files, in bytes. Zero turns the history off.
     pub bytes: u64,
@@ -62,7 +67,7 @@ impl Default for HistorySettings {
     }
 }
 
-/// The thread of the history. It ends soon after this value.
+/// The thread of the history. It ends soon after this value is dropped.
 pub(crate) struct HistoryThread {
     feed: HistoryFeed,
     data: PathBuf,
@@ -72,7 +77,7 @@ pub(crate) struct HistoryThread {
 }
 
 impl HistoryThread {
-    /// Starts the thread, unless the history is off and has no files. The caller has locked the data folder.
+    /// Starts the thread, unless the history is off and has no files. The caller has locked the data directory.
     pub(crate) fn start(
         data: &Path,
         settings: HistorySettings,
@@ -83,7 +88,7 @@ impl HistoryThread {
         let (is_on, had_files) = (!settings.keep.is_zero() && settings.bytes > 0, folder.is_dir());
         let settings = match (is_on, had_files) {
             (true, _) => settings,
-            // The files stay, but erasures must reach them.
+            // The history is off. Its files are kept, but erased tasks must still be removed from them.
             (false, true) => HistorySettings { keep: Duration::MAX, bytes: u64::MAX, ..settings },
             (false, false) => return Ok(None),
         };

@@ -1,9 +1,10 @@
-//! One page of a search: it reads each series backwards, and merges the tasks and the gaps.
+//! Collects one page of a search of the task history. A scan reads each series of files from the newest task backwards,
+//! and merges their tasks and gaps.
 //!
 //! # Invariants
 //!
-//! * A page is complete for all ends from its floor up to the position at which it began.
-//! * A page reads a bounded number of bytes. So it may be empty and still have a successor.
+//! * A page is complete for all tasks from its `floor`, a serial number, up to the position at which the scan began.
+//! * A page reads a bounded number of bytes. So it may be empty and still be followed by another page.
 
 use std::cmp::Reverse;
 use std::io::ErrorKind;
@@ -20,7 +21,7 @@ use super::series::{Gap, Series};
 pub(super) struct Scan<'a> {
     search: &'a HistorySearch,
     limit: usize,
-    /// The least serial number that belongs to the page. Zero while the page reaches back to the beginning.
+    /// The lowest serial number that belongs to the page. Zero while the page reaches back to the beginning.
     floor: u64,
     tasks: Vec<PastTask>,
     gaps: Vec<Gap>,
@@ -96,19 +97,19 @@ impl<'a> Scan<'a> {
     /// Adds a gap, unless it is empty or outside the search.
     fn note(&mut self, gap @ Gap { after, last, .. }: Gap) {
         let is_due = after.serial < last.serial && self.search.before.is_none_or(|before| after.serial + 1 < before);
-        // If the date has gone back within the gap, its tasks may have any date.
+        // If the wall clock was set back within the gap, its tasks may have any date.
         if is_due && (after.date > last.date || self.search.overlaps(after.date, last.date)) {
             self.gaps.push(gap);
         }
     }
 }
 
-/// Returns the greatest number of tasks in a page of this search.
+/// Returns the maximum number of tasks in a page of this search.
 pub(super) fn limit_of(search: &HistorySearch) -> usize {
     (search.limit as usize).clamp(1, TASKS_MAX)
 }
 
-/// Joins the gaps with the same cause that touch each other. Returns the last one first.
+/// Joins adjacent gaps that have the same cause. Returns the newest gap first.
 fn merged(mut gaps: Vec<Gap>) -> Vec<HistoryGap> {
     gaps.sort();
     gaps.dedup_by(|later, earlier| {

@@ -1,10 +1,12 @@
-//! A segment: one file of the history. `docs/internals/storage.md` describes the format.
+//! A segment: one file of the task history. It has a *head*, which summarises the file, and one record for each
+//! finished task. A *mark* is a position in the sequence of all finished tasks. `docs/internals/storage.md` describes
+//! the format.
 //!
 //! # Invariants
 //!
 //! * A segment has all tasks of its series between the two marks in its head.
-//! * Records are written before the head that counts them, and bytes behind the counted ones are ignored. So a killed
-//!   process leaves a valid file. Ends are not synced: after a power failure, the checksums show what is missing.
+//! * Records are written before the head that counts them, and bytes after the counted ones are ignored. So a killed
+//!   process leaves a valid file. Appends are not synced: after a power failure, the checksums show what is missing.
 
 use std::fs::File;
 use std::io;
@@ -23,9 +25,9 @@ use super::frames::{self, Chain};
 pub(super) struct Segment {
     /// The cluster of its tasks. [`ClusterId::NONE`] if that is unknown.
     pub(super) cluster: ClusterId,
-    /// The position before its first end.
+    /// The position before the first task that it covers.
     pub(super) after: Mark,
-    /// Its last end, which may belong to another series.
+    /// The last task that it covers, which may belong to another series.
     pub(super) last: Mark,
     /// The cause of the gap before it, if there is one.
     pub(super) cause: GapCause,
@@ -33,9 +35,10 @@ pub(super) struct Segment {
     pub(super) len: u64,
     /// The times at which its first and its last record were added.
     pub(super) times: (ClusterTime, ClusterTime),
-    /// The least and the greatest date of an end. After a wrong clock, these are not the first and the last one.
+    /// The earliest and the latest date at which one of its tasks finished. If the clock was wrong, these need not
+    /// belong to the first and the last task.
     pub(super) dates: (Option<UnixTime>, Option<UnixTime>),
-    /// The least and the greatest id.
+    /// The lowest and the highest task id.
     pub(super) ids: (TaskId, TaskId),
 }
 
@@ -53,7 +56,7 @@ impl Segment {
         }
     }
 
-    /// Derives a head from the intact records of a file, whose name has the number `after`. Its age begins anew.
+    /// Derives a head from the intact records of a file, whose name has the number `after`. Its age restarts at zero.
     pub(super) fn rebuild(path: &Path, after: u64, now: ClusterTime) -> io::Result<Option<Self>> {
         let mut head = Self::new(ClusterId::NONE, Mark::default(), GapCause::Damage, now);
         let records = Self { len: u64::MAX, ..head }.read_records(path)?;
@@ -92,7 +95,7 @@ impl Segment {
         self.len += frames::append(task, records) as u64;
     }
 
-    /// Returns the head of an open segment that ends at this time. Without records, it ages from then on.
+    /// Returns the head of an open segment that is closed at this time. If it has no records, its age counts from then.
     pub(super) fn closed_at(self, now: ClusterTime) -> Self {
         if self.len == 0 { Self { times: (now, now), ..self } } else { self }
     }
@@ -134,7 +137,8 @@ impl Segment {
     }
 }
 
-/// Reads at most `len` bytes of a file. A block that the disk cannot read has zeros, unless that holds for all.
+/// Reads at most `len` bytes of a file. A block that the disk cannot read is returned as zeros, but it is an error if
+/// no block can be read.
 fn read_start(path: &Path, len: u64) -> io::Result<Vec<u8>> {
     let file = File::open(path)?;
     let mut bytes = vec![0; len.min(file.metadata()?.len()) as usize];
@@ -162,5 +166,5 @@ pub(super) const SEGMENT_MAX: u64 = 4 << 20;
 /// The unit in which a disk gives space to files, in bytes.
 pub(super) const BLOCK_BYTES: u64 = 4_096;
 
-/// The room for the head, in bytes. It lies within one sector, which a disk writes as a whole.
+/// The space reserved for the head, in bytes. It lies within one sector, which a disk writes as a whole.
 const HEAD_BYTES: u64 = 256;

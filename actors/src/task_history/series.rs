@@ -1,9 +1,14 @@
-//! A series: the segments of one class of tasks, in the order of their ends.
+//! A series: the segments (files) of one class of tasks, in the order in which the tasks finished.
+//!
+//! New tasks are appended to the last segment, which is *open*. When it is full, it is closed and a new one begins.
+//! Each segment covers a range of serial numbers. If one segment ends at 100 and the next begins after 150, the series
+//! has a *gap*: it does not know the tasks in between.
 //!
 //! # Invariants
 //!
-//! * The last segment is open, and is never removed for its age or size. It tells a restart how far the series has come.
-//! * A gap lies between two segments, or before the first one. The segment behind it has its cause.
+//! * The last segment is open, and is never removed for its age or size. It tells a restarted node where the series
+//!   ends.
+//! * A gap lies between two segments, or before the first one. The segment after it records its cause.
 //! * Records that cannot be written stay in memory until their segment is closed.
 
 use std::collections::VecDeque;
@@ -27,7 +32,7 @@ pub(super) struct Series {
     /// Oldest first.
     pub(super) closed: VecDeque<Segment>,
     pub(super) open: Segment,
-    /// The last end that this process has given up for its age or for the size. No gap before it is filled.
+    /// The last task that this process has removed because of the limits of age or size. No gap before it is filled.
     pub(super) floor: Mark,
     /// The part of the open segment that is in its file, and the records after that part.
     stored: Option<Segment>,
@@ -36,7 +41,7 @@ pub(super) struct Series {
     cluster: ClusterId,
 }
 
-/// The ends after one mark, up to another.
+/// A range of finished tasks that the series lacks: those after one mark, up to another.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Gap {
     pub(super) cause: GapCause,
@@ -45,7 +50,7 @@ pub(super) struct Gap {
 }
 
 impl Series {
-    /// Reads the heads of the files, and cuts a torn end off the last one.
+    /// Reads the heads of the files, and truncates the last file after a torn write.
     pub(super) fn open(folder: &Path, class: HistoryClass, now: ClusterTime) -> io::Result<Self> {
         let folder = ClassDirectory::new(folder, class);
         let mut closed = VecDeque::from(folder.read_heads(now)?);
@@ -73,7 +78,8 @@ impl Series {
         Ok(())
     }
 
-    /// Moves on to the end of a task, and keeps the task if it has this class. Ignores an end that the series has passed.
+    /// Advances the series to a finished task, and stores the task if it has this class. Ignores a task that the series
+    /// has already passed.
     pub(super) fn add(&mut self, task: &PastTask, now: ClusterTime, erased: &TaskSet) {
         if task.serial <= self.open.last.serial {
             return;
@@ -130,7 +136,7 @@ impl Series {
         Ok(self.closed.pop_front().is_some())
     }
 
-    /// Forgets the oldest segments, as far as a short disk or an operator has removed their files.
+    /// Forgets the oldest segments, if their files were evicted or removed by an operator.
     pub(super) fn forget_removed(&mut self) {
         while self.closed.front().is_some_and(|oldest| self.folder.lacks(oldest)) {
             self.closed.pop_front();
@@ -143,7 +149,7 @@ impl Series {
 
     /// Stores an excerpt that lies within a gap.
     pub(super) fn insert(&mut self, gap: Gap, mut excerpt: Excerpt) -> io::Result<()> {
-        // The segment before the gap may be without ends. It then has the same name, and is replaced.
+        // The segment before the gap may cover an empty range. It then has the same name, and is replaced.
         let cause = match self.starting_after(excerpt.head.after.serial) {
             Some(replaced) => replaced.cause,
             None if excerpt.head.after.serial > gap.after.serial => gap.cause,
@@ -171,7 +177,7 @@ impl Series {
             }
         }
         let mut excerpts = Excerpt::salvage(segment, &records, erased);
-        // Damage at the end leaves an excerpt without ends, whose name the next segment may have.
+        // Damage at the end leaves an excerpt with an empty range, whose name the next segment may have.
         let has_name_of_next =
             |last: &mut Excerpt| self.starting_after(last.head.after.serial).is_some_and(|it| it != segment);
         if excerpts.pop_if(has_name_of_next).is_some() {

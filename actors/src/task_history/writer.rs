@@ -1,4 +1,5 @@
-//! The loop of the thread: it passes the news and the orders to the store, sends answers, and reports failures.
+//! The main loop of the task history's thread. It takes batches from the feed, passes their finished tasks, searches
+//! and orders to the store, sends the responses, and reports failures.
 
 use std::io;
 use std::path::PathBuf;
@@ -67,9 +68,9 @@ impl HistoryWriter {
                 TaskNews::Asked(question) => questions.push(question.clone()),
             }
         }
-        // A search or an order may take long, and the news have whole inputs and outputs.
+        // Frees the memory first: the news contain whole inputs and outputs, and a search or an order may take long.
         drop(news);
-        // The news of earlier rounds are lost if the store could not be opened.
+        // The news of earlier batches are lost if the store could not be opened.
         store.skip(position.mark, GapCause::Disk);
         let result = store.trim().and(store.flush());
         questions.iter().for_each(|question| self.answer(question, store.search(&question.search)));

@@ -1,8 +1,9 @@
-//! The accept loop. A connection has three seconds for its hello.
+//! The loop that accepts connections at the port for links. A connection has three seconds to complete its [`hello`].
 //!
 //! # Invariants
 //!
-//! * [`Handshakes`] limits and paces the connections without a complete hello. A silent one takes no turn there.
+//! * [`Handshakes`] limits and paces the connections without a complete hello. A connection that sends nothing does not
+//!   enter its queues.
 //! * No connection stops the loop. Handshakes and hellos happen outside of it.
 //! * A client that uses another protocol is told that this is the wrong port, or that this process does not encrypt.
 
@@ -41,7 +42,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
                 }
             }
             Err(error) => {
-                // Most likely there are no file descriptors left. Trying again at once would not help.
+                // Most likely there are no file descriptors left. Trying again immediately would not help.
                 tracing::warn!(%error, "a connection could not be accepted");
                 sleep(ACCEPT_PAUSE).await;
             }
@@ -70,8 +71,8 @@ async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: H
     }
 }
 
-/// Answers a client that uses another protocol. Returns false if the first bytes may belong to a hello. Reads everything
-/// that the client sends, because otherwise it may not receive the answer.
+/// Responds to a client that uses another protocol. Returns false if the first bytes may belong to a hello. Reads
+/// everything that the client sends, because otherwise it may not receive the response.
 async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, first: [u8; 4]) -> io::Result<bool> {
     let answer = if METHODS.contains(&&first) {
         let head =
@@ -149,11 +150,11 @@ const METHODS: [&[u8; 4]; 7] = [b"GET ", b"HEAD", b"POST", b"PUT ", b"DELE", b"P
 /// The first bytes of a client that encrypts.
 const TLS_HANDSHAKE: [u8; 2] = [0x16, 3];
 
-/// The answer to an HTTP request: a problem document, as the HTTP port sends them.
+/// The response to an HTTP request: a problem document, as the HTTP port sends them.
 const WRONG_PORT: &str = r#"{"type":"about:blank#usage","title":"Invalid request","status":421,"code":"usage","detail":"this is the port for links between Tenure nodes, not an HTTP port","hint":"use the HTTP address of the node: `--http`, by default 127.0.0.1:7480"}
 "#;
 
-/// The most bytes that are read of an HTTP request.
+/// The maximum number of bytes that are read from an HTTP request.
 const REQUEST_MAX: u64 = 64 * 1024;
 
 const ACCEPT_PAUSE: Duration = Duration::from_millis(10);

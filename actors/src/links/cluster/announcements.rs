@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! * The session hears of one remote actor, the peer's gateway, and of no group.
+//! * The session is told about one remote actor, the peer's gateway, and about no group.
 //! * The filter holds at most [`HEAD_MAX`] bytes of a frame, however long the frame is.
 
 use std::io::{self, ErrorKind};
@@ -49,14 +49,14 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
         Self { reader, gateway, has_found_gateway: false, head: Vec::new(), stage: AnnouncementStage::ReadHead }
     }
 
-    /// Returns the length that the head must have before the frame can be judged.
+    /// Returns the length that the head must have before the frame can be classified.
     fn head_len(&self) -> usize {
         let Some((length, message)) = self.head.split_first_chunk() else { return LENGTH };
         let needed = if message.first() == Some(&key(CONTROL)) { HEAD_MAX } else { 1 };
         LENGTH + at_most(needed, u64::from_be_bytes(*length))
     }
 
-    /// Decides on the frame whose head is complete.
+    /// Decides whether to pass on or skip the frame whose head is complete.
     fn judge(&mut self) -> AnnouncementStage {
         let (length, message) = self.head.split_first_chunk().expect("a complete head has the length");
         let rest = u64::from_be_bytes(*length) - message.len() as u64;

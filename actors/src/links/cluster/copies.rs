@@ -1,15 +1,16 @@
-//! Copies of a data folder: two running processes with the same identity.
+//! Detection of copied data directories, which give two running processes the same identity.
 //!
-//! A later process of a node usually replaces an earlier one, because the node was restarted. At the same address, the
-//! earlier process has certainly ended. At another address it may be alive. Then the later process runs on a copy of
-//! the data folder, and is refused. So a node that moves to another address gets a link as soon as its old process has
-//! ended.
+//! Suppose that an operator clones the disk of node A, and starts the clone on another machine. To the other nodes,
+//! this looks like a restart of A, and the process after a restart usually replaces the earlier one. If both processes
+//! have the same address, the earlier one has certainly ended. Otherwise the earlier one is probed. If it responds, the
+//! later process runs on a copy, and is refused. So a node that has really moved gets a link as soon as its old process
+//! has ended.
 //!
 //! # Invariants
 //!
-//! * A link is not closed for a process at another address while the process behind the link answers.
-//! * One question takes at most [`TIMEOUT`]. A machine that is frozen or disconnected delays its successor for no
-//!   longer.
+//! * A link is not closed for a process at another address while the process behind the link responds.
+//! * A probe takes at most [`TIMEOUT`]. A machine that is frozen or disconnected delays its successor no longer than
+//!   that.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -27,7 +28,7 @@ use super::hello_stream::HelloStream;
 use super::{Shared, cookie, stream};
 use crate::links::{LinkIdentity, LinkRole, Refusal};
 
-/// The result of asking an address.
+/// The result of probing an address.
 enum ProbeResult {
     /// A process that uses our protocol answered.
     Process(Box<Answer>),
@@ -55,12 +56,12 @@ pub async fn find_original(
     }
     while let Some(answered) = questions.join_next().await {
         let Ok((addr, ProbeResult::Process(answer))) = answered else { continue };
-        // A worker may speak only about itself. Otherwise, it could keep other nodes from starting.
+        // Only a worker's statement about itself is trusted. Otherwise, it could keep other nodes from starting.
         let is_gossip = answer.hello.role == LinkRole::Worker && answer.hello.node != identity.node;
         if answer.hello.cluster_name != identity.cluster_name || is_gossip {
             continue;
         }
-        // This process may answer itself, at an address that is not the one it advertises.
+        // This process may have reached itself, at an address that is not the one it advertises.
         if answer.hello.node == identity.node && answer.hello.incarnation != identity.incarnation {
             return Some(addr);
         }
@@ -136,8 +137,8 @@ fn is_run(hello: &Hello, node: NodeId, incarnation: Incarnation) -> bool {
     hello.node == node && hello.incarnation == incarnation
 }
 
-/// Limit for the answer of a process. Many times the interval between two heartbeats.
+/// Timeout of a probe. It is many times the interval between two heartbeats.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most addresses that are asked when a node starts.
+/// The maximum number of addresses that are probed when a node starts.
 const QUESTIONS_MAX: usize = 256;

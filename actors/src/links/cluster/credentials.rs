@@ -3,12 +3,12 @@
 //! 1. The worker sends four bytes that announce the request. Both sides then do a TLS handshake in which the member
 //!    proves that it belongs to the cluster, and the worker that it has a private key.
 //! 2. The worker sends its join token, or none if it has joined and renews its certificate.
-//! 3. The member asks the cluster, and answers with the credentials or with a refusal.
+//! 3. The member asks the cluster, and responds with the credentials or with a refusal.
 //!
 //! # Invariants
 //!
-//! * A worker may repeat a request whose answer was lost. It then gets the same credentials.
-//! * The whole exchange has the time limit of a hello, and counts as a connection without one.
+//! * A worker may repeat a request whose response was lost. It then gets the same credentials.
+//! * The whole exchange has the time limit of a hello, and counts as a connection whose hello is pending.
 
 use std::io;
 use std::net::SocketAddr;
@@ -43,10 +43,10 @@ pub struct CredentialsRequest {
 /// The reason why a worker got no credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// The cluster refuses the worker. Another try would have the same result.
+    /// The cluster refuses the worker. A retry would have the same result.
     #[error("{0}")]
     Refused(String),
-    /// There was no answer. Another try may succeed, also at another member.
+    /// There was no response. A retry may succeed, also at another member.
     #[error("{0}")]
     NoAnswer(String),
 }
@@ -62,18 +62,18 @@ pub(super) struct Question {
     pub token: Option<[u8; 32]>,
 }
 
-/// The answer to a worker. It has no `Debug`, because it contains keys.
+/// The response to a worker. It has no `Debug`, because it contains keys.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Reply {
     /// The text of the credentials.
     Granted(String),
     /// The cluster refuses the worker, for this reason.
     Refused(String),
-    /// The member got no answer from the cluster, for this reason.
+    /// The member got no response from the cluster, for this reason.
     NoAnswer(String),
 }
 
-/// Answers a worker.
+/// Serves the request of a worker.
 pub(super) async fn serve(shared: &Shared, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
     let (Some(tls), Some(gate)) = (&shared.tls, shared.gate.get()) else { return Ok(()) };
@@ -139,8 +139,8 @@ pub async fn ask_for_credentials(
 /// The first bytes of a request for credentials.
 pub(super) const MAGIC: [u8; 4] = *b"TENJ";
 
-/// The longest reply, in bytes. It has room for the keys of eight secrets.
+/// The longest reply, in bytes. It is enough for the keys of eight secrets.
 const REPLY_MAX: usize = 16 * 1024;
 
-/// Limit for the whole exchange. It is longer than that of the member.
+/// The worker's timeout for the whole exchange. It is longer than the member's timeout.
 const TIMEOUT: Duration = Duration::from_secs(4);

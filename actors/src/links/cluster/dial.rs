@@ -2,8 +2,8 @@
 //!
 //! If a node is known, the greater NodeId dials it. The smaller NodeId dials only after it has waited a while, because
 //! the other node may not know its address. At an address of the join list any node may answer, so every node dials it.
-//! A client and a node without the log dial all their targets at once. If both nodes dial at the same time, the hello
-//! decides which link stays.
+//! A client and a node without the log dial all their targets without this wait. If both nodes dial at the same time,
+//! the hello decides which link stays.
 //!
 //! # Invariants
 //!
@@ -11,14 +11,14 @@
 //! * The pauses between attempts grow from 20 ms to half a second, with jitter, and start again when a link was lost. A
 //!   pause ends early when a node at this address has made a link to this one. So a new cluster starts as soon as each
 //!   address has answered.
-//! * A node without the log pauses four times as long after a connection on which its hello got no answer. The other
+//! * A node without the log pauses four times as long after a connection on which its hello got no response. The other
 //!   node may have thousands of callers.
-//! * Where no process listens yet, a pause is at most an eighth of the time that this has lasted. So a node that is
-//!   starting is found soon after it listens.
-//! * While there is no answer, a new connection is tried every quarter of a second. The kernel repeats the first packet
-//!   of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
-//! * No other link is admitted between the decision for a link and its admission. So if both nodes dial at once, the
-//!   link that gives way was never up.
+//! * Where no process listens yet, a pause is at most an eighth of the time for which the address has been refusing
+//!   connections. So a node that is starting is found soon after it listens.
+//! * While there is no response, a new connection is tried every quarter of a second. The kernel repeats the first
+//!   packet of a connection only after 1, 3 and 7 seconds, which is too slow after a network failure.
+//! * No other link is admitted between the decision for a link and its admission. So if both nodes dial at the same
+//!   time, the link that is dropped was never up.
 //! * Each refusal is reported once per address and reason.
 
 use std::io::{self, ErrorKind};
@@ -49,7 +49,7 @@ enum DialOutcome {
     Busy,
     /// There is no link. Try again.
     Failed(LinkFault),
-    /// A node of another cluster uses this address, or a worker that gets no link. Another node will rarely replace it.
+    /// A node of another cluster uses this address, or a worker that gets no link. That rarely changes.
     Foreign,
 }
 
@@ -72,7 +72,7 @@ enum DialAction {
     Rest,
     /// Dial, but first give the other node this time to dial.
     Dial(Duration),
-    /// Stop, because the address is no target any more.
+    /// Stop, because the address is no longer a target.
     Gone,
 }
 
@@ -95,8 +95,8 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                 }
             }
             DialAction::Dial(handicap) => {
-                // Dial again at once after a long link, and almost at once after a short one. If the last dial led to
-                // no link, the pause grows.
+                // Dial again immediately after a long link, and almost immediately after a short one. If the last dial
+                // led to no link, the pause grows.
                 if dialled.elapsed() > CALM {
                     attempt = 0;
                 } else if shared.worked(addr) {
@@ -152,7 +152,7 @@ pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, cha
         return sleep(pause).await;
     }
     let somebody = async { while !is_said() && changes.changed().await.is_ok() {} };
-    // After the timeout, no node has come.
+    // A timeout means that no node has connected.
     let _ = timeout(pause, somebody).await;
 }
 
@@ -186,7 +186,7 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
         shared.refused(addr, why);
         return DialOutcome::INVALID;
     }
-    // The refusal of a worker is not reported, because a node may stop for some reasons.
+    // A refusal by a worker is not reported, because some kinds of refusal make this node stop.
     let is_unwanted = answer.refusal.is_some() || shared.refuse_role(&theirs).is_some();
     if theirs.role == LinkRole::Worker && ours.role.is_node() && is_unwanted {
         return DialOutcome::Foreign;
@@ -233,7 +233,7 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
     DialOutcome::Settled(node)
 }
 
-/// Starts one connection after the other, without waiting for the earlier ones. The first result counts.
+/// Starts one connection attempt after another, without waiting for the earlier ones. Returns the first result.
 async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     let mut tries = JoinSet::new();
     loop {
@@ -328,7 +328,7 @@ fn pause(attempt: u32) -> Duration {
 /// Time that the smaller NodeId waits for the greater one to dial.
 const HANDICAP: Duration = Duration::from_millis(300);
 
-/// After this time since the last dial, the pauses start again.
+/// If the last dial is longer ago than this, the pauses start again from the shortest one.
 const CALM: Duration = Duration::from_secs(2);
 
 /// The pauses between dials, before the jitter shortens them.
@@ -343,13 +343,13 @@ const CLOSED_PAUSE: Duration = Duration::from_millis(2);
 /// Pause after a node of another cluster has answered. If a node of ours replaces it, that node dials this one.
 const FOREIGN_PAUSE: Duration = Duration::from_secs(5);
 
-/// Time without an answer after which one more connection is tried.
+/// Time without a response after which one more connection is tried.
 const NEXT_TRY: Duration = Duration::from_millis(250);
 
-/// The most connections to one address that wait for an answer. The deadline of the dial ends them.
+/// The maximum number of pending connection attempts to one address. The deadline of the dial ends them.
 const TRIES_MAX: usize = 12;
 
-/// The most reasons reported for one address. A hostile process could otherwise cause a new one each time.
+/// The maximum number of reasons reported for one address. A hostile process could otherwise cause a new one each time.
 const MAX_REASONS: usize = 8;
 
 #[cfg(test)]

@@ -1,8 +1,12 @@
-//! Evidence of death: the peer's side closed the link, and a new connection to its address is refused (F4).
+//! Evidence of death: the peer's side closed the link, and a new connection to its address is refused (F4 in
+//! `docs/internals/rules.md`).
+//!
+//! Suppose that the leader's process is killed. Its kernel closes its links and refuses new connections to its port. A
+//! follower that sees both can start the election early, without waiting for the whole timeout.
 //!
 //! # Invariants
 //!
-//! * This node saw both, and did not close the link itself.
+//! * This node saw both signs, and did not close the link itself.
 //! * Evidence names the incarnation whose link ended. It is not reported if the node has a link again.
 //! * The search is limited: a fixed number of connections per suspect, and a limited number of suspects.
 
@@ -24,7 +28,7 @@ use crate::links::{LinkEvent, Peer};
 pub(super) enum DialEvidence {
     /// No process listens at the address.
     Refused,
-    /// A process listens there, or there was no clear answer.
+    /// A process listens there, or there was no clear response.
     Otherwise,
 }
 

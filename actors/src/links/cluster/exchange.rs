@@ -125,7 +125,7 @@ impl<R: Request> Exchange<R> {
         drop(self.handler.set(Arc::new(move |caller, request| Box::pin(handler(caller, request)))));
     }
 
-    /// Sends a request. Returns the response, or in words why there is none.
+    /// Sends a request. Returns the response, or an error message.
     pub(super) async fn call(
         &self,
         shared: &Shared,

@@ -20,7 +20,7 @@ use super::hello_stream::long_frame;
 use crate::links::LinkRole;
 
 impl Output {
-    /// Answers questions about files with this function. Only the first call counts.
+    /// Serves requests for files with this function. Only the first call has an effect.
     ///
     /// The function and its future run on the thread that sends heartbeats, so they must leave all work to another one.
     pub fn serve_files<F>(&self, source: impl Fn(FileCaller, FileQuestion) -> F + Send + Sync + 'static)
@@ -30,11 +30,11 @@ impl Output {
         self.0.exchanges.files.serve(source);
     }
 
-    /// Asks the node at this address, and waits at most five seconds.
+    /// Sends a request to the node at this address, and waits at most five seconds for its response.
     ///
     /// # Errors
     ///
-    /// The reason why there is no answer, in words.
+    /// A message that says why there is no response.
     pub async fn ask_files(&self, to: (NodeId, SocketAddr), question: &FileQuestion) -> Result<FileAnswer, String> {
         self.0.exchanges.files.call(&self.0, to, question).await
     }

@@ -1,4 +1,5 @@
-//! The gate for workers that have joined with a token: only valid ones get links, and only to members that know them.
+//! The gate for workers that have joined with a token: only admitted workers get links, and only to members that know
+//! them.
 //!
 //! # Invariants
 //!
@@ -18,7 +19,7 @@ use super::{ClusterLinks, Shared};
 use crate::links::link::Link;
 use crate::links::{Closed, LinkRole, Refusal};
 
-/// The knowledge of a member about workers that have joined with a token.
+/// A member's view of the workers that have joined with a token.
 #[derive(Debug)]
 pub struct JoinGate {
     /// The workers, or `None` while this node does not hold the log.
@@ -28,7 +29,7 @@ pub struct JoinGate {
 }
 
 impl ClusterLinks {
-    /// Lets workers have links and credentials. Must be called at most once.
+    /// Starts to accept links and requests for credentials from workers. Must be called at most once.
     pub fn open_gate(&self, gate: JoinGate) {
         let mut workers = gate.workers.clone();
         assert!(self.shared.gate.set(gate).is_ok(), "a process has one gate");
@@ -37,7 +38,8 @@ impl ClusterLinks {
             while workers.changed().await.is_ok() {
                 let checked = workers.borrow().clone();
                 shared.end_removed(&shared.table.links());
-                // A second receiver waits, so that the first one still reports the changes of the pause.
+                // Waits on a second receiver, so that the first one still reports the changes that happen during the
+                // pause.
                 let mut ahead = workers.clone();
                 let removal = ahead.wait_for(|list| match (list, &checked) {
                     (Some(list), Some(checked)) => list.has_losses_since(checked),
@@ -50,7 +52,7 @@ impl ClusterLinks {
 }
 
 impl Shared {
-    /// Returns the reason why processes with the roles of this one and of the other one have no link, if there is one.
+    /// Returns a refusal if a process with our role may have no link to a process with the other side's role.
     pub(super) fn refuse_role(&self, theirs: &Hello) -> Option<Refusal> {
         match (self.table.identity.role, theirs.role) {
             (LinkRole::Node, LinkRole::Worker) => self.refuse_worker(theirs.node),
@@ -77,7 +79,7 @@ impl Shared {
         self.gate.get().is_some_and(|gate| gate.workers.borrow().is_none())
     }
 
-    /// Closes those of these links whose workers may not have one any more.
+    /// Closes each of these links whose worker is no longer admitted.
     pub(super) fn end_removed(&self, links: &[Arc<Link>]) {
         if self.table.identity.role != LinkRole::Node {
             return;

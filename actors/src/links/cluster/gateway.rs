@@ -1,7 +1,12 @@
-//! The gateway: the one actor of a process that its peers write to, and our view of a peer's gateway.
+//! The gateway: the one actor of a process to which its peers send frames, and our view of a peer's gateway. It is
+//! unrelated to the ZooKeeper gateway.
+//!
+//! ractor_cluster represents a remote actor by a local *mirror*. To send a frame to a peer, we send a message to the
+//! mirror of that peer's gateway.
 //!
 //! A session announces the gateway as the only member of a few process groups. One group has the name that the hello
-//! gave. Each further group says that the gateway reads a certain form, because the hello has no field for that.
+//! gave. Each further group says that the gateway can read a certain kind of message, because the hello has no field
+//! for that.
 //!
 //! # Invariants
 //!

@@ -1,7 +1,8 @@
-//! The connections that have not finished their hello: their number, and the pace at which their handshakes begin.
+//! Limits on the connections that have not finished their hello: their number, and the rate at which their handshakes
+//! begin.
 //!
-//! Handshakes use the thread that also sends heartbeats, and after a power cut thousands of workers call at once. So a
-//! caller waits for its turn before this node spends any work on it.
+//! Handshakes use the thread that also sends heartbeats, and after a power cut thousands of workers connect at the same
+//! time. So a caller waits for its turn before this node spends any work on it.
 //!
 //! # Invariants
 //!
@@ -9,8 +10,9 @@
 //!   handshakes. So voters do not wait for the workers of other machines.
 //! * In each queue, the addresses take turns, and at most one handshake begins per [`GAP`].
 //! * A turn does not wait for the end of an earlier handshake, so a slow caller delays no other one.
-//! * If there are too many connections, an address with more than an eighth of them loses one, or else the oldest ends.
-//!   If possible it is one that still waits. Otherwise a crowd would end every handshake before it is complete.
+//! * If there are too many connections, one is closed. It belongs to an address that has more than an eighth of them,
+//!   or else it is the oldest. A connection that still waits for its turn is preferred, because otherwise a flood of
+//!   callers would end every handshake before it is complete.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -48,7 +50,7 @@ struct HandshakeSource {
     head: Arc<Mutex<()>>,
 }
 
-/// The place of one connection among the waiting ones.
+/// The position of one connection in the queue.
 pub(super) struct HandshakeTurn {
     head: Arc<Mutex<()>>,
     queue: HandshakeQueue,
@@ -56,7 +58,7 @@ pub(super) struct HandshakeTurn {
 }
 
 impl Handshakes {
-    /// Creates an empty list that takes a sixteenth of the files of this process, within fixed bounds.
+    /// Creates an empty list that may use a sixteenth of the file descriptors of this process, within fixed bounds.
     pub(super) fn new() -> Self {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft);
         let capacity = usize::try_from(files / 16).unwrap_or(usize::MAX).clamp(CAPACITY_MIN, CAPACITY_MAX);
@@ -85,18 +87,18 @@ impl Handshakes {
         true
     }
 
-    /// Returns the place of the connection that must end, if there are too many.
+    /// Returns the index of the connection to close, if there are too many.
     fn victim(&self) -> Option<usize> {
         if self.pending.len() <= self.capacity {
             return None;
         }
-        // A protected group could take all places, so it is protected only while it has at most half of them.
+        // A protected group could use the whole capacity, so it is protected only while it uses at most half.
         let is_minority = |count: usize| count <= self.capacity / 2;
         let spares_targets = is_minority(self.pending.iter().filter(|pending| pending.is_target).count());
         let spares_begun = is_minority(self.pending.iter().filter(|pending| pending.has_begun()).count());
         let rank = |at: &usize| {
             let pending = &self.pending[*at];
-            // A few nodes behind one address must not give way to silent callers with one address each.
+            // A few nodes behind one address must not be evicted in favour of idle callers with one address each.
             let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source).max(self.capacity / 8));
             (spares_targets && pending.is_target, crowd, spares_begun && pending.has_begun())
         };
@@ -127,16 +129,16 @@ impl HandshakeTurn {
     }
 }
 
-/// The least time between the beginnings of two handshakes of one queue. A busy thread makes it longer.
+/// The minimum time between the starts of two handshakes of one queue. A busy thread makes it longer.
 const GAP: Duration = Duration::from_millis(2);
 
 /// The longest wait for a turn. It leaves half of the deadline of a hello for the handshake.
 const WAIT_MAX: Duration = Duration::from_millis(1500);
 
-/// The most pending connections of a process that may open few files.
+/// The capacity in a process with a low limit of open files.
 const CAPACITY_MIN: usize = 64;
 
-/// The most pending connections. Many more would get no turn within [`WAIT_MAX`].
+/// The maximum number of pending connections. Many more would get no turn within [`WAIT_MAX`].
 const CAPACITY_MAX: usize = 512;
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 //! whether the stream becomes a link.
 //!
 //! 1. The dialler sends its [`Hello`].
-//! 2. The other side answers with its own, and with a refusal if it has a reason.
+//! 2. The other side responds with its own hello, and with a refusal if it has a reason.
 //! 3. The dialler decides.
 //!
 //! So a node can find out which node is at an address, even if it is itself, without making a link. If there are two
@@ -53,7 +53,7 @@ pub(super) struct Hello {
     pub proof: u64,
 }
 
-/// The answer of the side that was dialled.
+/// The response of the side that was dialled.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Answer {
     /// Its identity.
@@ -62,7 +62,7 @@ pub(super) struct Answer {
     pub refusal: Option<Refusal>,
 }
 
-/// The decision of the dialler after the answer.
+/// The decision of the dialler after the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Decision {
     /// This stream becomes a link.
@@ -113,8 +113,8 @@ impl Hello {
         if !are_compatible(self.cluster, theirs.cluster) {
             return Some(Refusal::OtherCluster { theirs: theirs.cluster });
         }
-        // Two processes use the same identity. On one machine the lock of the data folder prevents that, so the folder
-        // was copied.
+        // Two processes use the same identity. On one machine the lock of the data directory prevents that, so the
+        // directory was copied.
         if theirs.node == self.node && theirs.incarnation != self.incarnation {
             return Some(Refusal::OldIncarnation { newer: theirs.incarnation.max(self.incarnation) });
         }
@@ -188,8 +188,8 @@ pub(super) fn refusal(error: &io::Error) -> Option<Refusal> {
     known.or_else(untrusted).or_else(|| (error.kind() == io::ErrorKind::InvalidData).then_some(Refusal::Version))
 }
 
-/// The version of the hello, which is the same in all builds. The forms of the other messages follow from the version of
-/// the cluster (`protocol::version`).
+/// The version of the hello, which is the same in all builds. The encodings of the other messages follow from the
+/// version of the cluster (`protocol::version`).
 pub(super) const VERSION: u8 = 2;
 
 /// Limit for the whole hello.
@@ -198,7 +198,7 @@ pub(super) const DEADLINE: Duration = Duration::from_secs(3);
 /// The longest cluster name, in bytes.
 pub(super) const MAX_NAME: usize = 255;
 
-/// The longest message of the hello, in bytes. It has room for a name, its repetition in a refusal, and the other
+/// The longest message of the hello, in bytes. It is enough for a name, its repetition in a refusal, and the other
 /// fields.
 const MAX_HELLO: usize = 1024;
 

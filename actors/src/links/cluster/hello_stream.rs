@@ -30,7 +30,7 @@ pub(super) enum HelloStream {
     Secure(Box<Secure>),
 }
 
-/// An encrypted stream. The guard is below TLS, and already in use.
+/// An encrypted stream. Its [`StreamGuard`] is below TLS, so it is in use before the stream becomes a link.
 pub(super) struct Secure {
     tls: security::Stream<GuardedStream>,
     guard: Arc<StreamGuard>,
@@ -49,7 +49,7 @@ pub(super) struct LinkStream {
 }
 
 impl HelloStream {
-    /// Begins on the side that was dialled.
+    /// Sets up the stream on the side that was dialled.
     pub(super) async fn accept(tls: Option<&Tls>, stream: TcpStream) -> io::Result<Self> {
         match tls {
             Some(tls) => Self::secure(stream, |stream| tls.accept(stream)).await,
@@ -57,7 +57,7 @@ impl HelloStream {
         }
     }
 
-    /// Begins on the side that has dialled.
+    /// Sets up the stream on the side that has dialled.
     pub(super) async fn connect(tls: Option<&Tls>, stream: TcpStream) -> io::Result<Self> {
         match tls {
             Some(tls) => Self::secure(stream, |stream| tls.connect(stream)).await,
@@ -65,12 +65,12 @@ impl HelloStream {
         }
     }
 
-    /// Begins with a worker that asks for credentials, on the side that was dialled.
+    /// Sets up the stream from a worker that requests credentials, on the member's side.
     pub(super) async fn accept_newcomer(tls: &Tls, stream: TcpStream) -> io::Result<Self> {
         Self::secure(stream, |stream| tls.accept_newcomer(stream)).await
     }
 
-    /// Begins with a member, on the side of a worker that asks for credentials.
+    /// Sets up the stream to a member, on the side of a worker that requests credentials.
     pub(super) async fn connect_newcomer(newcomer: &Newcomer, stream: TcpStream) -> io::Result<Self> {
         Self::secure(stream, |stream| newcomer.connect(stream)).await
     }
@@ -80,7 +80,7 @@ impl HelloStream {
         F: Future<Output = io::Result<security::Stream<GuardedStream>>>,
     {
         let (guard, reader, writer, mut ended) = StreamGuard::new(stream);
-        // TLS reads little at once, so a buffer saves system calls.
+        // TLS reads in small portions, so a buffer saves system calls.
         let stream = tokio::io::join(BufReader::with_capacity(READ_BUFFER, reader), writer);
         let tls = or_end(&mut ended, handshake(stream)).await?;
         Ok(Self::Secure(Box::new(Secure { tls, guard, ended })))
@@ -140,7 +140,7 @@ impl HelloStream {
         wire::decode(&body, length).map_err(|error| io::Error::new(ErrorKind::InvalidData, error))
     }
 
-    /// Discards so many bytes.
+    /// Reads and discards `length` bytes.
     pub(super) async fn skip(&mut self, length: usize) -> io::Result<()> {
         let mut buffer = vec![0; READ_BUFFER];
         for done in (0..length).step_by(READ_BUFFER) {
@@ -149,7 +149,7 @@ impl HelloStream {
         Ok(())
     }
 
-    /// Returns the public key that the other side has proved to have, if it is that of a worker.
+    /// Returns the public key that the other side has proved to have, if it is a worker's key.
     pub(super) fn key(&self) -> Option<[u8; 32]> {
         match self {
             Self::Plain(_) => None,
@@ -165,7 +165,7 @@ impl HelloStream {
         }
     }
 
-    /// Turns the stream into that of a link.
+    /// Converts this into the stream of a link.
     pub(super) fn into_link(self, peer: Arc<PeerGateway>) -> LinkStream {
         match self {
             Self::Plain(stream) => {

@@ -6,8 +6,8 @@
 //! * Silence and stalls are counted in checks, not in elapsed time. After a pause of our own process, the peer gets the
 //!   whole time again, because its data may wait unread in the socket.
 //! * After the last frame of a burst, two frames without new information follow. They show the peer's kernel that an
-//!   earlier frame is missing, so it is sent again at once and not after the kernel's timer of 200 ms. An idle link
-//!   sends one such frame every two seconds, as a sign of life.
+//!   earlier frame is missing, so it is sent again immediately and not after the kernel's timer of 200 ms. An idle link
+//!   sends one such frame every two seconds, as a keepalive.
 //! * If the peer's side closes the link, this is reported within two milliseconds. In this time, the frames that it
 //!   sent before pass through the mailboxes of the session.
 
@@ -160,7 +160,7 @@ async fn sample_loss(shared: Arc<Shared>, guard: Arc<StreamGuard>, peer: Peer) {
     std::future::pending().await
 }
 
-/// Sends two extra frames after each burst, so that the loss of its last frame is noticed at once.
+/// Sends two extra frames after each burst, so that the loss of its last frame is noticed immediately.
 async fn nudge(link: &Link) {
     loop {
         link.stirred().await;
@@ -203,7 +203,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// seconds.
 const IDLE_LOOKS: u32 = 20;
 
-/// Checks without a sent frame after which a link sends a sign of life.
+/// Checks without a sent frame after which a link sends a keepalive.
 const PING_LOOKS: u32 = 4;
 
 /// Checks without progress of a write after which a link is closed.
@@ -215,7 +215,7 @@ const HANDSHAKE_LOOKS: u32 = 8;
 /// Pause before each of the two extra frames.
 const NUDGES: [Duration; 2] = [Duration::from_millis(4), Duration::from_millis(8)];
 
-/// Time that the report of a closed link waits for the answer of the peer's address.
+/// Time for which the report of a closed link waits to see whether the peer's address refuses a new connection.
 const GRACE: Duration = Duration::from_millis(2);
 
 #[cfg(test)]

@@ -10,8 +10,8 @@
 //!
 //! * Unencrypted streams stay on loopback unless `insecure` is set. Then a warning is logged every minute.
 //! * If two running processes have the same identity, the one with a link stays (see `copies.rs`).
-//! * If two nodes dial each other at once, both keep the link that the greater NodeId dialled. A half-open link, which
-//!   only one side still has, is replaced by a new one.
+//! * If two nodes dial each other at the same time, both keep the link that the greater NodeId dialled. A half-open
+//!   link, which only one side still has, is replaced by a new one.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -88,7 +88,7 @@ pub struct Config {
     pub listen: SocketAddr,
     /// The address that other nodes dial, if it is not the one to listen at.
     pub advertise: Option<SocketAddr>,
-    /// A word that all nodes share. It protects against wrong configuration. `tls` protects against attackers.
+    /// A string that all nodes share. It protects against wrong configuration. `tls` protects against attackers.
     pub secret: Option<String>,
     /// Encrypts all streams. See [`encryption`].
     pub tls: Option<Arc<Tls>>,
@@ -137,7 +137,7 @@ struct Shared {
     cookie: String,
     tls: Option<Arc<Tls>>,
     insecure: bool,
-    /// Says which workers may have links. Unset if this process does not know.
+    /// The list of the workers that may have links. Unset if this process does not have it.
     gate: OnceLock<JoinGate>,
     exchanges: Exchanges,
     /// The callers that were logged because they got no link, with the reason.
@@ -376,7 +376,7 @@ impl Shared {
             LinkMonitor { shared: self.clone(), link: link.clone(), guard, ended, is_dialled_by_us, peers_gateway };
         tokio::spawn(self.fatal.guard("the monitor of a link", monitor.run(halves)));
         self.changed();
-        // An operator may have removed a worker since its hello was judged.
+        // An operator may have removed a worker since its hello was checked.
         self.end_removed(&[link]);
     }
 
@@ -446,6 +446,6 @@ async fn warn_for_ever() {
 /// Limit for waiting until the peers have closed their links.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The most connections that wait in the kernel: one for each node of the largest cluster. A full backlog would drop
-/// those of voters, too.
+/// The listen backlog: one connection for each node of the largest cluster. A full backlog would drop the connections
+/// of voters, too.
 const BACKLOG: i32 = 4096;

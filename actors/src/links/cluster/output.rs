@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * Only members get an answer. A worker that has joined with a token shows its output, and reads that of no other node.
+//! * Only members get a response. A worker that has joined with a token serves its own output, but cannot read the
+//!   output of other nodes.
 //! * A request waits at most [`WAIT_MAX`].
 
 use std::io;
@@ -38,7 +39,7 @@ pub struct OutputQuestion {
 pub struct LogView {
     /// Only this stream of a command, with positions of its own.
     pub stream: Option<Stream>,
-    /// The part begins at most so many bytes before the present end.
+    /// The part begins at most this many bytes before the present end.
     pub tail_bytes: Option<u64>,
 }
 
@@ -71,7 +72,7 @@ pub struct OutputPart {
 }
 
 impl Output {
-    /// Answers the questions of other nodes with this function. Only the first call counts.
+    /// Serves the requests of other nodes with this function. Only the first call has an effect.
     pub fn serve<F>(&self, source: impl Fn(OutputQuestion, LogView) -> F + Send + Sync + 'static)
     where
         F: Future<Output = OutputPart> + Send + 'static,
@@ -79,11 +80,11 @@ impl Output {
         self.0.exchanges.logs.serve(move |_, (question, view)| source(question, view));
     }
 
-    /// Asks the node at this address.
+    /// Requests the next part of a log from the node at this address.
     ///
     /// # Errors
     ///
-    /// The reason why there is no answer, in words.
+    /// A message that says why there is no response.
     pub async fn read(
         &self,
         node: NodeId,
@@ -130,5 +131,5 @@ pub(super) const MAGIC: [u8; 4] = *b"TENO";
 /// The same for a request with a [`LogView`].
 pub(super) const VIEW_MAGIC: [u8; 4] = *b"TENV";
 
-/// The longest wait of one question.
+/// The longest wait of one request.
 const WAIT_MAX: Duration = Duration::from_secs(60);

@@ -5,10 +5,10 @@
 //! by name, so a half-open session can block its successor. And its single mailbox delays handshakes. The hello has
 //! already decided which link stays.
 //!
-//! Left alone, a session exports every serializable actor and every process group of the process as soon as it is
-//! authenticated. Just before that, it asks its registrar if it may continue. The registrar never answers this
-//! question. [`PrivateSession`] drops the waiting step instead, and has the session announce the gateway alone.
-//! The dropped step would also have started the session's pings, so the monitor of the link sends its own.
+//! By default, a session exports every serializable actor and every process group of the process as soon as it is
+//! authenticated. Just before that, it asks its registrar if it may continue. Our registrar never responds to this
+//! request. [`PrivateSession`] cancels the step that waits for the response, and has the session announce only the
+//! gateway. The cancelled step would also have started the session's pings, so the monitor of the link sends its own.
 //!
 //! # Invariants
 //!
@@ -59,7 +59,7 @@ struct PrivateSession {
     fatal: Fatal,
 }
 
-/// Takes the place of a `NodeServer` for one session: answers its questions and notices its end.
+/// Takes the place of a `NodeServer` for one session: responds to its requests and notices its end.
 struct Registrar {
     authenticated: Arc<Notify>,
     guard: Arc<StreamGuard>,
@@ -70,7 +70,8 @@ struct Registrar {
 enum Handshake {
     Running,
     Authenticated,
-    /// The session's last question. Dropping the port would be an answer, too.
+    /// The reply port of the session's last request. It is kept, because dropping it would let the session continue,
+    /// too.
     Unanswered {
         _port: RpcReplyPort<SessionCheckReply>,
     },

@@ -6,11 +6,11 @@
 //!
 //! # Invariants
 //!
-//! * A peer that is merely busy or paused does not look stalled, because its kernel acknowledges data as long as it
-//!   has room for it.
+//! * A peer that is merely busy or paused does not look stalled, because its kernel acknowledges data as long as it has
+//!   buffer space for it.
 //! * Only the links to dial targets are checked, so the cost does not grow with the size of the cluster.
-//! * A replacement that stalls at once is not replaced for a while. On a path that drops only large packets, a series
-//!   of new links would let heartbeats through, and a leader that cannot replicate would never be replaced.
+//! * A replacement that stalls immediately is not replaced for a while. On a path that drops only large packets, a
+//!   series of new links would let heartbeats through, and a leader that cannot replicate would never be replaced.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * Members may ask any node, and clients any member. A worker that has joined with a token gets no answer.
+//! * Members may ask any node, and clients any member. A worker that has joined with a token gets no response.
 
 use std::net::SocketAddr;
 use std::{fmt, io};
@@ -26,7 +26,7 @@ pub enum Stream {
     Returned,
 }
 
-/// A question about the stored outputs of one node.
+/// A request about the stored outputs of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoredQuestion {
     /// Asks for the next part of a file.
@@ -42,7 +42,7 @@ pub enum StoredQuestion {
     Count,
 }
 
-/// The answer to a [`StoredQuestion`].
+/// The response to a [`StoredQuestion`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoredAnswer {
     /// A part of a file. It is empty at the end.
@@ -51,12 +51,12 @@ pub enum StoredAnswer {
     Count(u64),
     /// The node has no such file.
     NoFile,
-    /// The node cannot answer at the moment, for this reason.
+    /// The node cannot respond at the moment, for this reason.
     Unavailable(String),
 }
 
 impl Output {
-    /// Answers questions about the stored outputs of any node with this function. Only the first call counts.
+    /// Serves requests for the stored outputs of any node with this function. Only the first call has an effect.
     pub fn serve_stored<F>(&self, source: impl Fn(NodeId, StoredQuestion) -> F + Send + Sync + 'static)
     where
         F: Future<Output = StoredAnswer> + Send + 'static,
@@ -68,7 +68,7 @@ impl Output {
     ///
     /// # Errors
     ///
-    /// The reason why there is no answer, in words.
+    /// A message that says why there is no response.
     pub async fn ask_stored(
         &self,
         to: (NodeId, SocketAddr),

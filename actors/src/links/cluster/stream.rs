@@ -34,7 +34,7 @@ pub(super) enum StreamEnd {
     Stalled,
     /// This side closed it.
     Cut,
-    /// The session of ractor_cluster ended by itself, because it received invalid bytes.
+    /// The session of ractor_cluster ended on its own, because it received invalid bytes.
     Session,
 }
 
@@ -44,7 +44,8 @@ pub(super) struct StreamGuard {
     endings: mpsc::Sender<StreamEnd>,
     /// Time without a read, in milliseconds, as counted by the monitor.
     silent_ms: AtomicU64,
-    /// Counts reads, so that silence can be measured without a clock. A clock would run on while the process is paused.
+    /// Counts reads, so that silence can be measured without a clock. A clock would keep running while the process is
+    /// paused.
     reads: AtomicU64,
     /// Counts completed writes.
     writes: AtomicU64,

@@ -163,8 +163,9 @@ async fn no_link_comes_up_while_a_dialler_decides() {
     assert_eq!([up(&mut inbox_b).await], b.peers()[..]);
 }
 
-/// Each session of ractor_cluster mirrors all gateways of its process, and each mirror is announced to all sessions. Beside
-/// the nodes of other tests, twenty handshakes at once would exceed their time limit. So they get a process of their own.
+/// Each session of ractor_cluster mirrors all gateways of its process, and each mirror is announced to all sessions.
+/// Beside the nodes of other tests, twenty concurrent handshakes would exceed their time limit. So they get a process
+/// of their own.
 #[test]
 fn five_nodes_that_all_dial_all_get_one_link_per_pair_and_no_flap() {
     let mut alone = Command::new(std::env::current_exe().expect("a test knows its program"));

@@ -34,7 +34,7 @@ enum DecoderStage {
     Head,
     Description,
     Chunks,
-    /// The backup is whole.
+    /// The backup is complete.
     Nothing,
 }
 
@@ -58,7 +58,7 @@ impl Decoder {
     /// [`BackupError`] for bytes that are not the next part of a backup.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
         match self.take_piece() {
-            // The later format may have other frames.
+            // A later format may have other frames.
             Err(_) if self.format > NEWEST_FORMAT && self.stage == DecoderStage::Description => {
                 Err(BackupError::Format { found: self.format, known: NEWEST_FORMAT })
             }

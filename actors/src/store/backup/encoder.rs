@@ -1,4 +1,4 @@
-//! Makes the parts of a backup, in their order.
+//! Encodes a backup as a sequence of byte strings, called parts.
 
 use bytes::Bytes;
 use protocol::archive::FilePart;
@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 use super::super::tables;
 use super::{Description, HEAD, MAGIC, PIECE_MAX, Piece};
 
-/// Makes a backup, part by part. The file is the parts one after another, and is whole after [`Encoder::end`].
+/// Encodes a backup, part by part. The file is the concatenation of the parts, and is complete after [`Encoder::end`].
 pub struct Encoder {
-    /// The hash of everything that was made.
+    /// The hash of all parts so far.
     hash: Sha256,
     /// The number of the next piece.
     next: u32,
@@ -35,7 +35,7 @@ impl Encoder {
         self.piece(&Piece::Chunk(chunk)).into()
     }
 
-    /// Returns the part with the next part of a file of the archive.
+    /// Returns the part that carries the next section of an archive file.
     #[must_use]
     pub fn archive(&mut self, part: FilePart) -> Bytes {
         self.piece(&Piece::Archive(part)).into()

@@ -6,7 +6,7 @@
 //!
 //! | part of a piece | content |
 //! |---|---|
-//! | length | that of the content, at most [`PIECE_MAX`] |
+//! | length | the length of the content, at most [`PIECE_MAX`] |
 //! | checksum | CRC-32C of the number of the piece, counted from zero, and of the content |
 //! | content | an encoded [`Piece`] |
 //!
@@ -14,9 +14,9 @@
 //!
 //! # Invariants
 //!
-//! * No beginning of a backup passes for a whole one, because only the last piece has the hash.
-//! * A backup has the data format of its cluster, like a data folder. So the same releases can read both.
-//! * The frames, the description and the end keep their form, so that an earlier release can save a later backup.
+//! * A truncated backup is never mistaken for a complete one, because only the last piece has the hash.
+//! * A backup has the data format of its cluster, like a data directory. So the same releases can read both.
+//! * The frames, the description and the end keep their encoding, so that an earlier release can save a later backup.
 //! * Arbitrary input causes no panic, and makes the decoder hold at most one piece and the bytes that were just added.
 
 use std::io::{self, Read};
@@ -81,7 +81,7 @@ pub struct Backup {
 /// The reason why a backup cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file is something else.
+    /// The file is not a backup.
     #[error("this is not a backup of Tenure")]
     Foreign,
     /// The file has another data format. Use the release that wrote it, or a later one.
@@ -197,7 +197,7 @@ impl BackupImage {
 /// The first bytes of a backup.
 const MAGIC: [u8; 8] = *b"tenurebk";
 
-/// The length of the part of a piece before its content, in bytes.
+/// The length of a piece's header, in bytes.
 const HEAD: usize = 8;
 
 /// The largest content of a piece, in bytes. Most chunks are much smaller, but one record may be as large as a message.

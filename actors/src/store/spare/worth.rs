@@ -1,4 +1,4 @@
-//! The order in which the files of tasks give way on a short disk (O6 in `docs/internals/rules.md`).
+//! The order in which the files of tasks are evicted from a nearly full disk (O6 in `docs/internals/rules.md`).
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,10 +12,10 @@ use super::{BLOCK, DRAFT_PREFIX, DiskShortage, HISTORY, OUTPUT, named, open};
 use crate::task_history::is_segment;
 use protocol::files::FileId;
 
-/// The worth of a file, the least first. The files of each worth have a folder of their own.
+/// The worth of a file, from the least to the most valuable. The files of each worth have a directory of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Worth {
-    /// An output that its client has received, or that the store has.
+    /// An output that its client has received, or that the output store has.
     SpareOutput,
     /// A piece of the log of an attempt.
     Log,
@@ -23,9 +23,9 @@ pub enum Worth {
     FailedLog,
     /// A segment of the task history.
     History,
-    /// An output of another node. It never gives way.
+    /// An output of another node. It is never evicted.
     Copy,
-    /// An output of this node. It never gives way.
+    /// An output of this node. It is never evicted.
     Output,
 }
 
@@ -46,7 +46,7 @@ struct RemovableFile {
 }
 
 impl Worth {
-    /// Returns the name of the folder in the data folder.
+    /// Returns the name of the directory in the data directory.
     #[must_use]
     pub fn folder(self) -> &'static str {
         match self {
@@ -59,14 +59,14 @@ impl Worth {
         }
     }
 
-    /// Returns true if the folder has a disk of its own, so that its files take no space from the log.
+    /// Returns true if the directory has a disk of its own, so that its files take no space from the log.
     #[must_use]
     pub fn is_elsewhere(self, data: &Path) -> bool {
         let device = |path: &Path| fs::metadata(path).map(|about| about.dev());
         matches!((device(data), device(&data.join(self.folder()))), (Ok(own), Ok(other)) if own != other)
     }
 
-    /// Returns the worths up to this one whose files may give way, the least first.
+    /// Returns the worths up to this one whose files may be evicted, the least valuable first.
     pub(super) fn and_less(self) -> impl Iterator<Item = Self> {
         let all = [Self::SpareOutput, Self::Log, Self::FailedLog, Self::History];
         all.into_iter().filter(move |worth| *worth <= self)
@@ -93,7 +93,7 @@ impl Worth {
         count > 0
     }
 
-    /// Returns the bytes that the files of this worth can free on a short disk.
+    /// Returns the bytes that the files of this worth can free when space is short.
     pub(super) fn space(self, data: &Path) -> u64 {
         if self.is_elsewhere(data) {
             return 0;
@@ -115,7 +115,7 @@ impl Worth {
         }
         files.order_by(|left, right| left.path.cmp(&right.path));
         if urgency == Urgency::Short {
-            // The newest segment of a series tells a restart how far the series has come.
+            // The newest segment of a series is kept, because it tells a restarted node where the series ends.
             let is_closed = Vec::from_iter(files.windows(2).map(|pair| pair[0].series() == pair[1].series()));
             let mut is_closed = is_closed.into_iter();
             files.retain(|_| is_closed.next() == Some(true));
@@ -124,7 +124,7 @@ impl Worth {
     }
 
     fn report(self, folder: &Path, count: usize) {
-        // On a small disk, logs give way all the time.
+        // On a small disk, logs are evicted all the time.
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         if self > Self::Log || (self == Self::Log && !HAS_WARNED.swap(true, Ordering::Relaxed)) {
             tracing::warn!(count, "the disk is short of space, so files are removed from {}", folder.display());
@@ -161,5 +161,6 @@ fn is_piece(name: &str) -> bool {
     name.strip_prefix('t').is_some_and(|rest| rest.split('-').map(is_number).eq([true; 3]))
 }
 
-/// A folder of little worth loses at least one in so many files at a time. So a short disk is not listed for each write.
+/// An eviction from a directory of little worth removes at least the number of its files divided by this. So the
+/// directory need not be listed for each write to a nearly full disk.
 const BATCH_SHARE: usize = 16;

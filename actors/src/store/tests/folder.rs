@@ -1,4 +1,4 @@
-//! Tests of identities and incarnations, and of the errors for folders that cannot be used.
+//! Tests of identities and incarnations, and of the errors for directories that cannot be used.
 
 use std::fs;
 use std::path::Path;
@@ -77,7 +77,7 @@ fn another_programs_file_is_refused() {
     }
 }
 
-/// If a folder is moved, removed or replaced under a running node, the kernel still writes to the open files.
+/// If a directory is moved, removed or replaced under a running node, the kernel still writes to the open files.
 #[test]
 fn a_store_whose_folder_is_gone_acknowledges_nothing() {
     type Harm = fn(&Path) -> std::io::Result<()>;
@@ -103,7 +103,7 @@ fn a_store_whose_folder_is_gone_acknowledges_nothing() {
     }
 }
 
-/// Puts another folder with the same files in the place of the one that was moved.
+/// Puts another directory with the same files in the place of the one that was moved.
 fn copy(folder: &Path) -> std::io::Result<()> {
     fs::create_dir(folder)?;
     for name in ["tenure.redb", "tenure.journal"] {

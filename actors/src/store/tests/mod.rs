@@ -20,7 +20,7 @@ mod thread;
 use std::fs;
 use std::path::Path;
 
-/// Returns the names in a folder, in their order.
+/// Returns the names in a directory, in their order.
 fn names(path: &Path) -> Vec<String> {
     let mut names: Vec<_> =
         fs::read_dir(path).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();

@@ -1,4 +1,4 @@
-//! Tests of recoveries: a data folder becomes that of a new cluster, even if a crash interrupts it.
+//! Tests of recoveries: a data directory is converted for a new cluster, even if a crash interrupts it.
 
 use std::fs;
 use std::path::Path;
@@ -16,7 +16,7 @@ use super::names;
 
 const NEW: RecoveredIdentity = RecoveredIdentity { cluster: ClusterId(9), node: NodeId(9) };
 
-/// Creates a data folder of node 1 of three.
+/// Creates a data directory of node 1 of three.
 fn survivor(path: &Path) {
     let mut store = DiskStore::open(path, 1, NodeId(1)).unwrap();
     let voters = vec![NodeId(1), NodeId(2), NodeId(3)];
@@ -28,7 +28,7 @@ fn survivor(path: &Path) {
     fs::write(path.join("join"), "old\n").unwrap();
 }
 
-/// Returns the identities and names in the folder.
+/// Returns the identities and names in the directory.
 fn owner(path: &Path) -> (NodeId, ClusterId, String, String) {
     let durable = DiskStore::open(path, 1, NodeId(5)).unwrap().load().unwrap();
     let text = |name| fs::read_to_string(path.join(name)).unwrap();
@@ -205,7 +205,7 @@ fn a_damaged_log_of_a_later_format_is_refused() {
     assert!(matches!(found, Err(RecoveryError::Store(StoreError::Format { .. }))), "{found:?}");
 }
 
-/// Creates a data folder of node 1 of three as it is after a kill: ten entries, the last ones in the journal. The
+/// Creates a data directory of node 1 of three as it is after a kill: ten entries, the last ones in the journal. The
 /// record of the entry `damaged` there is damaged.
 fn killed(damaged: u64) -> tempfile::TempDir {
     let (source, folder) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -234,7 +234,7 @@ fn killed(damaged: u64) -> tempfile::TempDir {
     folder
 }
 
-/// Returns the redb file and the journal in a folder whose names have this end.
+/// Returns the redb file and the journal in a directory whose names have this end.
 fn files(path: &Path, end: &str) -> [Vec<u8>; 2] {
     ["tenure.redb", "tenure.journal"].map(|name| fs::read(path.join(format!("{name}{end}"))).unwrap())
 }

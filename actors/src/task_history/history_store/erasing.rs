@@ -8,7 +8,7 @@ use protocol::erasure::TaskSet;
 use super::HistoryStore;
 
 impl HistoryStore {
-    /// Takes all erased tasks, and notes the segments that may have newly erased ones.
+    /// Replaces the set of erased tasks, and notes the segments that may contain newly erased ones.
     pub(in crate::task_history) fn set_erased(&mut self, erased: TaskSet) {
         if erased == self.erased {
             return;
@@ -33,7 +33,7 @@ impl HistoryStore {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => series.remove(segment),
             _ => Err(error),
         });
-        // A file that keeps failing goes last, so that it does not shield the others.
+        // A file that fails is tried last the next time, so that it does not keep the others from being rewritten.
         result.map(|()| true).inspect_err(|_| self.unchecked.insert(0, name))
     }
 }

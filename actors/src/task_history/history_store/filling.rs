@@ -1,9 +1,14 @@
-//! Both sides of the filling of a gap: one store gives an excerpt, and the other stores it as a segment.
+//! Filling a gap in the task history from another node.
+//!
+//! Suppose that a node was down for an hour and has caught up from a snapshot, so its history lacks the tasks that
+//! finished in that hour. It sends the gap to another node, whose store returns the newest part as an excerpt
+//! (`fetch`). It stores the excerpt as a segment (`fill`), and repeats this with the rest of the gap.
 //!
 //! # Invariants
 //!
 //! * An excerpt keeps its age, and brings back no expired or erased task (O7 in `docs/internals/rules.md`).
-//! * A gap shrinks from its newest end, until the bounds remove an excerpt. So filling ends, whatever the source keeps.
+//! * A gap shrinks from its newest end, until the limits of age and size remove an excerpt. So filling terminates,
+//!   however much history the other node keeps.
 
 use std::io;
 
@@ -64,7 +69,8 @@ impl HistoryStore {
                 series.insert(gap, Excerpt::new(head, frames::bodies(&records), &self.erased))?;
                 self.trim()
             }
-            // The late start of this node is not the reason for a gap that the cluster has.
+            // The other node lacks these tasks, too. Its cause explains the gap better than the late start of this node
+            // does.
             HistoryReply::Missing(Some(cause @ (GapCause::Removed | GapCause::Recovery)))
                 if gap.cause == GapCause::Earlier =>
             {
@@ -75,8 +81,8 @@ impl HistoryStore {
     }
 }
 
-/// The greatest length of the records in a reply, in bytes. A message has at most 1 MiB.
+/// The maximum length of the records in a reply, in bytes. A message has at most 1 MiB.
 const REPLY_MAX: u64 = 768 << 10;
 
-/// The number of segments that one request mends.
+/// The maximum number of damaged segments that one request repairs.
 const MENDS_MAX: usize = 8;

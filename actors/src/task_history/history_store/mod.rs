@@ -1,10 +1,10 @@
-//! The history store: all series of the history, within their bounds of age and size.
+//! The history store: the three series of files of the task history, and their limits of age and size.
 //!
 //! # Invariants
 //!
 //! * Ages are in cluster time, which never runs faster than real time. So a wrong date removes nothing.
-//! * Only the largest series loses files for the size. So each one can use a third of the space, whatever the
-//!   others do.
+//! * If the files exceed the size limit, only the largest series loses files. So each series can use a third of the
+//!   space, however fast the others grow.
 
 mod erasing;
 mod filling;
@@ -40,7 +40,7 @@ pub(super) struct HistoryStore {
 }
 
 impl HistoryStore {
-    /// Opens the files in a folder. The folder is created with the first file.
+    /// Opens the files in a directory. The directory is created with the first file.
     pub(super) fn open(folder: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
         let series = HistoryClass::ALL.into_iter().map(|class| Series::open(folder, class, now));
         let bytes_max = settings.bytes.max(PARTS * BLOCK_BYTES);
@@ -56,7 +56,7 @@ impl HistoryStore {
         })
     }
 
-    /// Takes the cluster and the time of the replica. Call it before the news that lead to this position.
+    /// Updates the cluster id and the time from the replica. Call it before adding the news that lead to this position.
     pub(super) fn follow(&mut self, position: ReplicaPosition) -> io::Result<()> {
         self.set_time(position.time);
         if !self.has_joined && position.has_state() && position.cluster != ClusterId::NONE {
@@ -66,12 +66,13 @@ impl HistoryStore {
         Ok(())
     }
 
-    /// Advances the time. The replica of a former voter stands still, so that node learns the time from the cluster.
+    /// Advances the time. The replica of a former voter no longer advances, so that node gets the time from the
+    /// cluster.
     pub(super) fn set_time(&mut self, now: ClusterTime) {
         self.now = self.now.max(now);
     }
 
-    /// Adds a task, unless the store has passed its end.
+    /// Adds a finished task, unless the store has already passed its serial number.
     pub(super) fn add(&mut self, task: &PastTask) {
         for series in &mut self.series {
             series.add(task, self.now, &self.erased);
@@ -105,7 +106,7 @@ impl HistoryStore {
         Ok(())
     }
 
-    /// Returns the next page of a search, and mends the segments in which it meets damage.
+    /// Returns the next page of a search, and repairs the segments in which it finds damage.
     pub(super) fn search(&mut self, search: &HistorySearch) -> HistoryPage {
         let scan = self.scan(search);
         if scan.flawed.is_empty() {
@@ -131,7 +132,7 @@ impl HistoryStore {
             if series.open.len > 0 && age_ms(series.open.times.0) > keep_ms / PARTS {
                 series.rotate(now);
             }
-            // A segment is older than all behind it, also if its node has written it late.
+            // If a segment has expired, so have all earlier ones, even if this node wrote them later.
             let expired = series.closed.iter().rposition(|segment| age_ms(segment.times.1) > keep_ms);
             for _ in 0..expired.map_or(0, |newest| newest + 1) {
                 series.remove_oldest()?;
@@ -145,5 +146,5 @@ impl HistoryStore {
     }
 }
 
-/// The number of segments into which the allowed age and size are divided at least. Only whole segments are removed.
+/// A segment covers at most the allowed age and size divided by this number, because only whole segments are removed.
 const PARTS: u64 = 32;

@@ -29,7 +29,8 @@ async fn requests_and_responses_keep_their_released_bytes() {
     check(nodes, file, b"TENF", b"\0\0\0\x05\x02\x01\x02\x02\x03", b"\0\0\0\x01\x03").await;
 }
 
-/// Checks that a caller encodes a request as these bytes, and that a node responds to them with those of `response`.
+/// Checks that a caller encodes a request as these bytes, and that a node responds to them with the bytes of
+/// `response`.
 async fn check<R: Request>(
     (caller, server): (&ClusterLinks, &ClusterLinks),
     request: R,
