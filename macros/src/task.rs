@@ -10,9 +10,9 @@
 //!
 //! # Invariants
 //!
-//! * A function that cannot be a task is refused here. The error points at the wrong word and names one that works.
-//!   Errors that only the compiler can find, such as an input that cannot be read from JSON, point at the user's own
-//!   types.
+//! * A function that cannot be a task is refused here. The error points at the offending token and suggests a valid
+//!   one. Errors that only the compiler can find, such as an input that cannot be read from JSON, point at the user's
+//!   own types.
 
 use proc_macro2::TokenStream;
 use quote::{format_ident, quote, quote_spanned};
@@ -32,10 +32,10 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let named = |word| move |attribute: &&Attribute| attribute.path().is_ident(word);
     let (docs, conditions) = (function.attrs.iter().filter(named("doc")), function.attrs.iter().filter(named("cfg")));
     let conditions: Vec<&Attribute> = conditions.collect();
-    // The code has the position of the return type, so that errors about this type are reported there.
+    // The code has the span of the return type, so that errors about this type are reported there.
     let output = quote_spanned! { returned.span() => <#returned as ::tenure::Returned>::Output };
     let call = quote_spanned! { returned.span() => ::tenure::Returned::returned };
-    // The code has the position of the name, so that a future that is not `Send` is reported there.
+    // The code has the span of the name, so that a future that is not `Send` is reported there.
     let run = quote_spanned! { ident.span() =>
         async fn run(&self, cx: &::tenure::TaskCx, input: Self::Input) -> ::core::result::Result<Self::Output, ::tenure::TaskError>
     };
@@ -107,7 +107,7 @@ fn name(options: TokenStream, signature: &Signature) -> Result<LitStr> {
         }))
     });
     parser.parse2(options)?;
-    // `r#match` is a good name for a function, but not for a task kind.
+    // `r#match` is a good name for a function, but not for a task type.
     let own = || LitStr::new(ident.to_string().trim_start_matches("r#"), ident.span());
     Ok(name.unwrap_or_else(own))
 }
@@ -198,7 +198,7 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    /// Returns a pattern that takes the input apart.
+    /// Returns a pattern that destructures the input.
     fn unpacked(&self) -> TokenStream {
         let names: Vec<Ident> = (0..self.inputs.len()).map(input_name).collect();
         if let [one] = names.as_slice() {

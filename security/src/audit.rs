@@ -7,9 +7,9 @@
 //! # Invariants
 //!
 //! * No event contains a secret, a token, or an input or a value of a task. Only a refusal may name a key.
-//! * At most [`REFUSALS_MAX`] refusals per minute are recorded of links, of HTTP clients without a valid token, and of
-//!   each token. So a flood neither fills a disk nor hides the refusals of another source. The next line of the source
-//!   has the number of those that were left out.
+//! * At most [`REFUSALS_MAX`] refusals per minute are recorded for each source: links, HTTP clients without a valid
+//!   token, and each token. So a flood neither fills a disk nor hides the refusals of another source. The next line of
+//!   a source says how many of its refusals were left out.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -42,7 +42,7 @@ pub enum AuditEvent {
         /// Its display name.
         name: String,
     },
-    /// A node does not answer any more.
+    /// A node no longer responds.
     NodeLost {
         /// Its id.
         node: String,
@@ -53,7 +53,7 @@ pub enum AuditEvent {
     CallerRefused {
         /// The address from which it called.
         address: String,
-        /// The reason, in words.
+        /// A description of the reason.
         reason: String,
     },
     /// This node has created a join token.
@@ -87,7 +87,7 @@ pub enum AuditEvent {
     },
     /// The voters have changed. The master records this.
     VotersChanged {
-        /// The ids of the present voters.
+        /// The ids of the current voters.
         voters: Vec<String>,
     },
     /// This node has read other secrets than before.
@@ -117,7 +117,7 @@ pub enum AuditEvent {
     },
     /// A client of this node has erased tasks.
     TasksErased {
-        /// The ids in its request, and those of the runs of its idempotency key.
+        /// The ids in its request, and the ids of the tasks with its idempotency key.
         named: Vec<String>,
         /// The number of them that are erased.
         count: u64,
@@ -158,7 +158,7 @@ pub enum AuditEvent {
     },
     /// A client of this node has purged tasks.
     TasksPurged {
-        /// The kind in its request.
+        /// The task type in its request.
         #[serde(skip_serializing_if = "Option::is_none")]
         kind: Option<String>,
         /// True for ended tasks, and false for waiting ones.
@@ -271,7 +271,7 @@ pub enum AuditEvent {
         address: String,
         /// The method and the path.
         request: String,
-        /// The reason, in words.
+        /// A description of the reason.
         reason: String,
         /// The name of the client's token, if the client needed one.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -281,7 +281,7 @@ pub enum AuditEvent {
     ClientRefused {
         /// The address from which it called.
         address: String,
-        /// The reason, in words.
+        /// A description of the reason.
         reason: String,
     },
 }
@@ -315,7 +315,7 @@ struct RefusalLimits(BTreeMap<RefusalSource, RefusalLimit>);
 /// Limits the number of refusals.
 #[derive(Default)]
 struct RefusalLimit {
-    /// The beginning of the present minute.
+    /// The beginning of the current minute.
     since: Option<Instant>,
     count: u32,
     left_out: u64,

@@ -1,4 +1,4 @@
-//! The certificate authority that follows from a secret.
+//! The certificate authority (CA) that is derived from a secret.
 //!
 //! Every node derives the same key, so each one can issue its own certificate, and all nodes accept it. The authority
 //! is known only by its key and name. It signs with Ed25519; see
@@ -88,7 +88,8 @@ impl CertificateAuthority {
     }
 }
 
-/// Returns the content of the certificate of an authority. At most `below` other authorities may stand below it.
+/// Returns the content of the certificate of an authority. `below` is the maximum number of intermediate authorities
+/// below it.
 pub(crate) fn authority_params(id: &str, below: u8) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name(id);

@@ -1,10 +1,10 @@
-//! The second authority that follows from a secret. It signs with ECDSA and the curve P-256, because browsers accept
-//! neither keys nor signatures of Ed25519.
+//! The second certificate authority that is derived from a secret. It signs with ECDSA and the curve P-256, because
+//! browsers accept neither keys nor signatures of Ed25519.
 //!
 //! It serves only HTTPS. Links, join tokens and the certificates of workers know only the [`CertificateAuthority`].
 //!
-//! A signature of ECDSA is random. So all nodes derive the same key and name, but each certificate that they make for
-//! it has other bytes.
+//! ECDSA signatures are randomised. So all nodes derive the same key and name, but each certificate that they create
+//! for this authority has different bytes.
 
 use aws_lc_rs::rand::{self, SystemRandom};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
@@ -27,14 +27,14 @@ pub(crate) struct BrowserAuthority {
 struct Key(EcdsaKeyPair);
 
 impl BrowserAuthority {
-    /// Creates the authority whose private key follows from `seed`. `id` is a part of its name.
+    /// Creates the authority whose private key is derived from `seed`. `id` is a part of its name.
     pub(crate) fn new(seed: &[u8; 32], id: &str) -> Self {
         let mut document = Zeroizing::new([&BEFORE_KEY[..], seed, &AFTER_KEY].concat());
         // A private key lies between zero and the order of the curve, which is above 2^255.
         document[BEFORE_KEY.len()] &= 0x7f;
         document[BEFORE_KEY.len() + seed.len() - 1] |= 1;
         let key = EcdsaKeyPair::from_private_key_der(&ECDSA_P256_SHA256_ASN1_SIGNING, &document);
-        // One authority may stand below it: see `endorse`.
+        // It may have one intermediate authority: see `endorse`.
         Self { key: Key(key.expect("the number is in range")), params: authority_params(&format!("{id} https"), 1) }
     }
 

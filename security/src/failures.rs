@@ -1,6 +1,6 @@
 //! Handshakes that fail because of a wrong clock or another secret.
 //!
-//! Such a handshake fails in the background, far from the request that then gets no answer. So the failure is noted,
+//! Such a handshake fails in the background, far from the request that then gets no response. So the failure is noted,
 //! and the error of the request can name the cause.
 
 use std::io;

@@ -30,7 +30,7 @@ pub enum FileError {
         /// The error of the operating system.
         error: io::Error,
     },
-    /// There is no such file, because its name is a secret.
+    /// The path does not exist, and looks like a secret that was given in place of a path.
     #[error("a secret was given in place of the path of its file, so other users may have seen it")]
     Secret,
     /// Other users of the machine can read the file.
@@ -47,7 +47,7 @@ pub enum FileError {
         /// The file.
         path: PathBuf,
     },
-    /// A line is no secret.
+    /// A line is not a valid secret.
     #[error("line {line} of {}: {why}", path.display())]
     Line {
         /// The file.
@@ -162,7 +162,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Secret>, FileError> {
 /// one. Such a path must not be shown.
 #[must_use]
 pub fn is_secret_text(path: &Path) -> bool {
-    // In a configuration file, a path is relative to the folder of the file.
+    // In a configuration file, a path is relative to the directory of the file.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_code = |code: &str| code.contains('@') || redaction::looks_random(code);
     [secret::PREFIX, token::PREFIX, join_token::PREFIX]
@@ -214,7 +214,7 @@ mod tests {
     #[test]
     fn a_secret_in_place_of_a_path_is_not_shown() {
         let text = Secret::generate().to_text();
-        // In a configuration file, a path is relative to the folder of the file.
+        // In a configuration file, a path is relative to the directory of the file.
         let in_folder = Path::new("/etc/tenure").join(text.as_str());
         for path in [Path::new(text.as_str()), in_folder.as_path()] {
             let error = read(path).unwrap_err();

@@ -1,7 +1,8 @@
 //! HTTPS: the server shows a certificate, and the client sends a token instead of one.
 //!
-//! A node issues its certificate itself, with the authority that follows from the secret, or uses that of an
-//! organisation. The certificate has the host names and addresses of the node, so that every HTTP client can check it.
+//! A node issues its certificate itself, with the authority that is derived from the secret, or uses a certificate of
+//! an organisation. The certificate has the host names and addresses of the node, so that every HTTP client can check
+//! it.
 //!
 //! A secret gives two authorities, and a node has a certificate of each. The hello of a client decides which it gets:
 //!
@@ -10,11 +11,11 @@
 //! | offers Ed25519, like `tenure`, curl and Python | of the [`CertificateAuthority`], endorsed by the other one | either authority |
 //! | does not, like browsers | of the [`BrowserAuthority`] | that authority |
 //!
-//! So a client that knows only the first authority, as those of release 0.3.0 do, is served, too.
+//! So a client that knows only the first authority, as the clients of release 0.3.0 do, is served, too.
 //!
 //! # Invariants
 //!
-//! * A certificate is replaced like those of the links (see [`tls`](crate::tls)).
+//! * A certificate is replaced like the certificates of the links (see [`tls`](crate::tls)).
 //! * A client trusts only the authorities that it was given. It never sends a byte of a request to another server.
 
 use std::fmt;
@@ -108,7 +109,7 @@ impl HttpsServer {
         Ok(acceptor.accept(stream).await?.into())
     }
 
-    /// Returns the present certificates of the node, for another port.
+    /// Returns the current certificates of the node, for another port.
     pub(crate) fn certificates(&self) -> io::Result<Arc<dyn ResolvesServerCert>> {
         Ok(self.acceptor()?.config().cert_resolver.clone())
     }
@@ -254,7 +255,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups, ..default_provider() })
 }
 
-/// Puts the error of a handshake into words.
+/// Replaces the error of a handshake with a readable explanation.
 pub(crate) fn explained(error: io::Error) -> io::Error {
     let Some(why) = error.get_ref().and_then(|inside| inside.downcast_ref::<Error>()) else { return error };
     match why {

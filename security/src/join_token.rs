@@ -27,10 +27,10 @@ pub struct JoinToken {
     addresses: Vec<String>,
 }
 
-/// The reason why a text is no join token.
+/// The reason why a string is not a valid join token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
-    /// The text has another beginning.
+    /// The string has the wrong prefix.
     #[error("a join token begins with `{}`", PREFIX)]
     Prefix,
     /// A part is missing or wrong.
@@ -53,7 +53,7 @@ impl JoinToken {
         Self { authority, secret, addresses }
     }
 
-    /// Returns the line, without its end.
+    /// Returns the token as one line, without a line ending.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut bytes = Zeroizing::new([0_u8; BYTES]);

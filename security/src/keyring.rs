@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! * The derivation never changes, because nodes of all releases must get the same keys.
-//! * [`Keyring::reload`] replaces all keys at once, or none.
+//! * [`Keyring::reload`] replaces the keys atomically.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -78,7 +78,7 @@ pub struct KeySet {
     pub(crate) given: Option<ProvidedCertificates>,
 }
 
-/// The keys that follow from one secret.
+/// The keys that are derived from one secret.
 pub(crate) struct DerivedKeys {
     /// A public name of the secret.
     pub(crate) id: [u8; 4],
@@ -106,7 +106,8 @@ impl Keyring {
     }
 
     /// Creates the keyring of a client that has the secret. A client gets no signal when the secret is replaced, so its
-    /// keyring follows the file by itself. While the file cannot be used, the last keys stay in use.
+    /// keyring reloads the file automatically when it changes. While the file cannot be used, the last keys stay in
+    /// use.
     ///
     /// # Errors
     ///
@@ -155,9 +156,9 @@ impl Keyring {
         Ok(())
     }
 
-    /// Lets a client go on with the next secret of its file, after a node has refused the first one of `refused`. While
-    /// the secret is replaced, the file of a client may be a step ahead of the nodes, or behind them. A node always
-    /// keeps the order of its file.
+    /// Lets a client continue with the next secret of its file, after a node has refused the first one of `refused`.
+    /// While the secret is replaced, the file of a client may be a step ahead of the nodes, or behind them. A node
+    /// always keeps the order of its file.
     pub fn try_next_secret(&self, refused: &Arc<KeySet>) {
         self.keys.send_if_modified(|keys| {
             // Another request may have chosen the next secret already.
@@ -235,7 +236,7 @@ impl Keyring {
         self.secret_failures.are_recent()
     }
 
-    /// Returns the present keys.
+    /// Returns the current keys.
     #[must_use]
     pub fn keys(&self) -> Arc<KeySet> {
         if let KeySource::Client(stamp) = &self.source {
@@ -343,7 +344,7 @@ pub(crate) fn name(id: [u8; 4]) -> String {
     format!("{:08x}", u32::from_be_bytes(id))
 }
 
-/// Keeps the derivation apart from those of other programs.
+/// Separates this derivation from the derivations of other programs.
 const SALT: &[u8] = b"tenure secret 1";
 
 #[cfg(test)]

@@ -1,15 +1,15 @@
 //! The secret of a cluster, and the keys and certificates that are derived from it.
 //!
-//! Every node of a cluster has a copy of one file with secrets ([`Secret`]). A [`Keyring`] holds the keys that follow
-//! from this file and from the cluster's name:
+//! Every node of a cluster has a copy of one file with secrets ([`Secret`]). A [`Keyring`] holds the keys that are
+//! derived from this file and from the cluster's name:
 //!
 //! * [`Seal`] encrypts and authenticates datagrams, for gossip.
 //! * [`Tls`] encrypts streams, for links. Each node issues its own certificate, which names the node.
 //! * [`HttpsServer`] encrypts HTTP, for clients that have no secret. They show a [`Token`] instead.
 //! * [`PortServer`] encrypts the port for ZooKeeper's clients.
 //!
-//! A worker can join without the secret. It buys a certificate with a [`JoinToken`], as a [`Newcomer`], and gets a
-//! [`IssuedCredentials`]. The [`audit`] log names all processes that come and go.
+//! A worker can join without the secret. As a [`Newcomer`], it exchanges a [`JoinToken`] for [`IssuedCredentials`],
+//! which contain its certificate. The [`audit`] log records all processes that join and leave.
 //!
 //! Apart from the hashes in ZooKeeper's protocol, all cryptography of Tenure is in this crate. It uses the algorithms of aws-lc-rs and rustls, and has none of its own.
 

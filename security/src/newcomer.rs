@@ -1,7 +1,7 @@
 //! The handshake between a member and a worker that has no valid certificate yet, or needs a new one.
 //!
-//! The member shows its certificate together with that of its authority. The worker knows the fingerprint of the
-//! authority, from its join token or from its earlier credentials. The worker signs a certificate for itself, which
+//! The member shows its certificate together with the certificate of its authority. The worker knows the fingerprint of
+//! the authority, from its join token or from its earlier credentials. The worker signs a certificate for itself, which
 //! proves that it has the private key.
 //!
 //! # Invariants
@@ -92,7 +92,7 @@ impl Newcomer {
     ///
     /// # Errors
     ///
-    /// If the stream ends, or if the other side is no member of the cluster; see [`distrust`](crate::distrust).
+    /// If the stream ends, or if the other side is not a member of the cluster; see [`distrust`](crate::distrust).
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
         // The name is not sent, and not checked here.
         let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
@@ -119,7 +119,8 @@ fn client(own: Certified, known: Vec<[u8; 32]>) -> Result<ClientConfig, Error> {
     Ok(client)
 }
 
-/// Returns the settings with which a member accepts newcomers. It shows its own certificate and that of its authority.
+/// Returns the settings with which a member accepts newcomers. It shows its own certificate and the certificate of its
+/// authority.
 pub(crate) fn server(
     own: &Certified,
     authority: CertificateDer<'static>,

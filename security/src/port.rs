@@ -39,7 +39,7 @@ pub struct KeyFiles {
 /// The settings of a port with TLS.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortFiles {
-    /// The certificate of the port. Without one, it shows that of the node.
+    /// The certificate of the port. Without one, it shows the node's certificate.
     pub own: Option<KeyFiles>,
     /// The authorities of the clients' certificates. Without them, no client is asked for one.
     pub clients: Option<PathBuf>,
@@ -61,7 +61,7 @@ struct PortContent {
     clients: Arc<dyn ClientCertVerifier>,
 }
 
-/// Opens encrypted connections to such ports, and to those of ZooKeeper.
+/// Opens encrypted connections to such ports, and to ZooKeeper's own TLS ports.
 #[derive(Clone, Debug)]
 pub struct PortClient(Arc<ClientConfig>);
 
@@ -172,7 +172,7 @@ impl PortClient {
     }
 }
 
-/// Puts the flaws of a client's certificate into words, for which the library has only names.
+/// Adds an explanation and a remedy to an error about a client's certificate, for which rustls has only a name.
 fn with_remedy(error: io::Error) -> io::Error {
     let Some(whole @ Error::InvalidCertificate(why)) = error.get_ref().and_then(|inside| inside.downcast_ref()) else {
         return error;

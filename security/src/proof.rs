@@ -1,11 +1,11 @@
 //! Proofs that a process has the secret of a cluster. HTTP clients send them instead of a token.
 //!
-//! A proof is a time with a code that only the holders of the secret can compute.
+//! A proof is a timestamp with an HMAC that only the holders of the secret can compute.
 //!
 //! # Invariants
 //!
 //! * A proof is accepted for an hour, so a stolen one is soon worthless. Clocks may be wrong by as much.
-//! * A proof says nothing about the secret.
+//! * A proof reveals nothing about the secret.
 
 use aws_lc_rs::hmac;
 use base64::Engine as _;
@@ -29,7 +29,7 @@ impl Keyring {
         self.accepts_at(proof, unix_time())
     }
 
-    /// Returns the reason why a proof is not accepted. `None` if it is accepted, or if the text is no proof.
+    /// Returns the reason why a proof is not accepted. `None` if it is accepted, or if the string is not a proof.
     #[must_use]
     pub fn objection(&self, proof: &str) -> Option<String> {
         self.objection_at(proof, unix_time())

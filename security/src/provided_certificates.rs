@@ -1,4 +1,5 @@
-//! Certificates that this process did not issue: those of an organisation, and that of a worker.
+//! Certificates that this process did not issue: the files of an organisation, and the certificate that a member has
+//! issued for a worker.
 //!
 //! # Invariants
 //!

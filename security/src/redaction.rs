@@ -2,7 +2,7 @@
 
 use crate::{join_token, proof, secret, token};
 
-/// Returns a text in which `...` replaces the random part of each token, secret and proof.
+/// Returns the message with `...` in place of the random part of each token, secret and proof.
 #[must_use]
 pub fn without_secrets(text: &str) -> String {
     [token::PREFIX, join_token::PREFIX, secret::PREFIX, proof::PREFIX].into_iter().fold(text.to_owned(), redacted)
@@ -22,7 +22,7 @@ fn redacted(text: String, prefix: &str) -> String {
 }
 
 /// Returns true if a word may be the random part of a credential, or most of it. Names that people choose, for example
-/// those of files, are short or have no capital letters.
+/// file names, are short or have no capital letters.
 pub(crate) fn looks_random(word: &str) -> bool {
     word.len() >= DAMAGED_MIN && word.bytes().any(|byte| byte.is_ascii_uppercase())
 }
@@ -30,7 +30,7 @@ pub(crate) fn looks_random(word: &str) -> bool {
 /// Minimum length of the random part of a credential, in characters.
 const WHOLE_MIN: usize = 32;
 
-/// The same for a credential that has lost its end.
+/// The same for a truncated credential.
 const DAMAGED_MIN: usize = 20;
 
 #[cfg(test)]

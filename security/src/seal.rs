@@ -16,7 +16,7 @@
 //!   after a restart and by a copy of the node.
 //! * Nothing of a datagram is used before its tag was checked. Datagrams without a valid tag leave no trace in memory.
 //! * A datagram is accepted once, as long as this process remembers its sender. A restarted process accepts an old one
-//!   again. Gossip ignores old news.
+//!   again. Gossip ignores outdated updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKe
 
 use crate::keyring::{DerivedKeys, KeySet, Keyring, name};
 
-/// Seals the datagrams of one process, and opens those of others.
+/// Seals the datagrams of one process, and opens the datagrams of other processes.
 pub struct Seal {
     keyring: Arc<Keyring>,
     /// The keys that `sending` and `senders` belong to.
@@ -70,7 +70,7 @@ struct KnownSender {
 /// The numbers of the datagrams that have arrived.
 struct ReplayWindow {
     highest: u64,
-    /// One bit for each of the last numbers, at the place `number % WINDOW`.
+    /// One bit for each of the last numbers, at the position `number % WINDOW`.
     arrived: [u64; (WINDOW / 64) as usize],
 }
 
@@ -115,7 +115,7 @@ impl Seal {
         sealed
     }
 
-    /// Opens a datagram in its own memory.
+    /// Decrypts and verifies a datagram in place.
     ///
     /// # Errors
     ///
@@ -226,7 +226,7 @@ fn nonce(count: u64) -> Nonce {
 /// The number of bytes by which a sealed datagram is longer.
 pub const OVERHEAD: usize = HEAD + 16;
 
-/// The beginning of a sealed datagram. Open ones have the version 1.
+/// The beginning of a sealed datagram. Unencrypted ones have the version 1.
 const MAGIC: [u8; 3] = *b"Tn\x02";
 
 /// Length of the header in bytes.

@@ -1,4 +1,4 @@
-//! A secret and its text.
+//! The secret of a cluster, and its encoding as text.
 //!
 //! # Invariants
 //!
@@ -27,10 +27,10 @@ use zeroize::Zeroizing;
 /// ```
 pub struct Secret(Zeroizing<[u8; SECRET]>);
 
-/// The reason why a text is no secret.
+/// The reason why a string is not a valid secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadSecret {
-    /// The text has another beginning.
+    /// The string has the wrong prefix.
     #[error("a secret begins with `{}`", PREFIX)]
     Prefix,
     /// The text is too short or too long.

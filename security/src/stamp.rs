@@ -19,7 +19,7 @@ impl FileStamp {
     /// Notes the present version of a file. The caller reads the file afterwards, so that it misses no change.
     #[must_use]
     pub fn new(path: &Path) -> Self {
-        // The process may change its folder later.
+        // The process may change its directory later.
         let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Self { seen: Mutex::new(version(&path)), path }
     }

@@ -1,6 +1,6 @@
 //! The subject of a certificate as text, in the spelling of Java's `X500Principal.getName()` (RFC 2253).
 //!
-//! Access lists that come from ZooKeeper name their users so, and are compared as text.
+//! Access lists that come from ZooKeeper name their users in this form, and the names are compared as strings.
 
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use webpki::EndEntityCert;

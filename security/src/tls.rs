@@ -7,7 +7,7 @@
 //!
 //! * A certificate is valid for a day, and a new one is issued after two thirds of it. It is valid from an hour before,
 //!   so clocks may be wrong by an hour.
-//! * Each handshake uses the present keys and certificate. Open streams are not affected when these change.
+//! * Each handshake uses the current keys and certificate. Open streams are not affected when these change.
 //! * No session is resumed, because that would skip the check of the certificate.
 
 use std::fmt;
@@ -149,7 +149,7 @@ impl Tls {
         Ok(Stream { inner, is_nameless: issued.keys.are_nameless(), dialled_with })
     }
 
-    /// Returns the present certificate. Issues a new one if that is necessary.
+    /// Returns the current certificate. Issues a new one if that is necessary.
     fn issued(&self) -> io::Result<Arc<Issued>> {
         let (keys, now) = (self.keyring.keys(), (self.clock.0)());
         let mut issued = self.issued.lock();
@@ -310,8 +310,8 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups: groups, ..default_provider() })
 }
 
-/// Returns the reason why one side of a handshake did not accept the other, in words. `None` if the error has another
-/// reason, for example the end of the stream.
+/// Returns a description of why one side of a handshake did not accept the other. `None` if the error has another
+/// cause, for example the end of the stream.
 #[must_use]
 pub fn distrust(error: &io::Error) -> Option<String> {
     Some(match error.get_ref()?.downcast_ref::<Error>()? {
@@ -319,7 +319,7 @@ pub fn distrust(error: &io::Error) -> Option<String> {
         Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "its certificate comes from another secret, or from another cluster name".to_owned()
         }
-        // The words of rustls contain the present time, so each attempt would look like a new reason.
+        // The message of rustls contains the current time, so each attempt would look like a new reason.
         Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => {
             "its certificate has expired; check the clocks".to_owned()
         }

@@ -3,12 +3,12 @@
 //! The worker makes its own key pair. A member gives it a certificate for this key, the certificates of the authority,
 //! and the keys for gossip. With these, the worker can read and send gossip, but cannot issue certificates.
 //!
-//! Credentials are a text with one entry per line. A reader ignores entries that it does not know.
+//! Credentials are stored as text with one entry per line. A reader ignores entries that it does not know.
 //!
 //! # Invariants
 //!
 //! * The private key never leaves the worker.
-//! * The id of a worker follows from its public key, so it cannot take the id of another node.
+//! * The id of a worker is derived from its public key, so it cannot take the id of another node.
 
 use std::fmt;
 
@@ -40,7 +40,7 @@ pub struct IssuedCredentials {
     pub(crate) since: u64,
     /// The certificates of the authorities whose nodes the worker accepts, at least one.
     pub(crate) authorities: Vec<CertificateDer<'static>>,
-    /// The public name of each secret, and the key for gossip that follows from it, at least one.
+    /// The public name of each secret, and the key for gossip that is derived from it, at least one.
     pub(crate) gossip: Vec<([u8; 4], Zeroizing<[u8; 32]>)>,
 }
 
@@ -79,7 +79,7 @@ impl KeyPair {
         text
     }
 
-    /// Reads a text of [`KeyPair::to_text`].
+    /// Parses the output of [`KeyPair::to_text`].
     ///
     /// # Errors
     ///
@@ -120,7 +120,7 @@ impl IssuedCredentials {
         text
     }
 
-    /// Reads a text of [`IssuedCredentials::to_text`].
+    /// Parses the output of [`IssuedCredentials::to_text`].
     ///
     /// # Errors
     ///
@@ -196,7 +196,7 @@ fn public(pair: &Ed25519KeyPair) -> [u8; 32] {
     pair.public_key().as_ref().try_into().expect("a public key has 32 bytes")
 }
 
-/// Adds an entry to a text.
+/// Appends an entry to the credentials.
 fn add(text: &mut String, name: &str, value: &[u8]) {
     text.push_str(name);
     text.push(' ');
@@ -219,7 +219,8 @@ const CERTIFICATE: &str = "certificate";
 const AUTHORITY: &str = "authority";
 const GOSSIP: &str = "gossip";
 
-/// Capacity of a text, in bytes. It is enough for eight secrets, so no copy is left in memory.
+/// Capacity of the buffer for credentials, in bytes. It is enough for eight secrets, so the buffer never grows and
+/// leaves no copy in memory.
 const TEXT_MAX: usize = 8 * 1024;
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Access lists and identities, in ZooKeeper's spelling and in that of the tree.
+//! Access lists and identities, and their conversion between ZooKeeper's form and the form in which the tree stores
+//! them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -167,7 +168,7 @@ fn user_of(digest: &str) -> &str {
     digest.split_once(':').map_or(digest, |(user, _)| user)
 }
 
-/// The beginnings of stored identities. A digest has only one colon, so none begins like these.
+/// The prefixes of stored identities. A digest has only one colon, so no digest begins like these.
 const SASL: &str = ":sasl:";
 const X509: &str = ":x509:";
 
@@ -179,5 +180,5 @@ const LETTERS: [(char, Permissions); 5] = [
     ('a', Permissions::ADMIN),
 ];
 
-/// The greatest total size of the identities of a connection, in bytes. They are a part of each of its writes.
+/// The maximum total size of the identities of a connection, in bytes. They are a part of each of its writes.
 const IDENTITY_BYTES_MAX: usize = 16 * 1024;

@@ -18,7 +18,7 @@ pub struct Users(BTreeMap<String, String>);
 /// A piece of the file.
 #[derive(Debug, PartialEq)]
 enum JaasToken {
-    /// A word, or a text without its quotes.
+    /// A word, or a string without its quotes.
     Text(String),
     Mark(char),
 }
@@ -118,7 +118,7 @@ fn tokens(mut text: &str) -> Result<Vec<JaasToken>, &'static str> {
     }
 }
 
-/// Reads a text up to its closing quote, with the escapes of Java's `StreamTokenizer`.
+/// Reads a string up to its closing quote, with the escapes of Java's `StreamTokenizer`.
 fn quoted(chars: &mut Chars<'_>, quote: char) -> Option<String> {
     let mut text = String::new();
     loop {

@@ -1,8 +1,8 @@
 //! ZooKeeper's client protocol on the keys of Tenure, without any I/O.
 //!
-//! [`Gateway`] is the server of one node. It takes the bytes of its clients, the answers of the cluster and the news of
-//! the tree. It returns bytes for its clients and calls to the cluster. It stores nothing that outlives a connection:
-//! znodes are keys, and sessions are sessions of the cluster.
+//! [`Gateway`] is the server of one node. It takes the bytes of its clients, the responses of the cluster and the
+//! changes of the tree (its *news*). It returns bytes for its clients and calls to the cluster. It stores nothing that
+//! outlives a connection: znodes are keys, and sessions are sessions of the cluster.
 //!
 //! [`wire`] has the encoding in both directions, so clients can use it, too.
 

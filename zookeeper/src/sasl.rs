@@ -1,6 +1,6 @@
 //! Logins by SASL with the mechanism DIGEST-MD5 (RFC 2831), as ZooKeeper's clients do them.
 //!
-//! 1. The client sends an empty token, and the server answers with a [`challenge`].
+//! 1. The client sends an empty token, and the server responds with a [`challenge`].
 //! 2. The client proves its password in a [`SaslResponse`], and the server proves that it knows the password, too.
 //!
 //! The login protects nothing that follows it. That needs TLS.
@@ -12,7 +12,7 @@ use protocol::text::hex;
 
 use crate::jaas::Users;
 
-/// The fields of a client's answer to a challenge.
+/// The fields of a client's response to a challenge.
 #[derive(Debug)]
 pub struct SaslResponse(BTreeMap<String, Vec<u8>>);
 
@@ -22,7 +22,7 @@ pub fn challenge(nonce: &str) -> String {
     format!(r#"realm="{REALM}",nonce="{nonce}",qop="auth",charset=utf-8,algorithm=md5-sess"#)
 }
 
-/// Checks the answer to the challenge with this nonce. Returns the user, and the last message of the server.
+/// Checks the response to the challenge with this nonce. Returns the user, and the last message of the server.
 ///
 /// # Errors
 ///
@@ -35,7 +35,7 @@ pub fn verify(token: &[u8], nonce: &str, users: &Users) -> Result<(String, Strin
         return Err(format!("the answer of {user:?} is for another challenge or another user"));
     }
     let password = users.password(&user).ok_or_else(|| format!("there is no user {user:?}"))?;
-    // The RFC hashes texts in Latin-1 where that is possible. Java does so, and pure-sasl does not.
+    // The RFC hashes strings in Latin-1 where that is possible. Java does so, and pure-sasl does not.
     let spellings = [[latin(&user), latin(password)], [user.as_str(), password].map(|text| text.as_bytes().to_vec())];
     let is_proven =
         |login: &&[Vec<u8>; 2]| is_same(response.proof(login, CLIENT).as_bytes(), response.field("response"));
@@ -44,7 +44,7 @@ pub fn verify(token: &[u8], nonce: &str, users: &Users) -> Result<(String, Strin
 }
 
 impl SaslResponse {
-    /// Returns the answer of a client to a challenge, and the last message that it expects. `nonce` must be random.
+    /// Returns the response of a client to a challenge, and the last message that it expects. `nonce` must be random.
     #[must_use]
     pub fn to(challenge: &[u8], user: &str, password: &str, nonce: &str) -> Option<(Vec<u8>, String)> {
         let mut response = Self(fields(challenge)?);
@@ -100,7 +100,7 @@ fn fields(mut text: &[u8]) -> Option<BTreeMap<String, Vec<u8>>> {
     (!fields.is_empty()).then_some(fields)
 }
 
-/// Returns a text in Latin-1, or in UTF-8 if it has other characters.
+/// Returns a string in Latin-1, or in UTF-8 if it has other characters.
 fn latin(text: &str) -> Vec<u8> {
     text.chars().map(u8::try_from).collect::<Result<_, _>>().unwrap_or_else(|_| text.into())
 }
@@ -117,7 +117,7 @@ const REALM: &str = "zk-sasl-md5";
 const CLIENT: &[u8] = b"AUTHENTICATE";
 const SERVER: &[u8] = b"";
 
-/// The greatest size of a token, in bytes (section 2.1.2).
+/// The maximum size of a token, in bytes (section 2.1.2).
 const TOKEN_MAX: usize = 4096;
 
 #[cfg(test)]

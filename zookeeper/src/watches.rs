@@ -41,7 +41,7 @@ impl WatchKinds {
     /// Fires when the znode or one below it is created, set or removed, and stays.
     pub(crate) const RECURSIVE: Self = Self(8);
 
-    /// Returns the kinds for their number in `removeWatches`. The numbers 4 and 5 are those of ZooKeeper 3.9.
+    /// Returns the kinds for their number in `removeWatches`. The numbers 4 and 5 come from ZooKeeper 3.9.
     pub(crate) fn numbered(number: i32) -> Option<Self> {
         let all = [Self::CHILDREN, Self::DATA, Self(u8::MAX), Self::PERSISTENT, Self::RECURSIVE];
         all.get(usize::try_from(number).ok()?.checked_sub(1)?).copied()

@@ -1,7 +1,8 @@
 //! Four-letter words: commands in place of the first frame, which health probes and monitoring agents send.
 //!
-//! The answers have the lines that those programs parse. A word comes without a login. So it lists only the paths that
-//! a client with the same address and certificate could find by itself, and none if the port requires a login.
+//! The responses have the lines that those programs parse. A word comes without a login. So it lists only the paths
+//! that a client with the same address and certificate could find with ordinary requests, and none if the port requires
+//! a login.
 
 use std::fmt::Write as _;
 use std::iter::once;
@@ -37,9 +38,9 @@ pub(crate) struct GatewayCounts {
     pub(crate) bytes_received: u64,
     pub(crate) bytes_sent: u64,
     pub(crate) failed_logins: u64,
-    /// Connections above the greatest number.
+    /// Connections above the maximum number.
     pub(crate) rejected: u64,
-    /// Requests above the greatest size.
+    /// Requests above the maximum size.
     pub(crate) too_large: u64,
 }
 
@@ -77,7 +78,7 @@ pub(crate) fn parse(bytes: &[u8; 4]) -> Option<&str> {
     str::from_utf8(bytes).ok().filter(|_| bytes.iter().all(u8::is_ascii_lowercase))
 }
 
-/// Returns the answer to a word.
+/// Returns the response to a word.
 pub(crate) fn answer(word: &str, stats: &ServerStats<'_>) -> String {
     let service = stats.ensemble.service;
     match word {
@@ -108,7 +109,7 @@ pub(crate) fn answer(word: &str, stats: &ServerStats<'_>) -> String {
     }
 }
 
-/// Joins lines, up to the greatest size of an answer.
+/// Joins lines, up to the maximum size of a response.
 fn bounded(lines: impl Iterator<Item = String>) -> String {
     let mut text = String::new();
     for line in lines {

@@ -18,7 +18,7 @@ pub(crate) struct Write {
     ops: Vec<i32>,
     /// For each step, true if it changes the root, whose `Stat` also counts `/zookeeper`.
     at_root: Vec<bool>,
-    /// The place of the first invalid part, and its error.
+    /// The index of the first invalid part, and its error.
     invalid: Option<(usize, Code)>,
     is_multi: bool,
 }
@@ -130,7 +130,7 @@ fn key(path: &str) -> Result<String, Code> {
     if is_reserved(key) { Err(Code::NO_AUTH) } else { Ok(key.to_owned()) }
 }
 
-/// Returns the life of a new znode, and true if it is sequential.
+/// Returns the lifetime of a new znode, and true if it is sequential.
 fn kind(create: &Create, session: SessionId) -> Option<(Life, bool)> {
     let life = match (create.flags, create.ttl_ms) {
         (0 | 2, None) => Life::Lasting,
@@ -153,7 +153,7 @@ fn code_of(fault: TreeFault) -> Code {
         TreeFault::OwnedParent => Code::NO_CHILDREN_FOR_EPHEMERALS,
         TreeFault::Forbidden => Code::NO_AUTH,
         TreeFault::Invalid | TreeFault::TooLarge => Code::BAD_ARGUMENTS,
-        // The code for a quota is younger than many clients, which would fail on it.
+        // The error code for quotas is newer than many clients, which would fail on it.
         TreeFault::Full | TreeFault::OwnsTooMuch => Code::SYSTEM,
         TreeFault::NoSession => Code::SESSION_EXPIRED,
     }

@@ -1,6 +1,6 @@
-//! Znodes: the paths of the tree as ZooKeeper's clients see them, and the answers to their reads.
+//! Znodes: the paths of the tree as ZooKeeper's clients see them, and the replies to their reads.
 //!
-//! The znode `/app/x` is the key `app/x`. The znodes `/zookeeper`, `/zookeeper/config` and `/zookeeper/quota` are no
+//! The znode `/app/x` is the key `app/x`. The znodes `/zookeeper`, `/zookeeper/config` and `/zookeeper/quota` are not
 //! keys. They exist only here, cannot be changed, and hide keys with the same names.
 
 use std::cell::Cell;
@@ -98,7 +98,7 @@ impl Znodes {
             _ if is_reserved(key) => None,
             _ => {
                 let stat = self.tree.stat(key)?;
-                // The children of a folder are counted for each read.
+                // If the tree does not record the changes of a znode's children, they are counted for each read.
                 if stat.children > 0 && !self.tree.counts_children(key) {
                     self.visits.update(|visits| visits + stat.children as usize);
                 }

@@ -1,4 +1,5 @@
-//! Writes the code for an actor. It has the positions of the user's types, so that the compiler reports errors there.
+//! Generates the code for an actor. The code carries the spans of the user's types, so that the compiler reports errors
+//! there.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -221,7 +222,7 @@ impl Method {
     }
 }
 
-/// Returns a position in the user's code at which the names of this macro are known.
+/// Returns a span at the user's code in which the names of this macro still resolve.
 fn at(span: Span) -> Span {
     Span::call_site().located_at(span)
 }

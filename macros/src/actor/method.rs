@@ -1,4 +1,4 @@
-//! Reads one method of an actor.
+//! Parses one method of an actor.
 
 use proc_macro2::Span;
 use quote::ToTokens;
@@ -21,11 +21,11 @@ pub(super) struct Method {
     pub(super) conditions: Vec<Attribute>,
 }
 
-/// The senders that reach a method.
+/// The senders that may call a method.
 pub(super) enum MethodVisibility {
     Public,
     Internal,
-    /// Only an answer of this type does.
+    /// The method is called only with the response to an earlier call, in its `#[answer]` parameter of this type.
     Answer(Box<Type>),
 }
 
@@ -49,7 +49,7 @@ impl Method {
         let is_internal = !take(&mut function.attrs, "internal").is_empty();
         let is_answer = |input: &FnArg| matches!(input, FnArg::Typed(it) if it.attrs.iter().any(named("answer")));
         if matches!(function.vis, Visibility::Inherited) && !is_internal && !function.sig.inputs.iter().any(is_answer) {
-            // As a helper it would never run, and old states would be read as new ones.
+            // If it were treated as a helper, it would never run, and old states would be read as new ones.
             if function.sig.ident == "upgrade" {
                 return Err(Error::new_spanned(&function.sig.inputs, "the `upgrade` of a state takes no `self`"));
             }

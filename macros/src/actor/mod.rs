@@ -1,4 +1,5 @@
-//! Expands `#[actor]`: implements `DurableActor` from the methods of an `impl` block, and adds typed ways to reach them.
+//! Expands `#[actor]`: implements `DurableActor` from the methods of an `impl` block, and adds typed handles that call
+//! them.
 //!
 //! | for `impl Account` | has | comes from |
 //! |---|---|---|
@@ -6,7 +7,7 @@
 //! | `AccountSender` | the public and the internal methods | `Turn::to`, `Turn::timer` |
 //! | `AccountAnswers` | the methods that take an answer | `Pending::then` |
 //!
-//! As for `#[task]`, an error points at the wrong word and names one that works.
+//! As for `#[task]`, an error points at the offending token and suggests a valid one.
 
 mod code;
 mod method;
@@ -18,7 +19,7 @@ use syn::{Error, Ident, ImplItem, ItemImpl, Result, Type};
 
 use self::method::Method;
 
-/// An `impl` block, taken apart.
+/// A parsed `impl` block.
 struct ActorImpl {
     name: Ident,
     /// The block with its methods and helpers, as plain Rust.
@@ -78,7 +79,8 @@ fn name_of(block: &ItemImpl) -> Result<Ident> {
         .ok_or_else(|| Error::new_spanned(&block.self_ty, PLACE))
 }
 
-/// Refuses an item that is one typing error away from a setting that the block lacks. Its default would apply in silence.
+/// Refuses an item whose name is one typo away from a setting that the block lacks. Otherwise the setting's default
+/// would apply silently.
 fn check_spelling(item: &ImplItem, settings: &[ImplItem]) -> Result<()> {
     let Some(name) = setting_name(item) else { return Ok(()) };
     let mut missing = SETTINGS.iter().filter(|setting| !settings.iter().any(|item| is_named(item, setting)));

@@ -1,9 +1,9 @@
 //! A batch: the requests of one connection that go through the log in one call.
 //!
-//! A read between two writes must see the first and not the second. So it gets a *read point*: a transaction without
-//! steps, at which the replica hands over a copy of the tree. The watches of such a read are set at that place among
-//! the changes, and later events wait behind its reply. The client then sees what it would see if each request had
-//! waited for the one before it.
+//! Suppose that a client sends a write, a read and another write without waiting. The read must see the first write and
+//! not the second. So it gets a *read point*: an empty transaction between the writes, at which the replica hands over
+//! a copy of the tree. The watches of such a read are set at that position among the changes, and later events wait
+//! behind its reply. The client then sees what it would see if each request had waited for the one before it.
 
 use std::collections::VecDeque;
 
@@ -22,7 +22,7 @@ pub(super) struct RequestBatch {
     /// One turn for each transaction.
     turns: VecDeque<BatchTurn>,
     results: VecDeque<TreeResult>,
-    /// The reads that set watches, for each read point that the news have not reached.
+    /// The reads that set watches, for each read point that the changes from the replica have not reached yet.
     unreached: VecDeque<Vec<Request>>,
     /// The read points that were reached, and whose reads are not all answered.
     reached: VecDeque<ReadPoint>,
@@ -56,7 +56,8 @@ struct ReadPoint {
 
 /// The next thing to send for a batch.
 pub(super) enum NextSend {
-    /// The reply to a write. If a read point follows, the client may not learn of a revision after that one yet.
+    /// The reply to a write. If a read point follows, the client must not be told a later revision than that point's
+    /// yet.
     Write(PendingWrite, TreeResult, Option<Revision>),
     Read(Arrival, Znodes),
     Events(BytesMut),
@@ -65,7 +66,7 @@ pub(super) enum NextSend {
 /// The limits of one batch.
 #[derive(Clone, Copy)]
 pub(super) struct BatchLimits {
-    /// The greatest size of its first write in the log, in bytes.
+    /// The maximum size of its first write in the log, in bytes.
     pub(super) first_write: usize,
     pub(super) read_points: usize,
 }
@@ -141,12 +142,12 @@ impl RequestBatch {
         }
     }
 
-    /// Returns the place for an event that has to wait behind the reply to a read.
+    /// Returns the buffer for an event that has to wait behind the reply to a read.
     pub(super) fn held_events(&mut self) -> Option<&mut BytesMut> {
         self.reached.back_mut().map(|point| &mut point.events)
     }
 
-    /// Returns true if the news have not brought all read points yet.
+    /// Returns true if the replica has not delivered all read points yet.
     pub(super) fn lacks_read_points(&self) -> bool {
         !self.unreached.is_empty()
     }

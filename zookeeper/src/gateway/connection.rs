@@ -27,14 +27,14 @@ pub(super) struct GatewayConnection {
     pub(super) password: Password,
     pub(super) phase: ConnectionPhase,
     pub(super) session: Option<GatewaySession>,
-    /// Received bytes that are no complete frame yet.
+    /// Received bytes that are not a complete frame yet.
     pub(super) received: BytesMut,
     pub(super) requests: Requests,
-    /// The requests of the present call.
+    /// The requests of the current call.
     pub(super) batch: RequestBatch,
     /// The number of pings without a reply. They do not wait behind other requests.
     pub(super) pings: usize,
-    /// Replies and events of the present step.
+    /// Replies and events of the current step.
     pub(super) out: BytesMut,
     /// The number of bytes that were handed to the caller and have not left the process.
     pub(super) unsent: usize,
@@ -56,7 +56,8 @@ pub(super) struct GatewayConnection {
 #[derive(Debug)]
 pub(super) struct GatewaySession {
     pub(super) id: SessionId,
-    /// The connection as the cluster knows it. `None` if the client only reads old data, which the cluster never learns.
+    /// The connection as the cluster knows it. `None` if the client only reads old data, in which case the cluster does
+    /// not know the connection.
     pub(super) current: Option<state::Connection>,
     pub(super) lease: SessionRenewals,
     /// True if the client has asked for less than linearizable reads.
@@ -97,7 +98,7 @@ pub(super) enum ConnectionPhase {
     Greeting,
     /// A request.
     Ready,
-    /// The answer of the cluster.
+    /// The response of the cluster.
     Calling(ClusterCall),
     /// The copy of the tree at this revision. The events of a write must come before its reply.
     Settling(Revision, ClusterCallOutcome),
@@ -114,7 +115,7 @@ pub(super) enum ClusterCall {
     Close(i32),
 }
 
-/// The answer to a [`ClusterCall`].
+/// The response to a [`ClusterCall`].
 #[derive(Debug)]
 pub(super) enum ClusterCallOutcome {
     Connected(ConnectRequest, SessionRenewals, state::Connection),
@@ -257,7 +258,7 @@ impl GatewayConnection {
 /// The time in which a new connection must get a session. ZooKeeper allows as much.
 const GREETING: Duration = Duration::from_secs(10);
 
-/// The size of waiting requests, and that of unsent replies, above which a connection is slowed down, in bytes.
+/// The size of the waiting requests, or of the unsent replies, above which a connection is slowed down, in bytes.
 const BUFFER_MAX: usize = 1024 * 1024;
 
 /// The memory of a waiting request in addition to its frame, in bytes.

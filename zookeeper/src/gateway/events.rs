@@ -1,4 +1,4 @@
-//! Events: the gateway sets the watches of its clients, and fires them for the news of the tree.
+//! Events: the gateway sets the watches of its clients, and fires them when the replica reports changes of the tree.
 
 use std::fmt::Write as _;
 
@@ -104,8 +104,8 @@ impl Gateway {
         Ok(Reply::Empty)
     }
 
-    /// Sets the watches of an earlier connection again. One that has missed its change fires at once. Watches that stay
-    /// get no events for the time in between, as in ZooKeeper.
+    /// Sets the watches of an earlier connection again. One that has missed its change fires immediately. Watches that
+    /// stay get no events for the time in between, as in ZooKeeper.
     pub(super) fn restore_watches(
         &mut self,
         (id, connection): (ConnectionId, &mut GatewayConnection),
@@ -126,7 +126,7 @@ impl Gateway {
             Some(stat) => (stat.mzxid > *zxid).then_some(EventKind::DataChanged),
         });
         restore(absent, WatchKinds::DATA, &|key| znodes.stat(key).map(|_| EventKind::Created));
-        // A folder does not know when it lost a child.
+        // Some znodes, such as those that exist only as the prefix of other keys, do not record when they lost a child.
         let is_unknown = |key: &str| !is_reserved(key) && !znodes.tree.counts_children(key);
         restore(children, WatchKinds::CHILDREN, &|key| match znodes.stat(key) {
             None => Some(EventKind::Deleted),
@@ -202,6 +202,6 @@ fn config_of(ensemble: &EnsembleView) -> String {
     config + "version=0"
 }
 
-/// The size of the events of a connection after which they are counted at once, in bytes. One step can bring many
+/// The size of the events of a connection after which they are counted immediately, in bytes. One step can bring many
 /// changes for many connections, and the limit for memory must hold in it, too.
 const EVENTS_MAX: usize = 16 * 1024;

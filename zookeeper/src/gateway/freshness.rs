@@ -1,8 +1,9 @@
 //! Freshness: the proof that the gateway's copy of the tree is new enough for a linearizable read.
 //!
-//! Requests get tickets in the order of their arrival. A read may be answered when the copy has every write that was
-//! acknowledged before it arrived (K6 in `docs/internals/rules.md`). There are three proofs, each for all earlier
-//! tickets at once:
+//! Suppose that one client's write is acknowledged, and another client then reads at a follower whose copy of the tree
+//! lacks that write. The read must wait until the copy has every write that was acknowledged before the read arrived
+//! (K6 in `docs/internals/rules.md`). To track this, requests get *tickets* in the order of their arrival. There are
+//! three proofs that the copy is new enough, and each also covers all earlier tickets:
 //!
 //! * This node leads, and its lease was valid when the request arrived. That costs nothing.
 //! * A write was sent after the request arrived, and the copy has reached its revision.
@@ -13,7 +14,7 @@ use std::collections::BTreeMap;
 use protocol::Revision;
 use protocol::mutants::{Bug, is_on};
 
-/// The place of a request in the order of arrival, over all connections.
+/// The position of a request in the order of arrival, over all connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ArrivalTicket(u64);
 
@@ -63,7 +64,7 @@ impl FreshTickets {
         }
     }
 
-    /// Returns true if the reads that wait must be continued, and takes that as done.
+    /// Returns true if the reads that wait must be continued, and clears that flag.
     pub(super) fn take_progress(&mut self) -> bool {
         std::mem::take(&mut self.has_progress)
     }
@@ -78,7 +79,7 @@ impl FreshTickets {
         self.wanted = self.wanted.max(ticket);
     }
 
-    /// Asks for a query, although no read needs its proof. The leader sends its commit index with the answer.
+    /// Asks for a query, although no read needs its proof. The leader sends its commit index with the response.
     pub(super) fn hurry(&mut self) {
         self.wanted = self.issue();
     }

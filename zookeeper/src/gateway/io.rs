@@ -21,16 +21,16 @@ pub struct Config {
     pub min_timeout: Duration,
     /// The longest session timeout. A client that asks for more gets this.
     pub max_timeout: Duration,
-    /// The greatest size of a request, in bytes: `jute.maxbuffer` of ZooKeeper's servers.
+    /// The maximum size of a request, in bytes: `jute.maxbuffer` of ZooKeeper's servers.
     pub max_request: usize,
-    /// The greatest size of the reply to a read, in bytes. Java clients reconnect without end if a reply exceeds their
+    /// The maximum size of the reply to a read, in bytes. Java clients reconnect without end if a reply exceeds their
     /// `jute.maxbuffer`.
     pub max_reply: usize,
     /// True if a client must log in by SASL before any other request.
     pub needs_sasl: bool,
     /// The [stored](crate::acl::AuthIdentity::stored) identities that pass every access list.
     pub supers: Vec<String>,
-    /// The greatest number of connections.
+    /// The maximum number of connections.
     pub max_connections: usize,
     /// The memory for the requests, replies and watches of all connections, in bytes. Above it, the connection that
     /// holds the most is closed.
@@ -75,15 +75,15 @@ pub enum Input<'a> {
     /// Bytes have arrived. The caller must first pass all [`Input::News`] that the replica had when they arrived,
     /// because the gateway may answer reads from the lease in them.
     Received(ConnectionId, &'a [u8]),
-    /// So many bytes of [`Effect::Send`] have left the process.
+    /// This many bytes of [`Effect::Send`] have left the process.
     Sent(ConnectionId, usize),
     /// The client has closed the connection, or it broke.
     Closed(ConnectionId),
-    /// The replica of this node has news of the tree.
+    /// The replica of this node reports changes of the tree.
     News(TreeNews),
-    /// A call has ended: with an answer, or with an unknown outcome.
+    /// A call has ended: with a response, or with an unknown outcome.
     Answered(u64, Option<Answer>),
-    /// The node reports its place in the cluster.
+    /// The node reports its role in the cluster.
     Ensemble(EnsembleView),
     /// These are the users of SASL from now on. Connections keep their identities.
     Users(Users),
@@ -115,7 +115,7 @@ pub enum Effect {
     Note(String),
 }
 
-/// The place of this node in the cluster.
+/// The role of this node, and its view of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EnsembleView {
     /// The requests that this node can serve.
@@ -132,7 +132,7 @@ pub struct EnsembleView {
     pub observers: usize,
     /// The number of files that the process has open.
     pub open_files: u64,
-    /// The greatest number of files that it may have open.
+    /// The maximum number of files that it may have open.
     pub max_open_files: u64,
 }
 

@@ -40,7 +40,7 @@ impl Gateway {
                 connection.login = Login::Challenged(nonce);
                 Ok(challenge)
             }
-            // Only in other mechanisms, the client speaks first.
+            // The client sends the first token only in other mechanisms.
             Login::Possible(_) => Err("the mechanism is not DIGEST-MD5, and Kerberos is not supported".to_owned()),
             Login::Challenged(nonce) => sasl::verify(token, &nonce, &self.users).and_then(|(user, proof)| {
                 let admitted = acl::admit(&mut connection.caller, AuthIdentity::Sasl(&user), &self.config.supers);

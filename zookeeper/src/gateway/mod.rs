@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Replies have the order of the requests. Only pings overtake.
+//! * Replies have the order of the requests. Only the replies to pings may overtake others.
 //! * The events of a change are sent before any reply that shows the change, and after the reply that set the watch.
 //! * A read sees the earlier writes of its connection, and none of the later ones.
 //! * If the outcome of a write is unknown, or if changes were missed, the connection is closed. That is how
@@ -50,11 +50,11 @@ pub struct Gateway {
     ensemble: EnsembleView,
     users: Users,
     znodes: Znodes,
-    /// The end of the lease that vouches for the copy of the tree.
+    /// The end of the lease that guarantees that the copy of the tree is current.
     current_until: Nanos,
     freshness: FreshTickets,
     watches: WatchTable,
-    /// The time until which the gateway expects watches, because it has had some, or read points.
+    /// The time until which the gateway expects watches, because it has recently had watches or read points.
     watched_until: Nanos,
     connections: BTreeMap<ConnectionId, GatewayConnection>,
     /// The connection of each session that is known to the cluster.
@@ -77,7 +77,7 @@ pub struct Gateway {
     latency: Latency,
     /// The time since which this node has had its service and its role.
     serves_since: Nanos,
-    /// The times and the effects of the present step.
+    /// The times and the effects of the current step.
     now: Nanos,
     date: UnixTime,
     effects: Vec<Effect>,
@@ -148,8 +148,8 @@ impl Gateway {
         [first, renewal, query].into_iter().flatten().min().unwrap_or(Nanos::NEVER)
     }
 
-    /// Returns true if the gateway needs each change of the tree at once, because a client watches or waits. Otherwise
-    /// the news can wait until the next input.
+    /// Returns true if the gateway needs each change of the tree immediately, because a client watches or waits.
+    /// Otherwise the news can wait until the next input.
     #[must_use]
     pub fn is_eager(&self) -> bool {
         self.now < self.watched_until || !self.waiting.is_empty()
@@ -224,7 +224,8 @@ impl Gateway {
             }
         }
         if connection.received.len() < len {
-            // The rest would keep the whole buffer alive, which its capacity does not show.
+            // Copies the remaining bytes. Otherwise they would keep the whole buffer allocated, although their capacity
+            // does not show that.
             connection.received = connection.received[..].into();
         }
         if self.now < self.current_until {
@@ -380,14 +381,14 @@ impl<E: std::error::Error> From<E> for HangUp {
     }
 }
 
-/// The greatest size of the first frame, in bytes. A valid one has 45.
+/// The maximum size of the first frame, in bytes. A valid one has 45.
 const HELLO_MAX: usize = 1024;
 
 /// The time after which a query or a renewal is sent again.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The time in which a client is expected to set a watch again after it has fired. The leader would need a round trip
-/// to learn that this node wants commits at once again.
+/// to learn that this node wants commits immediately again.
 const WATCH_AGAIN: Duration = Duration::from_secs(2);
 
 /// The pause after a query or a renewal has failed.

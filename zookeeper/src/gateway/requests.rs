@@ -29,7 +29,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Records the answer to the call of a connection. Its replies may have to wait for the copy of the tree.
+    /// Records the response to the call of a connection. Its replies may have to wait for the copy of the tree.
     pub(super) fn on_outcome(
         &mut self,
         connection: &mut GatewayConnection,
@@ -89,7 +89,8 @@ impl Gateway {
         Ok(has_moved)
     }
 
-    /// Lets a connection wait for a commit that this node has not heard of. A node with watches hears of each at once.
+    /// Lets a connection wait for a commit that this node has not been told about. A node with watches is told about
+    /// each commit immediately.
     fn wait_for_commit(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         if connection.waits_since.is_none() && self.watches.is_empty() {
             self.freshness.hurry();
@@ -170,7 +171,8 @@ impl Gateway {
         current: state::Connection,
     ) -> bool {
         let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_ROOM;
-        // Read points save time and cost memory, and no connection is to be closed because of them.
+        // Read points save time but cost memory. They are used only while memory is plentiful, so that they never cause
+        // a connection to be closed.
         let read_points = if self.bytes < self.config.max_bytes / 4 { READ_POINTS_MAX } else { 0 };
         let (from, room) = ((&connection.caller, current.session), BatchLimits { first_write, read_points });
         let Some((batch, transactions)) = RequestBatch::gather(&mut connection.requests, from, room) else {
@@ -318,7 +320,7 @@ fn reads_znodes(op: i32) -> bool {
     !Request::is_write(op) && ![op::AUTH, op::SASL, op::WHO_AM_I, op::CHECK_WATCHES, op::REMOVE_WATCHES].contains(&op)
 }
 
-/// Returns a read in words, for the log.
+/// Returns a description of a read, for the log.
 fn describe(read: &Request) -> String {
     match read {
         Request::GetChildren { path, .. } => format!("the children of {:?}", abridged(path, MAX_QUOTE)),
@@ -335,15 +337,15 @@ const NOTHING_NEW: Revision = Revision(0);
 /// The part of a command that is for the identities of the caller, in bytes.
 const IDENTITIES_ROOM: usize = 32 * 1024;
 
-/// The greatest number of read points in one call.
+/// The maximum number of read points in one call.
 const READ_POINTS_MAX: usize = 512;
 
-/// The greatest size of the reply to a `multiRead`, in bytes.
+/// The maximum size of the reply to a `multiRead`, in bytes.
 const MULTI_READ_MAX: usize = 64 * 1024 * 1024;
 
 /// The number of znodes that a read may visit before its connection has to let the others go first. A short reply can
 /// need a long search, and a thousand such requests fit into one packet.
 const VISITS_MAX: usize = 1_000;
 
-/// The pause after such a read. It ends the present step.
+/// The pause after such a read. It ends the current step.
 const REST: Duration = Duration::from_micros(1);

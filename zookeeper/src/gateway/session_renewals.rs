@@ -1,8 +1,10 @@
-//! The lease of a connection: the time for which the gateway knows that its session lives.
+//! The renewal of sessions, and the lease of a connection: the time for which the gateway knows that its session is
+//! alive.
 //!
-//! A client believes in its session for two thirds of the timeout after each reply. So the gateway replies only while
-//! the cluster has promised the session for at least that long. The client then gives up before the cluster does, also
-//! if this node is cut off or frozen: a session ends for its owner first (K7 in `docs/internals/rules.md`).
+//! A ZooKeeper client considers its session valid for two thirds of the timeout after each reply. So the gateway
+//! replies only while the cluster has promised the session for at least that long. The client then gives up before the
+//! cluster does, also if this node is cut off or frozen: a session ends for its owner first (K7 in
+//! `docs/internals/rules.md`).
 //!
 //! Events are not held back, because the watches of an idle client would be late. A client that has taken one for a sign
 //! of life learns of the end from its connection, which the gateway closes before the session can expire.
@@ -47,7 +49,7 @@ impl SessionRenewals {
         self.is_wanted
     }
 
-    /// Returns true if a renewal is due, and takes it as asked for.
+    /// Returns true if a renewal is due, and records it as requested.
     pub(super) fn take_due(&mut self, now: Nanos) -> bool {
         let is_due = self.renew_at() <= now;
         if is_due {

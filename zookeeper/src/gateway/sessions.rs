@@ -14,7 +14,7 @@ use super::{CallReason, ConnectionId, Gateway, HangUp, RETRY_PAUSE, Service, TIM
 use crate::wire::{ConnectRequest, Password, Welcome};
 
 impl Gateway {
-    /// Handles the first frame. A client whose connection is closed without an answer tries another server.
+    /// Handles the first frame. A client whose connection is closed without a reply tries another server.
     pub(super) fn on_hello(
         &mut self,
         id: ConnectionId,
@@ -36,7 +36,7 @@ impl Gateway {
             Service::ReadOnly | Service::None => return Err(HangUp(None)),
         }
         // The cluster decides about a session that is resumed. A client that comes from another cluster with greater
-        // zxids must learn that its session has expired, or it would try for ever.
+        // zxids must learn that its session has expired, or it would try forever.
         if resumes.is_none() {
             self.require_seen(&hello)?;
         }
@@ -107,7 +107,7 @@ impl Gateway {
         for session in sessions {
             let Some(&id) = self.sessions.get(session) else { continue };
             self.with(id, |_, connection| {
-                // The news of the tree closes the connection of an ended session.
+                // The connection of an ended session is closed when the replica reports that change.
                 if let Some(live) = connection.session.as_mut().filter(|_| !ended.contains(session)) {
                     live.lease.confirm(sent);
                 }

@@ -22,7 +22,7 @@ pub struct ConnectRequest {
     pub read_only: Option<bool>,
 }
 
-/// The answer to a [`ConnectRequest`]. A timeout of zero says that the session has expired.
+/// The response to a [`ConnectRequest`]. A timeout of zero says that the session has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Welcome {
     /// The session timeout, in milliseconds.

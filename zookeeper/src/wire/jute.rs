@@ -1,13 +1,13 @@
-//! Frames, and the numbers, texts and lists in them. All numbers are big endian.
+//! Jute, ZooKeeper's encoding: frames, and the numbers, strings and lists in them. All numbers are big endian.
 
 use std::fmt;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The greatest size of a frame that ZooKeeper's servers and Java clients accept by default, in bytes.
+/// The maximum size of a frame that ZooKeeper's servers and Java clients accept by default, in bytes.
 pub const FRAME_MAX: usize = 0xf_ffff;
 
-/// A frame ends too early, or has a field that makes no sense.
+/// A frame ends too early, or has an invalid field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Malformed;
 
@@ -58,7 +58,8 @@ impl<'a> JuteReader<'a> {
         Ok(self.slice()?.map(Bytes::copy_from_slice))
     }
 
-    /// Reads a text. Several clients send an empty one as null. Invalid UTF-8 becomes U+FFFD, which no path may contain.
+    /// Reads a string. Several clients send an empty one as null. Invalid UTF-8 becomes U+FFFD, which no path may
+    /// contain.
     pub(super) fn text(&mut self) -> Result<String, Malformed> {
         Ok(String::from_utf8_lossy(self.slice()?.unwrap_or_default()).into_owned())
     }

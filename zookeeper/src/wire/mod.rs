@@ -1,7 +1,7 @@
 //! The messages of ZooKeeper 3.8 and their encoding, which ZooKeeper calls Jute.
 //!
-//! A frame is a length and that many bytes. The first frame of a connection is a [`ConnectRequest`], and its answer is
-//! a [`Welcome`]. Each further frame of a client is a [`Request`]. A server sends a [`Reply`] for each, and
+//! A frame is a length and that many bytes. The first frame of a connection is a [`ConnectRequest`], and the response
+//! is a [`Welcome`]. Each further frame of a client is a [`Request`]. A server sends a [`Reply`] for each, and
 //! [`WatchNotification`]s.
 //!
 //! # Invariants

@@ -65,7 +65,7 @@ pub enum Request {
     GetChildren { path: String, watch: bool, with_stat: bool },
     /// Reads the access list of a znode.
     GetAcl { path: String },
-    /// Lists the session's ephemeral znodes whose paths begin with a text.
+    /// Lists the session's ephemeral znodes whose paths begin with a prefix.
     GetEphemerals { prefix: String },
     /// Counts all znodes below one.
     GetAllChildrenNumber { path: String },
@@ -85,7 +85,7 @@ pub enum Request {
     Sasl { token: Bytes },
     /// Lists the identities of the connection.
     WhoAmI,
-    /// Shows that the client lives.
+    /// Shows that the client is alive.
     Ping,
     /// Ends the session.
     CloseSession,
@@ -125,7 +125,7 @@ pub struct Acl {
 /// The watches of a client, by their paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watches {
-    /// The newest zxid that the client has seen. Later changes fire at once.
+    /// The newest zxid that the client has seen. Later changes fire immediately.
     pub zxid: i64,
     /// Watches of the data of znodes that existed.
     pub data: Vec<String>,

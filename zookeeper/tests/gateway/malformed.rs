@@ -65,7 +65,7 @@ fn random_bytes_harm_no_other_client() {
     with_bystander(|cluster, rng| {
         for _ in 0..20 {
             let client = if rng.random() { cluster.open(0) } else { cluster.connect(0) };
-            // Nearly all random lengths are refused at once.
+            // Nearly all random lengths are refused immediately.
             let len = if rng.random() { rng.random() } else { rng.random_range(0..100u32) };
             send_in_pieces(cluster, client, &[&len.to_be_bytes(), &bytes(rng, 300)[..]].concat(), rng);
         }

@@ -235,7 +235,7 @@ fn no_newer_zxid_overtakes_set_watches() {
     assert_eq!(cluster.take_xids(client), [EVENT_XID, 2]);
 }
 
-/// The master renews the session, so the pings alone would keep the client here for ever.
+/// The master renews the session, so the pings alone would keep the client here forever.
 #[test]
 fn a_node_whose_copy_stands_still_sends_a_waiting_client_away() {
     for requests in [vec![create("/a"), get("/a")], vec![get("/")]] {
