@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * A signal is sent only to a process that was not waited for yet, so its number cannot belong to another process.
+//! * A signal is sent only to a process that was not waited for yet, so its id cannot belong to another process.
 //! * Dropping a [`Child`] kills the process, even if it is stopped, and leaves no zombie.
 
 use std::collections::BTreeSet;
@@ -160,7 +160,7 @@ impl Child {
         Pid::from_raw(self.pid().cast_signed())
     }
 
-    /// Kills the processes that the child has left behind. While they exist, no other group can have this number.
+    /// Kills the processes that the child has left behind. While they exist, no other group can have this id.
     fn end_group(&mut self) {
         self.release_frozen_groups(Signal::SIGKILL);
         let _ = killpg(self.group(), Signal::SIGKILL);

@@ -7,7 +7,7 @@ use api::diagnostic::{Code, Diagnostic};
 /// The reason why a cluster did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The operating system refused.
+    /// A call to the operating system failed.
     #[error("{what}: {error}")]
     Io {
         /// The action that failed.

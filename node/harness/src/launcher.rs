@@ -21,8 +21,8 @@ pub(super) fn spawn(command: Command) -> io::Result<Child> {
     answered.recv().expect("the thread answers every order")
 }
 
-/// Starts the thread, unless it runs already. Its children inherit what the caller has now, for example the network
-/// namespace.
+/// Starts the thread, unless it runs already. The thread and its children inherit the caller's current attributes, for
+/// example its network namespace.
 pub(super) fn start() {
     orders();
 }

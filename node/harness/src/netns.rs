@@ -1,5 +1,5 @@
-//! A network of Linux namespaces. Every node has a namespace and a cable of its own, and a router between them can
-//! drop packets.
+//! A network of Linux namespaces. Every node has a namespace and a virtual cable of its own, and a router between them
+//! can drop packets.
 //!
 //! The nodes' namespaces are connected only to the router. The program that controls the cluster works in the
 //! router's namespace ([`Network::inside`]), so it reaches every node, whatever is cut between them. Packets between
@@ -10,8 +10,8 @@
 //!
 //! * The machine's own namespace gets nothing but the names of the new namespaces. Dropping the [`Network`] removes
 //!   them. If its process was killed, the next network that is created removes them.
-//! * A cut is atomic: no packet meets half of it. Packets are dropped silently, as by a broken cable, and no socket
-//!   gets an error.
+//! * A cut is atomic: no packet sees only some of its rules. Packets are dropped silently, as by a broken cable, and no
+//!   socket gets an error.
 //! * The packets of the controlling program are never dropped.
 
 use std::io::Write as _;
@@ -274,7 +274,7 @@ table inet tenure {
 /// The beginning of the names of all networks. The process id of the owner follows.
 const PREFIX: &str = "tenure-";
 
-/// The folder in which the system keeps the names.
+/// The directory in which the system keeps the names.
 const NAMES: &str = "/run/netns";
 
 /// Number of networks that this process has created.

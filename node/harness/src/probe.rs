@@ -1,7 +1,7 @@
 //! A minimal HTTP request to one node.
 //!
 //! Code that watches over processes must not depend on a connection pool or on retries. It uses one connection to
-//! exactly this node for one answer, with a limit on time and size.
+//! exactly this node for one response, with a limit on time and size.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-/// Returns the answer of exactly this address to `GET path`, if the status is 200 and the body is the JSON of a `T`.
+/// Returns the response of exactly this address to `GET path`, if the status is 200 and the body is the JSON of a `T`.
 pub async fn ask<T: DeserializeOwned>(http: SocketAddr, path: &str) -> Option<T> {
     match get(http, path, PROBE_TIMEOUT).await {
         Ok((200, body)) => serde_json::from_str(&body).ok(),

@@ -5,8 +5,8 @@
 //! # Invariants
 //!
 //! * No child outlives this process, not even after `kill -9`.
-//! * A restarted node has the same addresses and the same data folder.
-//! * Dropping a [`Processes`] kills every child and removes the folder, unless the folder is to be kept.
+//! * A restarted node has the same addresses and the same data directory.
+//! * Dropping a [`Processes`] kills every child and removes the directory, unless the directory is to be kept.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -32,9 +32,9 @@ pub struct Processes {
     pub(crate) settings: Settings,
     pub(crate) nodes: Vec<Node>,
     folder: PathBuf,
-    /// Removes the folder when it is dropped.
+    /// Removes the directory when it is dropped.
     temporary: Option<tempfile::TempDir>,
-    /// Keeps other clusters from the ports of a node that is down.
+    /// The reserved ports, so that no other cluster takes the ports of a node that is down.
     ports: Vec<ReservedPort>,
 }
 
@@ -57,11 +57,11 @@ pub(crate) struct Node {
 }
 
 impl Processes {
-    /// Starts all nodes and returns at once; [`Processes::ready`] waits for them.
+    /// Starts all nodes and returns immediately; [`Processes::ready`] waits for them.
     ///
     /// # Errors
     ///
-    /// If no port is free, if the folder cannot be created, or if a process cannot be started.
+    /// If no port is free, if the directory cannot be created, or if a process cannot be started.
     pub fn spawn(settings: Settings) -> Result<Self, StartError> {
         let temporary = match settings.folder {
             Some(_) => None,
@@ -198,12 +198,12 @@ impl Processes {
         matches!(probe::get(self.nodes[index].http, "/readyz", PROBE_TIMEOUT).await, Ok((200, _)))
     }
 
-    /// Returns the answer of exactly this node to `GET path`, if the status is 200 and the body is the JSON of a `T`.
+    /// Returns the response of exactly this node to `GET path`, if the status is 200 and the body is the JSON of a `T`.
     pub async fn get<T: DeserializeOwned>(&self, index: usize, path: &str) -> Option<T> {
         ask(self.nodes[index].http, path).await
     }
 
-    /// Returns the status of exactly this node, if it answers.
+    /// Returns the status of exactly this node, if it responds.
     pub async fn status(&self, index: usize) -> Option<Status> {
         self.get(index, &status::STATUS.path(())).await
     }
@@ -309,7 +309,7 @@ impl Processes {
         change: impl FnOnce(&mut Vec<String>),
     ) -> Result<(), StartError> {
         self.kill(index);
-        // A cleaner of temporary files may have removed the folder.
+        // A program that cleans up temporary files may have removed the directory.
         std::fs::create_dir_all(&self.folder).map_err(io(format!("create {}", self.folder.display())))?;
         let program = program.unwrap_or(&self.nodes[index].program);
         let mut command = self.wrapped(index, program);
@@ -382,7 +382,7 @@ impl Processes {
         child.ended().map(|status| (status.to_string(), child.last_lines()))
     }
 
-    /// Keeps the folder at the end, even if it is temporary.
+    /// Keeps the directory at the end, even if it is temporary.
     pub fn keep_folder(&mut self) {
         if let Some(temporary) = self.temporary.take() {
             self.folder = temporary.keep();
@@ -443,13 +443,13 @@ impl Processes {
         self.settings.network.is_some()
     }
 
-    /// Returns the folder with the data and the logs.
+    /// Returns the directory with the data and the logs.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Returns the addresses at which the nodes answer the clients of ZooKeeper, if they do.
+    /// Returns the addresses at which the nodes serve ZooKeeper clients, if they do.
     #[must_use]
     pub fn zookeepers(&self) -> Vec<SocketAddr> {
         self.nodes.iter().filter_map(|node| node.zookeeper).collect()
@@ -509,7 +509,7 @@ impl Node {
 
 impl Drop for Processes {
     fn drop(&mut self) {
-        // All at once. Otherwise the remaining nodes would elect a new master while the others are killed.
+        // Kills all nodes together. Otherwise the remaining nodes would elect a new master while the others are killed.
         self.kill_all();
     }
 }

@@ -1,4 +1,5 @@
-//! The runtime of schedules and proxies. The runtime of a test cannot serve them, because its workload may block it.
+//! The tokio runtime on which schedules and proxies run. They cannot use the runtime of a test, because the test's
+//! workload may block it.
 
 use std::sync::LazyLock;
 

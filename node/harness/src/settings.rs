@@ -27,22 +27,22 @@ pub struct Settings {
     pub allow_exec: bool,
     /// True if the nodes host the demo actors.
     pub demo_actors: bool,
-    /// The folder for the nodes' data and logs. By default a temporary folder, which is removed at the end.
+    /// The directory for the nodes' data and logs. By default a temporary directory, which is removed at the end.
     pub folder: Option<PathBuf>,
     /// True if the nodes have no data directory, and so no archive.
     pub is_ephemeral: bool,
-    /// Additional flags for every node.
+    /// Additional flags forevery node.
     pub flags: Vec<String>,
     /// The network in which the nodes run, instead of the machine's loopback interface. Each node has its own
-    /// namespace. The nodes can be reached only from inside of the network ([`Network::inside`]).
+    /// namespace. The nodes can be reached only from inside the network ([`Network::inside`]).
     pub network: Option<Arc<Network>>,
-    /// The address at which the first node answers the clients of ZooKeeper. The others take the next ports. With port 0,
-    /// all take free ones.
+    /// The address at which the first node serves ZooKeeper clients. The others take the next ports. With port 0, all
+    /// take free ones.
     pub zookeeper: Option<SocketAddr>,
     /// The address at which the first node serves HTTP, in the same way. By default, all take free ports.
     pub http: Option<SocketAddr>,
-    /// True if each of the first nodes leads a Unix session. With autogroups, Linux divides the processors between
-    /// sessions, so workers that are added later cannot starve these nodes.
+    /// True if each of the first nodes leads a Unix session. With autogroups, Linux divides the CPUs between sessions,
+    /// so workers that are added later cannot starve these nodes.
     pub is_detached: bool,
     /// True if [`Processes::partition`](crate::Processes::partition) works. That slows the links a little.
     pub has_partitions: bool,
@@ -66,12 +66,12 @@ pub struct Application {
     pub ports: Vec<String>,
     /// The environment variables in which each process gets a proxy of its own, each with the address or URL behind it.
     pub proxies: Vec<(String, String)>,
-    /// Its working directory, if it is not that of this process.
+    /// Its working directory, or `None` to inherit the working directory of this process.
     pub directory: Option<PathBuf>,
 }
 
 impl Settings {
-    /// Returns settings for `nodes` nodes of this binary, with one slot each, the `lan` profile, a temporary folder,
+    /// Returns settings for `nodes` nodes of this binary, with one slot each, the `lan` profile, a temporary directory,
     /// and no commands as tasks.
     ///
     /// # Errors

@@ -3,7 +3,8 @@
 use cli::shell::output::{Output, Paint};
 use harness::Processes;
 
-/// Returns the heads and the rows of the table: the addresses of each node, and its role and state at this moment.
+/// Returns the column headings and the rows of the table: the addresses of each node, and its role and state at this
+/// moment.
 pub(crate) async fn table(processes: &mut Processes, output: &Output) -> (Vec<&'static str>, Vec<Vec<String>>) {
     let mut rows = Vec::with_capacity(processes.len());
     for index in 0..processes.len() {

@@ -1,4 +1,4 @@
-//! The abort of a start that hangs, as on a file server that does not answer.
+//! Aborts the start of a child process that hangs, for example on a file server that does not respond.
 //!
 //! The thread that starts a child learns its id only when the program runs. So the child writes its id to a pipe before
 //! it touches a file, and another thread can kill it.
@@ -29,7 +29,7 @@ enum AbortStage {
 impl Abort {
     /// Prevents the start, or kills the child that is starting. Has no effect after the start has finished.
     pub fn abort(&self) {
-        // The lock keeps the starting thread from returning the child, so no caller can collect it meanwhile.
+        // The lock keeps the starting thread from returning the child, so no caller can reap it meanwhile.
         let mut stage = self.0.lock();
         let mut id = [0; size_of::<i32>()];
         if let AbortStage::Starting(pipe) = &mut *stage

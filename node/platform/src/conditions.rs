@@ -77,7 +77,7 @@ pub async fn sweep_ordered() {
 
 /// Tells the test that its sweep has ended.
 pub fn confirm_sweep() {
-    // If this fails, the node sweeps again, and the test does not go on.
+    // If this fails, the node sweeps again, and the test does not continue.
     let _ = path(SWEEP).map(fs::remove_file);
 }
 
@@ -89,7 +89,7 @@ fn exists(condition: &str) -> bool {
     path(condition).is_some_and(|path| path.exists())
 }
 
-/// Returns the numbers in the file of a condition, if it exists and has exactly so many.
+/// Returns the numbers in the file of a condition, if it exists and has exactly `COUNT` numbers.
 fn numbers<const COUNT: usize>(condition: &str) -> Option<[u64; COUNT]> {
     let text = fs::read_to_string(path(condition)?).ok()?;
     let numbers: Option<Vec<u64>> = text.split_whitespace().map(|word| word.parse().ok()).collect();

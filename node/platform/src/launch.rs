@@ -7,9 +7,10 @@ use std::path::PathBuf;
 
 use crate::Abort;
 
-/// A program with its arguments, environment and folder.
+/// A program with its arguments, environment and directory.
 ///
-/// The type of the standard library cannot describe it: its getters replace a text with a NUL byte by another text.
+/// The type of the standard library cannot describe it: its getters replace a string that contains a NUL byte with
+/// another string.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Command {
@@ -19,15 +20,15 @@ pub struct Command {
     pub arguments: Vec<OsString>,
     /// All variables of the environment.
     pub variables: BTreeMap<OsString, OsString>,
-    /// The folder in which it starts, or `None` for that of this process.
+    /// The directory in which it starts, or `None` to inherit the working directory of this process.
     pub folder: Option<PathBuf>,
-    /// The most bytes for its soft limit of resident memory. Linux does not enforce that limit, but `sort` reads it.
-    /// The fallback sets none, because macOS would limit the address space.
+    /// Its soft limit of resident memory, in bytes. Linux does not enforce that limit, but `sort` reads it. The
+    /// fallback sets none, because macOS would limit the address space.
     pub advised_memory: Option<u64>,
 }
 
 impl Command {
-    /// Describes a command with the environment and the folder of this process.
+    /// Describes a command with the environment and the directory of this process.
     pub fn new(program: impl Into<OsString>, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let arguments = arguments.into_iter().map(Into::into).collect();
         Self { program: program.into(), arguments, variables: std::env::vars_os().collect(), ..Self::default() }
@@ -44,7 +45,7 @@ impl Command {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Launch<'a> {
-    /// The program, with its arguments, environment and folder.
+    /// The program, with its arguments, environment and directory.
     pub command: Command,
     /// Its stdin, stdout and stderr.
     pub stdio: [OwnedFd; 3],

@@ -165,7 +165,7 @@ pub trait System: Sync {
     // Other processes
 
     /// Starts a child as the leader of a new [`ProcessSession`]. On Linux, the kernel kills it when the calling thread
-    /// ends. The caller must collect it. This blocks while the folder or the program of the child is unreachable.
+    /// ends. The caller must reap it. This blocks while the directory or the program of the child is unreachable.
     ///
     /// When memory runs out, Linux kills the processes of that session before this one.
     fn spawn(&self, launch: Launch<'_>) -> io::Result<Pid>;
@@ -184,7 +184,7 @@ pub trait System: Sync {
     fn children(&self) -> Vec<Pid>;
 
     /// Returns true if a visible process of a group still runs. The fallback may also count one that has ended and is
-    /// not collected yet.
+    /// not reaped yet.
     fn group_runs(&self, group: Pid) -> bool;
 
     /// Returns the running processes of the session that has this leader, or `None` if the system cannot list them.
@@ -214,7 +214,7 @@ pub trait System: Sync {
         None
     }
 
-    /// Returns the processor time that a process has used.
+    /// Returns the CPU time that a process has used.
     fn processor_time(&self, id: Pid) -> Option<Duration>;
 
     /// Returns the bytes that a process has sent to disks.
@@ -223,7 +223,7 @@ pub trait System: Sync {
     /// Returns the bytes of a process that are in RAM.
     fn resident_bytes(&self, id: Pid) -> Option<u64>;
 
-    /// Returns those of the resident bytes that are no pages of files.
+    /// Returns the resident bytes of a process that are not backed by files.
     fn anonymous_bytes(&self, _id: Pid) -> Option<u64> {
         None
     }
@@ -240,8 +240,7 @@ pub trait System: Sync {
         None
     }
 
-    /// Returns the processor time of an ended child that is not collected yet, with that of the children that it has
-    /// collected.
+    /// Returns the CPU time of an ended child that has not been reaped yet, including the children that it has reaped.
     fn final_processor_time(&self, _child: Pid) -> Option<Duration> {
         None
     }
@@ -249,7 +248,7 @@ pub trait System: Sync {
 
 /// A timer that counts the time in which the machine sleeps. It stops when it is dropped.
 pub trait Timer: Send + Sync {
-    /// Sets the timer to ring once, after at least `wait`, which is not zero. This replaces an earlier setting.
+    /// Sets the timer to fire once, after at least `wait`, which is not zero. This replaces an earlier setting.
     fn set(&self, wait: Duration);
 }
 
@@ -317,7 +316,7 @@ pub struct Process {
     pub group: Pid,
     /// Start time, in clock ticks since the machine started. Together with the id, it identifies a process uniquely.
     pub begun: u64,
-    /// True if the process only waits to be collected by its parent.
+    /// True if the process is a zombie, which only waits to be reaped by its parent.
     pub has_ended: bool,
 }
 

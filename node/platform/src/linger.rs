@@ -1,11 +1,14 @@
-//! The time that the other processes of a command have to finish after the command has ended.
+//! The grace period for the processes that a command leaves behind.
+//!
+//! Suppose that a script redirects its output with `exec > >(sort)`. When the script ends, `sort` has not written
+//! anything yet. So the remaining processes get some time to finish.
 
 use std::time::Duration;
 
 /// A wait for the processes that a command has left. It lasts one second, and up to ten while a filter runs.
 ///
-/// A filter, like `tee` or `sort`, is a process whose stdin is a pipe other than the input of the command. It ends by
-/// itself when it has passed on its input.
+/// A filter, like `tee` or `sort`, is a process whose stdin is a pipe other than the input of the command. It exits on
+/// its own when it has passed on its input.
 #[derive(Debug, Default)]
 pub struct Linger {
     waited: Duration,

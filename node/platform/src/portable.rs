@@ -1,4 +1,4 @@
-//! The fallback. It uses only calls that both macOS and Linux have.
+//! The portable fallback implementation of [`System`]. It uses only calls that both macOS and Linux have.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -176,7 +176,7 @@ impl System for Portable {
 
 /// A timer of tokio.
 struct RuntimeTimer {
-    /// The [`uptime`] at which it rings.
+    /// The [`uptime`] at which it fires.
     deadline: watch::Sender<Duration>,
 }
 
@@ -186,7 +186,7 @@ impl Timer for RuntimeTimer {
     }
 }
 
-/// Rings once for each deadline that is not replaced before it is due. Returns when the timer was dropped.
+/// Calls `ring` once for each deadline that is not replaced before it is due. Returns when the timer was dropped.
 async fn ring_at(mut deadlines: watch::Receiver<Duration>, ring: Box<dyn Fn() + Send>) {
     let mut pending = None;
     loop {
@@ -204,7 +204,7 @@ async fn ring_at(mut deadlines: watch::Receiver<Duration>, ring: Box<dyn Fn() + 
     }
 }
 
-/// Waits until an [`uptime`], or without one for ever.
+/// Waits until this [`uptime`], or forever if there is none.
 async fn sleep_until(deadline: Option<Duration>) {
     let Some(deadline) = deadline else { return std::future::pending().await };
     while let Some(left) = deadline.checked_sub(uptime()) {

@@ -1,4 +1,4 @@
-//! The processor time and the memory of a session at one moment.
+//! The CPU time and the memory of a session at one moment.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProcessSample {
-    /// The processor time of the processes, and of the children that they have collected.
+    /// The CPU time of the processes, and of the children that they have reaped.
     pub cpu_time: Duration,
     /// The anonymous memory of the largest process, in bytes.
     pub memory_of_largest: u64,

@@ -1,9 +1,9 @@
 //! Connections between machines whose packets fit through every path with an MTU of at least 1,280 bytes.
 //!
-//! A tunnel or a VPN often carries only packets that are smaller than those of the machines at its ends. If it also
-//! drops the ICMP messages that report this, a connection opens and carries heartbeats, but hangs at its first large
-//! message. Like QUIC, we avoid such a black hole by never sending large packets. Each side announces its maximum
-//! segment size when the connection opens, so the limit of one side applies in both directions.
+//! A tunnel or a VPN often carries smaller packets than the machines at its ends can send. If it also drops the ICMP
+//! messages that report this, a connection opens and carries heartbeats, but hangs at its first large message. Like
+//! QUIC, we avoid such a black hole by never sending large packets. Each side announces its maximum segment size when
+//! the connection opens, so the limit of one side applies in both directions.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! A session of processes, as `setsid` creates it.
+//! A Unix session of processes, as `setsid` creates it. Each command runs in a session of its own, so that all its
+//! processes can be found and signalled.
 //!
 //! Programs like `timeout`, and shells with job control, leave their process group. Daemons leave their session, and so do
 //! the workers of some launchers, whose parent waits for them.
@@ -62,7 +63,7 @@ impl ProcessSession {
         self.leader
     }
 
-    /// Returns the sessions that processes of this one have started, directly or not. `mark` is that of the leader.
+    /// Returns the sessions that processes of this one have started, directly or not. `mark` is the leader's mark.
     #[must_use]
     pub fn inner(self, mark: ProcessMark) -> Vec<InnerSession> {
         let known = |leader| InnerSession { leader, begun: system().process(leader).map(|leader| leader.begun) };
@@ -87,11 +88,11 @@ impl ProcessSession {
         self.signal(command, Signal::SIGTERM);
     }
 
-    /// Sends a signal to the process group that `command` leads. SIGTERM also goes to all other groups except that of the
-    /// leader.
+    /// Sends a signal to the process group that `command` leads. SIGTERM also goes to all other groups except the
+    /// leader's group.
     ///
-    /// The filters of a script's output get no signal. They end with their input, and without them the last words of the
-    /// script would kill it by SIGPIPE.
+    /// The filters of a script's output get no signal, and end when their input ends. If they were killed first, the
+    /// script would die of SIGPIPE when it writes its last output.
     pub fn signal(self, command: Pid, signal: Signal) {
         let is_end = signal == Signal::SIGTERM;
         let processes = LazyCell::new(|| system().processes());
@@ -133,8 +134,8 @@ impl ProcessSession {
     }
 }
 
-/// Returns the processes that a script has started to pass on its own output, as by `exec > >(ts | tee log)`. The stages
-/// of a plain pipeline are none, because any of them may do the main work.
+/// Returns the processes that a script has started to pass on its own output, as by `exec > >(ts | tee log)`. The
+/// stages of a plain pipeline do not count, because any of them may do the main work.
 fn filters(members: &[Pid]) -> Vec<Pid> {
     let feeds = |writer, pipe| [STDOUT_FILENO, STDERR_FILENO].iter().any(|&fd| system().pipe(writer, fd) == Some(pipe));
     let mut readers = pipe_readers(members);

@@ -5,5 +5,5 @@ pub mod picture;
 
 pub use frame::{FRAMES, HEIGHT, RenderedFrame, WIDTH, golden};
 
-/// The kind of task that draws one frame.
+/// The task type that draws one frame.
 pub const KIND: &str = "tenure.render";

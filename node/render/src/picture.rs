@@ -20,7 +20,7 @@ pub fn encode(frame: &RenderedFrame) -> Vec<u8> {
 ///
 /// # Errors
 ///
-/// The reason in words, if the file is anything else.
+/// An error message if the file is anything else.
 pub fn decode(file: &[u8]) -> Result<RenderedFrame, String> {
     let mut reader = png::Decoder::new_with_limits(Cursor::new(file), png::Limits { bytes: DECODE_MAX })
         .read_info()

@@ -1,4 +1,5 @@
-//! The holders of leaderships, locks and shards. Most bugs of a coordinated service show only if a fault hits one of them.
+//! Finds the processes that hold leaderships, locks and shards, so that faults can be aimed at them. Most bugs of a
+//! coordinated service appear only if a fault hits such a holder.
 
 use std::collections::BTreeMap;
 
@@ -62,7 +63,7 @@ fn pid_in(value: &[u8]) -> Option<u32> {
     str::from_utf8(value).ok()?.rsplit_once(':')?.1.parse().ok()
 }
 
-/// The numbers of sessions and of coordination primitives that are listed.
+/// The maximum numbers of sessions and of coordination primitives that are listed.
 const SESSIONS_MAX: u32 = 1_000;
 const LISTED_MAX: u32 = 1_000;
 

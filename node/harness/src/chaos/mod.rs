@@ -98,7 +98,7 @@ impl Chaos {
     ///
     /// # Panics
     ///
-    /// If that variable is set to something else than a number.
+    /// If that variable is set to something other than a number.
     pub fn lasting(duration: Duration) -> Self {
         let seed = match std::env::var("TENURE_SEED") {
             Ok(text) if !text.is_empty() => {

@@ -1,4 +1,8 @@
-//! The loop that injects the rounds of a schedule, with the operations that a test also uses by hand.
+//! The runner: the loop that injects the faults of a schedule into a test cluster.
+//!
+//! Each *round* has a period without faults (the *calm*), one fault, and the recovery from it. For example, a round
+//! waits, freezes the holder of a lock until its session has expired, resumes it, and waits until all nodes work again.
+//! The runner uses the same operations that a test can call by hand.
 //!
 //! # Invariants
 //!
@@ -112,7 +116,7 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     target.await_stability().await
 }
 
-/// Plays a round against a holder, or against one leader after the other. Returns false if there was no holder.
+/// Runs a round against a holder, or against each leader in turn. Returns false if there was no holder.
 ///
 /// A leader is a holder that has kept a lock, a leadership or a singleton throughout the calm before the round. If its
 /// node is not known, the fault tries the nodes in turn until that leader has lost its role.
@@ -148,7 +152,8 @@ async fn play_aimed(target: &mut impl Target, mut round: Round) -> Result<bool, 
     Ok(has_holder)
 }
 
-/// Waits until the locks of processes that an earlier round has ended have expired. The node of such a holder is unknown.
+/// Waits until the locks of the processes that an earlier round has killed have expired. Such a holder is recognised by
+/// its unknown node.
 async fn await_successors(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
     let has_ended_processes = |it: &&InjectedFault| it.fault.is_crash() || it.fault == Fault::Shutdown;
     let Some(ended) = target.timeline().faults().iter().rfind(has_ended_processes).map(|it| it.began) else {
@@ -256,7 +261,8 @@ const WARM_UP: Duration = Duration::from_secs(2);
 /// The time for which the cluster is watched after the last round.
 const AFTERMATH: Duration = Duration::from_millis(500);
 
-/// The time beyond a session's time to live for which a successor is awaited. A change of the master renews all sessions.
+/// The time to wait for a new holder, in addition to a session's time to live. A change of the master renews all
+/// sessions.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(4);
 const SUCCESSOR_POLL: Duration = Duration::from_millis(200);
 

@@ -1,10 +1,11 @@
-//! The rounds of a schedule.
+//! Generates the rounds of a schedule of faults from a seed.
 //!
 //! Each round has one fault, which ends before the next round begins. Faults and victims are drawn like cards from
 //! shuffled decks, so every fault and every node gets its turn before any repeats.
 //!
-//! By default, the first fault is a pause that outlasts a session. It shows a missing fence check only if the victim
-//! holds a lock, and after a crash, the locks of the dead process can keep all others from getting one.
+//! By default, the first fault is a pause that outlasts a session. It reveals a missing check of the fencing token only
+//! if the victim holds a lock. It comes first because after a crash, the locks of the dead process can keep all others
+//! from getting one.
 //!
 //! # Invariants
 //!
@@ -162,8 +163,8 @@ impl Iterator for Schedule {
 }
 
 impl Round {
-    /// Makes this node a victim. If a majority crashes, the node survives instead, because it must then notice by itself
-    /// that it has lost its locks.
+    /// Makes this node a victim. If a majority crashes, the node survives instead, because it must then notice without
+    /// help that it has lost its locks.
     pub(super) fn aim_at(&mut self, node: usize) {
         let (from, to) = match self.fault {
             Fault::KillMajority => (&mut self.victims, &mut self.others),
@@ -220,7 +221,7 @@ impl<T: Clone> Deck<T> {
     }
 }
 
-/// A generator whose numbers do not change with the version of a dependency, so that a noted seed stays valid.
+/// A generator whose numbers do not change with the version of a dependency, so that a recorded seed stays valid.
 #[derive(Debug)]
 pub(super) struct Random(pub(super) u64);
 

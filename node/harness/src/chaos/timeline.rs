@@ -36,7 +36,7 @@ pub struct InjectedFault {
 /// The kind of a line in a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The test has done something by hand, or there is something to know.
+    /// An action that the test has taken by hand, or other information.
     Note,
     /// A fault of a schedule begins, or a process has ended.
     Failure,

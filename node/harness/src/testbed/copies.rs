@@ -1,4 +1,4 @@
-//! A copy of a program in any language, which runs beside one node.
+//! A sidecar: one copy of the user's program, in any language, which runs beside one node of a test cluster.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! A cluster of processes with the user's program in it, and the operations that inject faults into both.
 //!
 //! The program either embeds the nodes, as in `ProcessCluster`, or runs as one copy beside each node, as in
-//! `tenure dev -- COMMAND`. Such a copy knows only its own node, and shares all faults with it, as if the two were on one
-//! machine. Tests by hand and schedules use the same operations.
+//! `tenure dev -- COMMAND`. Such a copy knows only its own node, and shares all faults with it, as if the two were on
+//! one machine. Tests that inject faults by hand use the same operations as schedules.
 
 mod copies;
 mod panics;
@@ -61,7 +61,8 @@ pub struct Rules {
 }
 
 impl Testbed {
-    /// Takes over nodes that are ready. A schedule can aim only with a client that reaches all of them.
+    /// Takes over nodes that are ready. To aim its faults at the holders of locks, a schedule needs a client that
+    /// reaches all nodes.
     #[must_use]
     pub fn new(processes: Processes, client: Option<Client>, rules: Rules, timeline: Timeline) -> Self {
         let (sidecars, supervised, client) = (Vec::new(), Vec::new(), client.map(|it| it.timeout(QUERY_TIMEOUT)));
@@ -192,7 +193,7 @@ impl Testbed {
         self.processes.nodes[index].child.is_none()
     }
 
-    /// Waits until all running nodes are ready. While another fault lasts, they only have to answer.
+    /// Waits until all running nodes are ready. While another fault lasts, they only have to respond.
     async fn await_ready(&mut self) -> Result<(), Diagnostic> {
         let began = Instant::now();
         loop {
@@ -230,7 +231,7 @@ impl Testbed {
         self.failure(index, &why)
     }
 
-    /// Gives a node that was just started some time to answer, and starts the copy beside it.
+    /// Gives a node that was just started some time to respond, and starts the copy beside it.
     async fn await_answer(&mut self, index: usize) -> Result<(), Diagnostic> {
         let began = Instant::now();
         let is_in_time = || began.elapsed() < START_MAX;
@@ -385,7 +386,7 @@ impl Target for Testbed {
     }
 }
 
-/// The longest wait for the first answer of a node, after which the fault or the test continues.
+/// The longest wait for the first response of a node, after which the fault or the test continues.
 const START_MAX: Duration = Duration::from_secs(10);
 
 /// The time for which each program must have run when a schedule ends.

@@ -1,8 +1,8 @@
-//! The verdict about a process that ends.
+//! Decides whether the exit of a process fails the test, and otherwise restarts the process.
 //!
-//! A correct program may exit when it loses its leadership or its database, and rely on systemd or Kubernetes to start it
-//! again. So an exit is excused, and the program is restarted, if a fault has affected it within the last session's time.
-//! A fault affects a program if it freezes it, disturbs its proxies, or leaves it without a quorum.
+//! A correct program may exit when it loses its leadership or its database, and rely on systemd or Kubernetes to start
+//! it again. So an exit is *excused*, and the program is restarted, if a fault has affected it within the last TTL of a
+//! session. A fault affects a program if it freezes it, disturbs its proxies, or leaves it without a quorum.
 //!
 //! # Invariants
 //!
@@ -119,7 +119,8 @@ impl Testbed {
     pub(super) async fn shut_down_programs(&mut self, nodes: &[usize]) -> Result<(), Diagnostic> {
         let mut nodes = nodes.to_vec();
         nodes.retain(|&index| self.program(index).is_some_and(|child| child.ended().is_none()));
-        // An earlier fault excuses no error after SIGTERM, or a schedule would hardly ever notice one.
+        // An earlier fault does not excuse an error after SIGTERM. Otherwise a schedule would hardly ever notice such
+        // an error.
         let affected = Vec::from_iter(nodes.iter().copied().filter(|&index| self.is_affected(index)));
         for &index in &nodes {
             self.resume(index);

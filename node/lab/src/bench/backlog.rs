@@ -35,7 +35,7 @@ use super::load::Load;
 use super::rig::Rig;
 use super::usage::resident_mib;
 
-/// The numbers of waiting tasks that can be measured. The standard quota has no room for many more.
+/// The numbers of waiting tasks that can be measured. Not many more fit into the default quota.
 pub(super) const WAITING: RangeInclusive<i64> = 1_000..=1_200_000;
 
 /// Measures all figures with `waiting` tasks. Nodes are killed `rounds` times for each figure that needs it.
@@ -48,7 +48,7 @@ pub(super) async fn measure(
 ) -> Result<Vec<Figure>, Diagnostic> {
     let empty = repeat(rig, "backlog.master_killed_task_empty", BacklogCase::MasterKilled, rounds, output).await?;
     rig.mend().await?;
-    // A new cluster begins with the first version, which has room for few tasks.
+    // A new cluster begins with the first cluster version, whose capacity is too small for this many tasks.
     let has_room = |status: &Status| status.version >= Some(Version::NEWEST.0);
     until(rig, 0, has_room, "the cluster did not reach the version for a large backlog").await?;
     let mut figures = Vec::from(fill(&rig.client, waiting, output).await?);
@@ -91,7 +91,7 @@ async fn repeat(
     Ok(median_and_max(name, &spans))
 }
 
-/// Kills the master and submits a task at once. Returns the time until a worker has finished the task.
+/// Kills the master and submits a task immediately. Returns the time until a worker has finished the task.
 async fn to_next_result(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     // After this task, the client has its session and has found the master. So only the failover is measured.
     run_one(&rig.client).await?;
@@ -183,7 +183,7 @@ async fn answers(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic>
     Ok(figures)
 }
 
-/// Reads a path again and again, until the time is over.
+/// Requests a path repeatedly for the given time.
 async fn request<A: Clone>(
     cluster: &Cluster,
     name: &str,

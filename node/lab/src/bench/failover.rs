@@ -103,7 +103,7 @@ async fn to_next_write(rig: &mut Rig, harm: FailoverFault) -> Result<Duration, D
     processes.resume(master);
     written?;
     if let FailoverFault::Terminate = harm {
-        // The node is restarted only after it has ended by itself, because the whole shutdown belongs to this case.
+        // The node is restarted only after it has exited on its own, because the whole shutdown belongs to this case.
         let begin = Instant::now();
         while rig.own_mut()?.is_alive(master) && begin.elapsed() < TIMEOUT {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -112,7 +112,7 @@ async fn to_next_write(rig: &mut Rig, harm: FailoverFault) -> Result<Duration, D
     Ok(span)
 }
 
-/// Kills the master and submits a task at once. Returns the time until the task runs.
+/// Kills the master and submits a task immediately. Returns the time until the task runs.
 async fn to_new_run(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
@@ -157,7 +157,7 @@ async fn placed(client: &Client, master: &str, on_master: bool, ledger: &Path) -
         let node = runner(client, filler).await?;
         fillers.push(filler);
         if (node == master) == on_master {
-            // The next task would go to another node, so this one is cancelled to make room.
+            // The next task would go to another node, so this one is cancelled to free its slot.
             client.task(filler).cancel("makes room").await?;
             let exec = Exec { command: ["sh", "-c", &script].map(String::from).into(), ..Exec::default() };
             let task = client.submit_raw(KIND, exec.payload()).retries(5).await?.id();
@@ -171,7 +171,7 @@ async fn placed(client: &Client, master: &str, on_master: bool, ledger: &Path) -
         }
     }
     for filler in fillers {
-        // The task that made room has already ended.
+        // The task that was cancelled to free a slot has already ended.
         client.task(filler).cancel("not needed").await.ok();
     }
     found.ok_or_else(|| Diagnostic::new(Code::Internal, "no task was assigned to the intended node"))
@@ -214,7 +214,7 @@ fn new_ledger(rig: &Rig) -> Result<PathBuf, Diagnostic> {
     Ok(rig.own()?.folder().join(format!("ledger-{:016x}", rand::random::<u64>())))
 }
 
-/// Returns a script that writes its start time into the ledger, and then runs for a long time.
+/// Returns a script that writes its start time into the file `ledger`, and then runs for a long time.
 fn script(ledger: &Path) -> String {
     format!("date +%s%N >> '{}'; exec sleep 600", ledger.display())
 }

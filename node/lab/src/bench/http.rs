@@ -1,7 +1,7 @@
 //! Benchmark of keys over HTTP, at the master.
 //!
-//! The client shares the machine with the nodes. So it sends the same bytes again and again, and reads only as much of
-//! an answer as it needs to find its end.
+//! The client shares the machine with the nodes. So it sends the same bytes repeatedly, and reads only as much of a
+//! response as it needs to find its end.
 
 use std::io;
 use std::net::SocketAddr;
@@ -47,7 +47,7 @@ impl KeepAliveConnection {
         Ok(Self { stream: BufReader::new(TcpStream::connect(address).await?), line: String::new() })
     }
 
-    /// Sends a request and reads its answer. Returns an error unless that reports success.
+    /// Sends a request and reads its response. Returns an error unless that reports success.
     async fn ask(&mut self, request: &str) -> io::Result<()> {
         self.stream.write_all(request.as_bytes()).await?;
         let status = self.next_line().await?;

@@ -2,10 +2,10 @@
 //!
 //! | figure | what |
 //! |---|---|
-//! | `node.start_to_first_write` | from the start of three processes over empty folders until a client's write is acknowledged |
+//! | `node.start_to_first_write` | from the start of three processes over empty directories until a client's write is acknowledged |
 //! | `node.rss_idle` | memory in RAM, of the node that holds most |
 //! | `node.rss_own_idle` | the same without the pages of the executable and other files |
-//! | `node.cpu_idle` | processor time, in percent of one processor, of the node that uses most |
+//! | `node.cpu_idle` | CPU time, in percent of one CPU, of the node that uses most |
 //! | `node.disk_idle` | bytes written per second, of the node that writes most |
 
 use std::time::{Duration, Instant};
@@ -32,7 +32,7 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
     Ok(figures)
 }
 
-/// Measures a cluster that has worked a little, and then rests.
+/// Measures a cluster that has worked a little, and is then idle.
 async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let rig = Rig::start(1).await?;
     rig.client.kv().put("bench/idle", "begins").await?;

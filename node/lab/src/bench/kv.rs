@@ -1,4 +1,4 @@
-//! Benchmark of reads and writes of keys, one after the other and many at once.
+//! Benchmark of reads and writes of keys, sequentially and concurrently.
 
 use std::time::Duration;
 

@@ -18,8 +18,8 @@ pub(super) struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// Calls `once` with its index among the `width`, until the time is over. Before that, it runs for a tenth of the
-    /// time without counting.
+    /// Runs `width` concurrent loops that call `once` with their index, until the time has passed. A warm-up of a tenth
+    /// of that time comes first, and is not counted.
     pub(super) async fn run<E, F>(&self, rig: &Rig, once: impl Fn(usize) -> F) -> Result<Vec<Figure>, E>
     where
         F: Future<Output = Result<(), E>>,

@@ -5,13 +5,13 @@
 //! the state machines in this process.
 //!
 //! A load has five figures: `.per_s`, `.p50` and `.p99`, and the cost of one operation for all nodes together: `.cpu`
-//! in microseconds of processor time, and `.disk` in bytes that were sent to the disk.
+//! in microseconds of CPU time, and `.disk` in bytes that were sent to the disk.
 //!
 //! # Invariants
 //!
 //! * A figure is the measured value, even if it is bad. Only the verdict compares it with the target.
-//! * Only what a client can see is measured. A failover is complete when a write is acknowledged or a task runs, not
-//!   when a node says so.
+//! * The benchmarks measure only what a client can see. A failover is complete when a write is acknowledged or a task
+//!   runs, not when a node says so.
 
 mod actors;
 mod backlog;
@@ -110,11 +110,11 @@ pub enum BenchmarkName {
     All,
 }
 
-/// Runs the verb.
+/// Runs the command.
 ///
 /// # Errors
 ///
-/// If the cluster does not start or is not reached. A missed target is no error, but a required one makes the exit
+/// If the cluster does not start or is not reached. A missed target is not an error, but a required one makes the exit
 /// code 1.
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.netns {
@@ -247,5 +247,5 @@ fn print(figures: &[Figure], output: &Output) {
 /// Enough for all tasks in flight, so that the cluster is measured and not its slots.
 const SLOTS_MANY: u32 = 128;
 
-/// More than the processors of a small machine, because the tasks of a failover wait or do nothing.
+/// More than the CPUs of a small machine, because the tasks of a failover wait or do nothing.
 const SLOTS_FEW: u32 = 8;

@@ -3,7 +3,7 @@
 //! | figure | meaning |
 //! |---|---|
 //! | `killed`, `frozen`, `cut_off`, `deaf`, `mute` | time from the fault of the master to the next acknowledged write |
-//! | `all_killed` | time from `kill -9` to all nodes, which are restarted at once, to the next acknowledged write |
+//! | `all_killed` | time from `kill -9` to all nodes, which are restarted immediately, to the next acknowledged write |
 //! | `quorum_regained` | time from the end of a cut between all nodes to an acknowledged write through the former master |
 //! | `lost_acks` | acknowledged writes that could not be read after an outage, a freeze or a cut, in all rounds |
 //! | `minority_acks` | writes that a master without a quorum acknowledged during a freeze or cut, in all rounds |
@@ -52,14 +52,14 @@ pub(super) fn measure(
     Ok(Ok(figures))
 }
 
-/// Measures inside of a new network for so many nodes. If the process was interrupted, returns its exit code instead.
+/// Measures inside a new network for this many nodes. If the process was interrupted, returns its exit code instead.
 pub(super) fn inside(
     nodes: u8,
     interrupts: &mut Interrupts,
     measure: impl AsyncFnOnce(&Arc<Network>) -> Result<Vec<Figure>, Diagnostic> + Send,
 ) -> Result<Result<Vec<Figure>, Exit>, Diagnostic> {
     let network = Arc::new(Network::new(nodes)?);
-    // All threads of this runtime are created inside of the network.
+    // All threads of this runtime are created inside the network.
     network.inside(|| {
         let runtime = tokio::runtime::Runtime::new()
             .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a runtime: {error}")))?;
@@ -370,7 +370,7 @@ impl NetworkCluster {
     }
 }
 
-/// A client that knows only one node, and writes a greater number to it again and again.
+/// A client that knows only one node, and writes a greater number to it repeatedly.
 struct Lonely {
     acks: tokio::sync::watch::Receiver<Vec<Ack>>,
     is_over: Arc<AtomicBool>,
@@ -424,15 +424,15 @@ impl Lonely {
     /// Ends the client, and returns the acknowledged writes.
     async fn end(self) -> Vec<Ack> {
         self.is_over.store(true, Ordering::Relaxed);
-        // The writer ends by itself. A panic in it would be a defect of this benchmark, and shows as missing
+        // The writer ends on its own. A panic in it would be a defect of this benchmark, and shows as missing
         // acknowledgements.
         let _ = self.writer.await;
         self.acks.borrow().clone()
     }
 }
 
-/// Writes again and again, with `width` writes at a time. Returns the time of the start and of each acknowledgement,
-/// in order.
+/// Writes repeatedly, with `width` writes at a time. Returns the time of the start and of each acknowledgement, in
+/// order.
 async fn repeat(client: &Client, width: usize, length: Duration) -> Vec<Instant> {
     let begin = Instant::now();
     let loops = (0..width).map(|index| async move {
@@ -475,7 +475,7 @@ const LOSS_LENGTH: Duration = Duration::from_secs(20);
 
 const LOSS_WIDTH: usize = 16;
 
-/// Time that a lonely client waits for one answer.
+/// Time for which a client of a single node waits for one response.
 const TRY: Duration = Duration::from_millis(250);
 
 const TIMEOUT: Duration = Duration::from_secs(30);

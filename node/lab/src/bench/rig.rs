@@ -24,7 +24,7 @@ pub(super) struct Rig {
 }
 
 impl Rig {
-    /// Starts a cluster and waits until it is ready. Each node runs up to `slots` tasks at once.
+    /// Starts a cluster and waits until it is ready. Each node runs up to `slots` tasks concurrently.
     pub(super) async fn start(slots: u32) -> Result<Self, Diagnostic> {
         Self::on_loopback(settings(slots)?).await
     }
@@ -40,7 +40,7 @@ impl Rig {
         Ok(Self { client, processes: Some(processes) })
     }
 
-    /// Starts a cluster, perhaps with the secret in a file, and perhaps on a network. The caller must be inside of
+    /// Starts a cluster, optionally with the secret in a file, and optionally on a network. The caller must be inside
     /// that network. [`Rig::client_of`] does not know the secret.
     pub(super) async fn with(
         slots: u32,
@@ -50,7 +50,7 @@ impl Rig {
         Self::with_secret(Settings { network, ..settings(slots)? }, secret).await
     }
 
-    /// Starts voters without slots, each with its own share of the processors.
+    /// Starts voters without slots, each with its own share of the CPUs.
     pub(super) async fn of_voters(secret: &Path) -> Result<Self, Diagnostic> {
         Self::with_secret(Settings { is_detached: true, ..settings(0)? }, Some(secret)).await
     }
@@ -67,7 +67,7 @@ impl Rig {
         Ok(Self { client, processes: Some(processes) })
     }
 
-    /// Starts a cluster of `nodes` nodes on a network. The caller must be inside of that network.
+    /// Starts a cluster of `nodes` nodes on a network. The caller must be inside that network.
     pub(super) async fn on(network: Arc<Network>, nodes: usize) -> Result<Self, Diagnostic> {
         let mut settings = Settings::new(CLUSTER, nodes)?;
         settings.network = Some(network);
@@ -178,7 +178,7 @@ fn of_client(cluster: &str, links: &[SocketAddr], insecure: bool) -> ClientSetti
     ClientSettings { cluster: cluster.to_owned(), nodes, profile: Profile::LAN, insecure }
 }
 
-/// Returns the settings of a cluster whose nodes run up to `slots` tasks at once.
+/// Returns the settings of a cluster whose nodes run up to `slots` tasks concurrently.
 fn settings(slots: u32) -> Result<Settings, Diagnostic> {
     let mut settings = Settings::new(CLUSTER, NODES)?;
     settings.allow_exec = true;

@@ -64,7 +64,7 @@ pub(super) async fn measure(
     Ok(COMPARED.into_iter().flat_map(|(name, unit)| compare(name, unit, &modes)).collect())
 }
 
-/// Creates the file of a secret in a temporary folder.
+/// Creates the file of a secret in a temporary directory.
 pub(super) fn new_secret() -> Result<(TempDir, PathBuf), Diagnostic> {
     let folder = tempfile::tempdir()
         .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary directory: {error}")))?;

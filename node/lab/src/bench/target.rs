@@ -20,7 +20,7 @@ impl Target {
         listed.or(beside_zookeeper).or_else(|| Self::of_fleet(name))
     }
 
-    /// Returns a target that holds for every size or phase of `fleet`.
+    /// Returns a target that holds forevery size or phase of `fleet`.
     fn of_fleet(name: &str) -> Option<Self> {
         match name.strip_prefix("fleet.")?.rsplit_once('.')?.1 {
             "connections" => Some(AtMost(20.0)),
@@ -44,7 +44,7 @@ impl Target {
         }
     }
 
-    /// Returns the sign that stands between a good value and the number.
+    /// Returns the comparison operator that holds between a good value and the target.
     pub(super) fn sign(self) -> &'static str {
         match self {
             Self::AtMost(_) => "<=",
@@ -60,8 +60,8 @@ pub(super) fn is_required(name: &str) -> bool {
 
 use Target::{AtLeast, AtMost};
 
-/// All targets. Times are in milliseconds, those of decisions in microseconds, rates per second, memory in MiB, and processor time in percent of one
-/// processor.
+/// All targets. Times are in milliseconds, or in microseconds for decisions, rates per second, memory in MiB, and CPU
+/// time in percent of one CPU.
 const TARGETS: [(&str, Target); 80] = [
     ("kv.write_1.p50", AtMost(0.5)),
     ("kv.write_128.per_s", AtLeast(20_000.0)),

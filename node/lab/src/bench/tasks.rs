@@ -33,7 +33,8 @@ pub(super) async fn single(rig: &Rig, width: usize, length: Duration) -> Result<
     Ok(load.run(rig, once).await?)
 }
 
-/// Records many tasks at once, and waits for all. Returns the time that the recording took, and the time for both.
+/// Submits many tasks as a batch, and waits for all results. Returns the time that the submission took, and the total
+/// time.
 pub(super) async fn batch(client: &Client, spec: TaskSpec, count: usize) -> Result<(Duration, Duration), Error> {
     let begin = Instant::now();
     let mut tasks = Vec::new();

@@ -1,14 +1,14 @@
-//! Processor time, disk writes and memory of a cluster's processes, as the kernel counts them.
+//! CPU time, disk writes and memory of a cluster's processes, as the kernel counts them.
 
 use harness::Processes;
 use nix::unistd::Pid;
 
 use super::figure::Figure;
 
-/// Processor time and bytes written, of one process or several.
+/// CPU time and bytes written, of one process or several.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct ProcessUsage {
-    /// Processor time, in microseconds.
+    /// CPU time, in microseconds.
     pub(super) cpu_us: f64,
     /// Bytes that were sent to the disk.
     pub(super) disk: f64,

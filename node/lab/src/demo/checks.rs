@@ -65,7 +65,7 @@ pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, Drawn>) -
 
 /// Returns the number of results that the cluster has recorded, by its own count. A node reports what it has applied,
 /// which may be a moment behind another node. So a number that is too small is requested again, and one that is too
-/// large is an answer.
+/// large is returned immediately.
 async fn counted(cluster: &Cluster) -> Result<Option<u64>, Diagnostic> {
     let begin = Instant::now();
     loop {
@@ -128,8 +128,8 @@ pub(super) async fn states(processes: &Processes) -> DemoCheck {
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Pause between two checks. It divides no timer of the nodes, so that the checks do not always meet the moment of a
-/// change.
+/// Pause between two checks. It divides no timer interval of the nodes, so that the checks do not always coincide with
+/// a change.
 const LOOK_EVERY: Duration = Duration::from_millis(37);
 
 #[cfg(test)]

@@ -224,7 +224,7 @@ impl FaultInjector<'_> {
     }
 }
 
-/// Returns a text if a late result of an attempt that ran on `node` was refused.
+/// Returns a description if a late result of an attempt that ran on `node` was refused.
 fn refusal(task: &str, history: &[TaskEvent], node: &str) -> Option<String> {
     let is_assigned = |line: &&TaskEvent| line.event == TaskEventKind::Assigned;
     let theirs = history.iter().filter(is_assigned).filter(|line| line.node.as_deref() == Some(node));

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * A frame is one task, even if its submission is repeated.
-//! * Results are read through any node that answers, because the node that recorded a result may be dead.
+//! * Results are read through any node that responds, because the node that recorded a result may be dead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -106,7 +106,7 @@ async fn wait(cluster: &Cluster, frame: u32, task: String) -> std::result::Resul
     let view = cluster.ended(&task).await?;
     let drawn = match &view.state {
         TaskState::Done => match view.output() {
-            // Decoding a picture keeps the processor busy for a moment.
+            // Decoding a picture keeps the CPU busy for a moment.
             Some(file) => tokio::task::block_in_place(|| picture::decode(&file)),
             None => Err("the result is not readable".to_owned()),
         },

@@ -10,7 +10,7 @@
 //! # Invariants
 //!
 //! * The exit code is 0 only if every check passed.
-//! * No process is left behind, however the demo ends. The temporary folder is removed, too, except with `--keep`,
+//! * No process is left behind, however the demo ends. The temporary directory is removed, too, except with `--keep`,
 //!   after an error, and after `kill -9`.
 
 mod checks;
@@ -84,11 +84,11 @@ struct DemoResult {
     picture: PathBuf,
 }
 
-/// Runs the verb.
+/// Runs the command.
 ///
 /// # Errors
 ///
-/// If the cluster does not start, or breaks so that the job cannot go on.
+/// If the cluster does not start, or breaks so that the job cannot continue.
 pub(crate) async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic> {
     // A signal drops the work that is in progress, and the processes with it.
     let mut interrupts = Interrupts::listen();
@@ -137,7 +137,7 @@ async fn demo(args: &Args, frame: &CliFrame) -> Result<(Exit, Option<Processes>)
         Show::LockIsNotEnough => lock::play(&mut processes, output, is_shown, ready).await,
     };
     if result.is_err() && !args.keep {
-        // The logs of the nodes show the reason. Without this, they would be removed with the folder.
+        // The logs of the nodes show the reason. Without this, they would be removed with the directory.
         processes.keep_folder();
         output.note(format!("the nodes' logs are kept in {}", processes.folder().display()));
     }

@@ -1,4 +1,4 @@
-//! The masters of the demo's cluster, as the nodes themselves report them.
+//! Polls the nodes of the demo's cluster to find out which of them is the master in each epoch.
 //!
 //! # Invariants
 //!
@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// A watch over all nodes. It asks each of them again and again, until it is dropped.
+/// Polls all nodes until it is dropped.
 #[derive(Debug)]
 pub(super) struct NodePoller {
     seen: Arc<Mutex<NodeObservations>>,
@@ -26,7 +26,7 @@ pub(super) struct NodePoller {
     _askers: JoinSet<()>,
 }
 
-/// One epoch of one master.
+/// A reign: one epoch of one master.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Reign {
     pub(super) epoch: u64,

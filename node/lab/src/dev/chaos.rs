@@ -1,4 +1,4 @@
-//! The schedule of faults of `tenure dev`, for `--chaos` and for the order `chaos` of `--control`.
+//! The schedule of faults of `tenure dev`, for `--chaos` and for the command `chaos` of `--control`.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! `tenure dev --control`: faults that a test in any language orders on stdin.
+//! `tenure dev --control`: a test in any language injects faults by writing commands to stdin.
 //!
-//! Each line is one order, and gets one line of JSON on stdout when it is carried out. It has `"ok":true`, or
-//! `"ok":false` and an `error`. The order `chaos` also prints a line with an `event` for each step of its schedule.
+//! Each line is one command, and gets one line of JSON on stdout when it is carried out. It has `"ok":true`, or
+//! `"ok":false` and an `error`. The command `chaos` also prints a line with an `event` for each step of its schedule.
 //! Only the process that has started `tenure dev` can write to its stdin.
 
 use std::io::{BufRead as _, Read as _};
@@ -33,9 +33,10 @@ enum ControlCommand {
     End,
 }
 
-/// Carries out orders until stdin ends.
+/// Carries out commands until stdin ends.
 ///
-/// If a program fails between two orders, the cluster keeps running, and the next `recover`, `chaos` or `end` reports it.
+/// If a program fails between two commands, the cluster keeps running, and the next `recover`, `chaos` or `end` reports
+/// it.
 pub(super) async fn run(testbed: &mut Testbed, is_followed: &AtomicBool, output: &Output) {
     let mut lines = read_lines();
     loop {

@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
-//! * Nothing is left behind: no process, and no folder unless `--data` names one or a tested program has failed.
+//! * Nothing is left behind: no process, and no directory unless `--data` names one or a tested program has failed.
 
 mod chaos;
 mod control;
@@ -90,7 +90,7 @@ pub struct Args {
     program: ProgramArgs,
 }
 
-/// Runs the verb.
+/// Runs the command.
 ///
 /// # Errors
 ///
@@ -165,7 +165,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         output.note(format!("the logs stay in {}", testbed.processes.folder().display()));
     }
     match result {
-        // The user ends this verb with Ctrl-C, so an interrupt is a success.
+        // The user ends this command with Ctrl-C, so an interrupt is a success.
         Ok(Exit::INTERRUPTED) => Ok(Exit::OK),
         result => result,
     }
@@ -227,8 +227,8 @@ fn nodes(text: &str) -> Result<u8, String> {
     number.ok_or_else(|| format!("`tenure dev` starts 1 to {NODES_MAX} nodes"))
 }
 
-/// Checks that the nodes can serve HTTP at the ports from `first` on. If another cluster had these ports, its answers
-/// would be taken for those of the new nodes.
+/// Checks that the nodes can serve HTTP at the ports from `first` on. If another cluster had these ports, its responses
+/// would be mistaken for responses of the new nodes.
 fn check_http(first: SocketAddr, nodes: u8) -> Result<(), Diagnostic> {
     if !first.ip().is_loopback() {
         let why = format!("{first} is not a loopback address, and this cluster runs the commands of any client");
@@ -321,8 +321,8 @@ async fn led(processes: &Processes) -> Option<Status> {
     None
 }
 
-/// Maximum number of nodes. Fifty idle ones take 1.5 GiB of memory and a third of a processor. At the start, every node
-/// connects to all others: with two processors, that takes 11 s for 50 nodes, and up to 30 s for 64.
+/// Maximum number of nodes. Fifty idle ones take 1.5 GiB of memory and a third of a CPU. At the start, every node
+/// connects to all others: with two CPUs, that takes 11 s for 50 nodes, and up to 30 s for 64.
 const NODES_MAX: u8 = 50;
 
 /// Time limit for the start of the cluster, long enough for a busy machine.

@@ -30,7 +30,7 @@ pub(super) fn timeline(output: Output, is_followed: Arc<AtomicBool>) -> Timeline
     })
 }
 
-/// Prints each master after the one of this epoch, and keeps the context file in place.
+/// Prints each new master after this epoch, and keeps the context file in place.
 pub(super) async fn masters(nodes: &[SocketAddr], mut epoch: u64, context: &Context, output: &Output) -> Infallible {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
@@ -42,7 +42,7 @@ pub(super) async fn masters(nodes: &[SocketAddr], mut epoch: u64, context: &Cont
     }
 }
 
-/// Returns the master from the first node that hears one. Asks a few nodes together, because one may be frozen.
+/// Returns the master from the first node that knows one. Asks a few nodes concurrently, because one may be frozen.
 async fn master(nodes: &[SocketAddr]) -> Option<Master> {
     let ask = async |node: SocketAddr| {
         harness::ask::<Master>(node, &status::MASTER.path(())).await.filter(|master| master.master_is_fresh).ok_or(())

@@ -1,8 +1,10 @@
-//! The search for the processes of a session, or with a mark.
+//! Finds the processes that belong to a Unix session, or that have a [`ProcessMark`].
 //!
-//! Linux has no call for that, and a list of thousands of processes takes longer than a short command. So all searches
-//! share one recent list, the census. A process gets another's session or mark only by its birth, and the kernel gives
-//! out ids in ascending order. So it is either in the census, or has one of the ids that were given out since.
+//! Linux has no system call for that, and listing thousands of processes takes longer than running a short command. So
+//! all searches share one recent list, the *census*. A process gets the session or the mark of another process only
+//! when it is created, and the kernel assigns ids in ascending order. So each process that a search must find is either
+//! in the census, or has an id that was assigned since. For example, if the last id was 500 at the time of the census
+//! and is now 510, a search also tests the ids 501 to 510.
 //!
 //! A session that this process has just started needs no census: its leader has the first of those ids.
 
@@ -32,7 +34,8 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
         .into_iter()
         .chain(later)
         .filter(|&id| id != session || !is_ended_child(id))
-        // A hidden process counts as running, except for the leader, which its parent keeps after its end.
+        // A process that `/proc` hides counts as running. The leader is an exception, because it stays a zombie until
+        // its parent reaps it.
         .filter(|&id| getsid(Some(id)) == Ok(session) && proc::numbered(id).map_or(id != session, |it| !it.has_ended))
         .collect();
     Vec::from_iter(members)
@@ -81,7 +84,7 @@ fn ids_from_now_on(mut last_id: impl FnMut() -> Option<i32>) -> impl Iterator<It
     rounds.take(ROUNDS_MAX).flatten().map(Pid::from_raw)
 }
 
-/// Returns true for a child of this process that has ended and is not collected. This costs far less than `/proc`.
+/// Returns true for a child of this process that has ended and has not been reaped. This costs far less than `/proc`.
 fn is_ended_child(id: Pid) -> bool {
     let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
     rustix::process::Pid::from_raw(id.as_raw())
@@ -130,7 +133,8 @@ struct Census {
     last: Option<i32>,
     /// Each process with its session.
     sessions: Vec<(Pid, Pid)>,
-    /// The processes that have a mark. `None` until a search needs them, because each process costs a file.
+    /// The processes that have a mark. `None` until a search needs them, because that needs one file read for each
+    /// process.
     marks: Option<Vec<(Pid, ProcessMark)>>,
 }
 

@@ -1,4 +1,4 @@
-//! The file descriptors that a child closes before its start can hang.
+//! Closes file descriptors in a new child, before any step of its start that can hang.
 //!
 //! A child has copies of all descriptors of its parent until its program runs. While it hangs, these would keep the
 //! connections of the node open, and the input of other commands would not end.
@@ -21,7 +21,8 @@ pub(super) fn inherited() -> &'static [RawFd] {
     &INHERITED
 }
 
-/// Closes all descriptors above stderr, except for those of an ascending list. Only makes system calls.
+/// Closes all descriptors above stderr, except the ones in `kept`, which must be in ascending order. Only makes system
+/// calls.
 ///
 /// # Safety
 ///

@@ -16,8 +16,8 @@ pub(super) fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
     mounts.lines().filter_map(mount).max_by_key(|(length, _)| *length).map(|(_, name)| name)
 }
 
-/// Returns the lowest memory limit of the control groups around a process, in bytes. `root` is the folder of all control
-/// groups, and `own` is the content of `/proc/PID/cgroup`.
+/// Returns the lowest memory limit of the control groups around a process, in bytes. `root` is the directory of all
+/// control groups, and `own` is the content of `/proc/PID/cgroup`.
 pub(super) fn group_limit(root: &Path, own: &str) -> Option<u64> {
     let limits = own.lines().filter_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);

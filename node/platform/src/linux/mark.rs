@@ -1,8 +1,9 @@
-//! The mark of a process, stored as its soft limit of file locks.
+//! The mark of a process: a number that all descendants of a command inherit, so that they can be found and killed even
+//! after they have left its session. It is stored as the soft limit of file locks.
 //!
-//! The kernel does not enforce that limit, but passes it on to all descendants. Unlike a variable or a descriptor, it
-//! survives a launcher that clears these, and a program that overwrites its environment with a title. Unlike a control
-//! group, it needs no privilege.
+//! The kernel does not enforce that limit, but passes it on to all descendants. Unlike an environment variable or a
+//! descriptor, it survives a launcher that clears these, and a program that overwrites its environment with a title.
+//! Unlike a control group, it needs no privilege.
 
 use std::collections::BTreeSet;
 

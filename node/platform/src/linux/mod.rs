@@ -1,4 +1,4 @@
-//! The calls of Linux.
+//! The implementation of [`System`] for Linux.
 
 mod census;
 mod descriptors;
@@ -166,7 +166,7 @@ impl System for Linux {
     }
 
     fn open_files(&self) -> Option<u64> {
-        // Since Linux 6.2 the size of this folder is the number of its entries.
+        // Since Linux 6.2 the size of this directory is the number of its entries.
         fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|count| *count > 0)
     }
 

@@ -60,7 +60,7 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let [state, parent, group, ..] = fields[..] else { return None };
     let (threads, begun) = (*fields.get(17)?, fields.get(19)?.parse().ok()?);
-    // The state is that of the first thread, which may end before the others.
+    // The state belongs to the first thread, which may end before the others.
     let has_ended = matches!(state, "Z" | "X" | "x") && matches!(threads, "0" | "1");
     Some(Process { id, parent: pid(parent)?, group: pid(group)?, begun, has_ended })
 }

@@ -1,6 +1,7 @@
 //! The pages of memory that belong to a command, read from the page tables of its processes.
 //!
-//! A page that may belong to another program does not count, because a command is killed for this amount.
+//! A page that may belong to another program does not count, because this amount decides whether a command is killed
+//! for exceeding its memory limit.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -80,7 +81,7 @@ fn is_own(name: &str, mounts: &str, begun: SystemTime) -> bool {
         || (machine::file_system(mounts, Path::new(name)) == Some("tmpfs") && !is_older())
 }
 
-/// The prefixes of the kernel's names for shared memory that is in no folder.
+/// The prefixes of the kernel's names for shared memory that is in no directory.
 const WITHOUT_FILE: [&str; 4] = ["/dev/zero", "/memfd:", "/SYSV", "[anon_shmem:"];
 
 /// The longest tick of the clock that gives files their times.

@@ -8,9 +8,9 @@
 //! # Invariants
 //!
 //! * Until its program runs, the child only makes system calls. It does not allocate, lock or panic, because the other
-//!   threads of the parent go on in the same memory.
+//!   threads of the parent keep running in the same memory.
 //! * No signal handler of the parent runs in the child. All signals are blocked until the handlers are reset.
-//! * Only the child touches the folder and the program, so a start that hangs ends when the child is killed.
+//! * Only the child touches the directory and the program, so a start that hangs ends when the child is killed.
 
 use std::convert::Infallible;
 use std::ffi::{CString, OsStr, c_char, c_int};
@@ -66,7 +66,7 @@ fn create(child: &SpawnArguments<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid,
     Ok((cloned?, failure))
 }
 
-/// All that the child needs, in the form of the system calls.
+/// All the data that the child needs, in the form that the system calls take.
 struct SpawnArguments<'a> {
     launch: &'a Launch<'a>,
     parent: Pid,
@@ -115,7 +115,7 @@ impl<'a> SpawnArguments<'a> {
         self.launch.open_files.into_iter().for_each(lower_open_files);
         self.launch.command.advised_memory.into_iter().for_each(advise_memory);
         if let Some(folder) = &self.folder {
-            // SAFETY: The pointer is that of a C string.
+            // SAFETY: The pointer points to a C string.
             Errno::result(unsafe { libc::chdir(folder.as_ptr()) })?;
         }
         (1..=libc::SIGRTMAX()).filter(|&signal| is_handled(signal)).for_each(|signal| set(signal, libc::SIG_DFL));
@@ -135,7 +135,7 @@ impl<'a> SpawnArguments<'a> {
             unsafe { libc::execvpe(file.as_ptr(), arguments, environment) };
             match Errno::last() {
                 Errno::ENOENT | Errno::ENOTDIR if self.files.len() > 1 => {}
-                // A later folder of the `PATH` may have a file that is reachable.
+                // A later directory of the `PATH` may have a file that is reachable.
                 other @ (Errno::EACCES | Errno::ELOOP | Errno::ENAMETOOLONG) => error = other,
                 other @ (Errno::ESTALE | Errno::ENODEV | Errno::ETIMEDOUT | Errno::ENOTCONN | Errno::EIO) => {
                     error = other
@@ -222,5 +222,5 @@ fn set(signal: c_int, action: libc::sighandler_t) {
 /// Size of the child's stack without the list of arguments, in bytes. It is many times what the child uses.
 const STACK: usize = 64 * 1024;
 
-/// The folders that are searched without a `PATH`, as by the C library.
+/// The directories that are searched without a `PATH`, as by the C library.
 const USUAL_PATH: &str = "/bin:/usr/bin";

@@ -1,4 +1,4 @@
-//! The processor time and the memory that the processes of a session use.
+//! The CPU time and the memory that the processes of a session use.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -38,7 +38,7 @@ fn is_hidden(id: Pid) -> bool {
     proc::numbered(id).is_none() && getsid(Some(id)).is_ok()
 }
 
-/// Returns the processor time of an ended child and of the children that it has collected. Does not collect it.
+/// Returns the CPU time of an ended child and of the children that it has reaped. Does not reap it.
 #[expect(unsafe_code, reason = "only the raw form of `waitid` returns the usage")]
 pub(super) fn final_processor_time(child: Pid) -> Option<Duration> {
     let options = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;

@@ -1,4 +1,4 @@
-//! The calls of actors while their hosts are killed or restarted.
+//! Measures calls to durable actors while their hosts are killed or restarted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

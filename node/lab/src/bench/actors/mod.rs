@@ -5,7 +5,7 @@
 //! | `call_1` | one caller and one actor |
 //! | `many_128` | 128 callers, which draw one of 1,000 actors for each call |
 //! | `one_128` | 128 callers and one actor |
-//! | `.ratio` | the figure divided by that of `txn_1` or `txn_128` on the same cluster |
+//! | `.ratio` | the figure divided by `txn_1` or `txn_128`, measured on the same cluster |
 //! | `host_killed` | from `kill -9` to a follower until the reply of an actor that it hosted |
 //! | `master_killed` | the same for the master |
 //! | `rolling_restart` | the calls of `many_128`, while each node in turn gets SIGTERM and starts again |

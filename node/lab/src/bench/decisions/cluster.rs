@@ -53,7 +53,7 @@ impl FrozenCluster {
         }
     }
 
-    /// Starts the master and the workers, and fills them. Returns the number of their slots.
+    /// Starts the master and the workers, and fills their slots with tasks. Returns the number of their slots.
     pub(super) fn start_workers(&mut self, offers: impl Iterator<Item = WorkerOffer>) -> usize {
         let build = Build { speaks: Version::NEWEST, release: env!("CARGO_PKG_VERSION").to_owned() };
         let view = self.state.master_view(EPOCH);
@@ -122,7 +122,7 @@ const OWN: NodeId = NodeId(1);
 
 const EPOCH: Epoch = Epoch(1);
 
-/// The same moment on the clock of the master and on that of the cluster.
+/// The same moment on the master's clock and in cluster time.
 const NOW: Nanos = Nanos(60_000_000_000);
 const TIME: ClusterTime = ClusterTime(60_000);
 

@@ -1,7 +1,7 @@
 //! Benchmark of the master's decisions while a million tasks wait.
 //!
-//! A decision begins when the master hears of a result, and ends when the worker's next task is granted. In between, the
-//! state applies both log entries. All of it runs in this process, without disk and network.
+//! A decision begins when the master receives a result, and ends when the worker's next task is granted. In between,
+//! the state applies both log entries. All of it runs in this process, without disk and network.
 
 mod cluster;
 mod workload;
@@ -36,7 +36,7 @@ pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> 
 struct DecisionSample {
     /// Their times. In ascending order after the last round.
     spans: Vec<Duration>,
-    /// The number of their grants. With resources, a result makes room for any number of tasks.
+    /// The number of their grants. With resources, a result frees capacity for any number of tasks.
     grants: usize,
     /// The mean time for a grant in each round.
     rounds_us: Vec<f64>,

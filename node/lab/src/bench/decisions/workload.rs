@@ -1,21 +1,21 @@
 //! The tasks and the workers of the benchmark.
 //!
-//! The tasks have 4 kinds and 5 priorities. A third needs `zone=a`, a third `zone=b`, and the others no label.
+//! The tasks have 4 task types and 5 priorities. A third needs `zone=a`, a third `zone=b`, and the others no label.
 
 use std::ops::Range;
 
 use protocol::state::{Limit, LimitOperation, Operation, Resources, TaskDefinition, TaskSpec, WorkerOffer};
 
-/// The further differences of the tasks, and their workers.
+/// A workload, which determines the remaining properties of the tasks, and the workers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Workload {
-    /// Two workers. Half of the tasks name one of 10 limits, each of 16 at once.
+    /// Two workers. Half of the tasks name one of 10 limits, each of which allows 16 concurrent attempts.
     Limits,
-    /// One worker for every 1,000 tasks.
+    /// One worker forevery 1,000 tasks.
     Fleet,
-    /// The same with 50 sizes. Each size belongs to one kind and zone, as in 50 jobs.
+    /// The same with 50 sizes. Each size belongs to one task type and zone, as in 50 jobs.
     Sizes,
-    /// The same with each size in every kind and zone, which makes 600 queues.
+    /// The same with each size in every task type and zone, which makes 600 queues.
     Queues,
 }
 
@@ -36,7 +36,7 @@ impl Workload {
         Operation::submit(numbers.map(|number| self.task(number)).collect())
     }
 
-    /// Returns the offers of the workers for so many tasks. They have three sizes, and the largest has GPUs.
+    /// Returns the offers of the workers for this many tasks. They have three sizes, and the largest has GPUs.
     pub(super) fn offers(self, waiting: u32) -> impl Iterator<Item = WorkerOffer> {
         let count = if self == Self::Limits { 2 } else { (waiting / 1_000).clamp(2, 1_000) };
         let sizes = [amounts(64, 256, 8), amounts(32, 128, 0), amounts(16, 64, 0)].into_iter().cycle();
@@ -51,7 +51,7 @@ impl Workload {
     }
 
     fn task(self, number: u32) -> TaskDefinition {
-        // Neighbours have nothing in common, so a few thousand tasks have all properties already.
+        // Consecutive tasks get unrelated properties, so a few thousand tasks already cover all combinations.
         let mut rest = number.wrapping_mul(2_654_435_761);
         let mut pick = |choices: u32| {
             let choice = rest % choices;

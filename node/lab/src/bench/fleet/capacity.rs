@@ -20,7 +20,7 @@ impl MachineCapacity {
         }
     }
 
-    /// Returns an error unless `nodes` nodes can run at once, after `departures` others have left.
+    /// Returns an error unless `nodes` nodes can run concurrently, after `departures` others have left.
     pub(super) fn check(&self, nodes: usize, departures: usize) -> Result<(), Diagnostic> {
         // A departed node keeps its two ports reserved.
         let files = self.open_files.saturating_sub(FILES_SPARE + 2 * departures as u64);
@@ -42,7 +42,7 @@ impl MachineCapacity {
 /// The memory that a node does not share with the others, with a margin.
 const NODE_BYTES: u64 = 24 << 20;
 
-/// More nodes would use most of a processor even at rest, and miss their timers.
+/// More nodes would use most of a CPU even when idle, and miss their timers.
 const NODES_PER_PROCESSOR: u64 = 150;
 
 /// A voter has this many open files for each node on its own machine.

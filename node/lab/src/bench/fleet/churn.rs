@@ -1,4 +1,4 @@
-//! The part `churn`: the traffic of a cluster at rest, before and after many workers have joined and left.
+//! The part `churn`: the traffic of an idle cluster, before and after many workers have joined and left.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -52,7 +52,7 @@ async fn join_and_leave(fleet: &mut Fleet, count: usize) -> Result<(), Diagnosti
     Ok(())
 }
 
-/// Gives gossip one window to spread its news, and returns the traffic of the next window.
+/// Gives gossip one window to spread its updates, and returns the traffic of the next window.
 async fn bytes_per_s_at_rest(length: Duration) -> f64 {
     let window = length.saturating_mul(WINDOW_LENGTHS);
     let bytes = || platform::system().loopback_bytes().map_or(f64::NAN, |count| count as f64);

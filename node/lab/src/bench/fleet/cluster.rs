@@ -31,7 +31,7 @@ impl Fleet {
         Ok(Self { rig, healthy: (0..NODES).collect(), voters })
     }
 
-    /// Starts workers at once, and waits until every healthy node has a session. Returns the new nodes.
+    /// Starts workers concurrently, and waits until every healthy node has a session. Returns the new nodes.
     pub(super) async fn grow(&mut self, count: usize) -> Result<Vec<usize>, Diagnostic> {
         let mut workers = Vec::new();
         for _ in 0..count {
@@ -51,7 +51,7 @@ impl Fleet {
         }
     }
 
-    /// Returns an error if a healthy node has ended by itself.
+    /// Returns an error if a healthy node has exited unexpectedly.
     fn check_processes(&mut self) -> Result<(), Diagnostic> {
         let processes = self.rig.own_mut()?;
         for &index in &self.healthy {
@@ -116,5 +116,5 @@ pub(super) const SLOTS: u32 = 4;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A check reads a list of all nodes, so frequent checks would distort the processor times. Pauses grow with the wait.
+/// A check reads a list of all nodes, so frequent checks would distort the CPU times. Pauses grow with the wait.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

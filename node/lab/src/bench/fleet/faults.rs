@@ -79,7 +79,8 @@ async fn survive(
     // A node that the fault has cut off from the master loses its session only after this time.
     let session = fleet.sessions().await?.values().map(|view| view.ttl).max().unwrap_or_default();
     tokio::time::sleep(session + Profile::LAN.renewal).await;
-    // Gossip needs as long for a false death as for a true one. A true one also proves that the logs show deaths.
+    // Gossip takes as long to declare a healthy node dead as a failed one. Waiting for a failed node to be reported
+    // also proves that the logs show deaths.
     let wait = ConditionWait::begin();
     while fault == FleetFault::ThirdFrozen && !harm.is_any_reported(fleet, &victims)? {
         wait.pause("no log reports a frozen node (TENURE_LOG must allow warnings)").await?;

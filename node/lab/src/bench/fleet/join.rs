@@ -1,4 +1,4 @@
-//! The part `join`: the cost of a worker when all workers start at once.
+//! The part `join`: the cost of a worker when all workers start at the same time.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::bench::figure::Figure;
 use crate::bench::rig::NODES;
 use crate::bench::usage::ProcessUsage;
 
-/// The start of one cluster. Connections and processor time are for one worker.
+/// The start of one cluster. Connections and CPU time are for one worker.
 pub(super) struct StartupFigures {
     size: usize,
     time: Duration,

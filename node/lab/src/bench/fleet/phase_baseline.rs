@@ -1,4 +1,5 @@
-//! False deaths and needless epochs, counted for each phase of the part `faults`.
+//! Counts the harm that each phase of the part `faults` does: healthy nodes that are wrongly declared dead, and
+//! unnecessary elections.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;

@@ -1,4 +1,4 @@
-//! The part `placement`: the master's processor time for a task, beside idle workers of another kind.
+//! The part `placement`: the master's CPU time for a task, beside idle workers for another task type.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -14,7 +14,7 @@ use crate::bench::figure::{Figure, median};
 use crate::bench::rig::NODES;
 use crate::bench::usage::ProcessUsage;
 
-/// Measures a task before and after `idle` outside workers have registered.
+/// Measures a task before and after `idle` external workers have registered.
 pub(super) async fn measure(
     secret: &Path,
     idle: usize,
@@ -40,7 +40,7 @@ pub(super) async fn measure(
     ])
 }
 
-/// Returns the processor time that the process `pid` needs for a task, beyond its use at rest.
+/// Returns the CPU time that the process `pid` needs for a task, beyond its idle usage.
 async fn task_cpu_us(client: &Client, pid: u32, length: Duration) -> Result<f64, Diagnostic> {
     let mut samples = Vec::new();
     for _ in 0..SAMPLES {

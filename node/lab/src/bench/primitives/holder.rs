@@ -38,7 +38,7 @@ pub struct HoldArgs {
     insecure: bool,
 }
 
-/// The hidden verb of the holder process.
+/// The hidden subcommand of the holder process.
 pub const VERB: &str = "hold";
 
 /// Runs the holder process: it opens a session, takes the lock under it, and holds both until its standard input
@@ -60,7 +60,7 @@ pub(crate) async fn hold(args: HoldArgs, Frame { output, .. }: &Frame) -> Result
     Ok(Exit::OK)
 }
 
-/// Measures the time until the cluster releases what a process held, `rounds` times for each case.
+/// Measures the time until the cluster releases the session or the lock of a process, `rounds` times for each case.
 pub(super) async fn measure(rig: &Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for (name, case) in CASES {

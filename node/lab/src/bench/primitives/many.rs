@@ -56,7 +56,7 @@ async fn watches(rig: &Rig, length: Duration, output: &Output) -> Result<Vec<Fig
     output.note(format!("{MANY} watches are open"));
     let cpu = busiest_cpu(nodes, length.max(ALL_AGAIN)).await;
     let grown_kib = before.growth_mib(nodes) * 1024.0;
-    // This task never ends by itself. If it has ended, watches have failed.
+    // This task normally never ends. If it has ended, watches have failed.
     if waiting.is_finished() {
         return Err(Diagnostic::new(Code::Internal, "the watches ended during the measurement"));
     }
@@ -66,7 +66,7 @@ async fn watches(rig: &Rig, length: Duration, output: &Output) -> Result<Vec<Fig
     Ok(vec![Figure::new("watch.rss_each", each, "KiB"), Figure::new("watch.cpu", cpu, "%")])
 }
 
-/// Returns the processor time of the node that uses most, in percent of one processor.
+/// Returns the CPU time of the node that uses most, in percent of one CPU.
 async fn busiest_cpu(nodes: &Processes, length: Duration) -> f64 {
     let pids = (0..nodes.len()).filter_map(|index| nodes.pid(index));
     let before: Vec<(u32, ProcessUsage)> = pids.map(|pid| (pid, ProcessUsage::of(pid))).collect();
@@ -84,5 +84,5 @@ const AT_ONCE: usize = 256;
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// By then each watch has sent a new request, because a node answers within nine seconds even if nothing has changed.
+/// By then each watch has sent a new request, because a node responds within nine seconds even if nothing has changed.
 const ALL_AGAIN: Duration = Duration::from_secs(10);

@@ -2,14 +2,14 @@
 //!
 //! | figure | what |
 //! |---|---|
-//! | `txn_1`, `txn_128` | transactions of one condition and two writes, one after the other and many at once |
+//! | `txn_1`, `txn_128` | transactions of one condition and two writes, sequentially and concurrently |
 //! | `watch.write_to_notify` | from the start of a write through the master until a client that watches at a follower has the change |
 //! | `session.holder_killed` | from `kill -9` to a client process until another client reads that its session has ended |
 //! | `lock.handover.holder_killed` | from `kill -9` to the process that holds a lock until the next in line, in another process, holds it |
 //! | `lock.handover.holder_frozen` | the same from SIGSTOP: the process is not dead, so its session ends only when its time to live of 2 s is over |
-//! | `session.open_256.per_s` | sessions opened by one client, 256 at once |
+//! | `session.open_256.per_s` | sessions opened by one client, 256 concurrently |
 //! | `session.rss_each`, `watch.rss_each` | memory of the node that grew most, for each of ten thousand |
-//! | `session.cpu` | processor time of the node that uses most, in percent of one, while one client renews ten thousand sessions |
+//! | `session.cpu` | CPU time of the node that uses most, in percent of one, while one client renews ten thousand sessions |
 //! | `watch.cpu` | the same while ten thousand watches wait, spread over three nodes, and nothing happens |
 
 mod holder;
@@ -70,7 +70,7 @@ async fn notifications(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagn
     Ok(latencies?.figures("watch.write_to_notify").into())
 }
 
-/// Sends the arrival time of each change, and requests the next change at once. So the watch is ready when the next
+/// Sends the arrival time of each change, and requests the next change immediately. So the watch is ready when the next
 /// write begins.
 async fn note_arrivals(mut watch: Watch, arrivals: mpsc::Sender<Result<Instant, Error>>) {
     while let Some(event) = watch.next().await {

@@ -18,7 +18,7 @@ pub(super) enum LoadOperation {
     Create,
     Set,
     Get,
-    /// A read of a client that accepts old data. ZooKeeper treats every read so.
+    /// A read of a client that accepts stale data. In ZooKeeper, every read may be stale.
     GetOld,
     /// Writes and reads of one znode in turns.
     Mixed,
@@ -102,8 +102,8 @@ pub(super) async fn expiry(roles: &Roles) -> Result<f64, Diagnostic> {
     watcher.require(&Request::CloseSession).await.map(|_| late)
 }
 
-/// Kills the leader, and returns the time until a write is acknowledged. The client resumes its session at once whenever
-/// it loses its connection. Real clients wait up to a second before that.
+/// Kills the leader, and returns the time until a write is acknowledged. The client resumes its session immediately
+/// whenever it loses its connection. Real clients wait up to a second before that.
 pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
     let roles = servers.roles().await?;
     let mut load = LoadConnection::begin(&roles.followers[0], LoadOperation::Set).await?;

@@ -9,7 +9,7 @@
 //! | `create`, `set`, `get` with `.leader` or `.follower` | median time of one request at a time, at such a server |
 //! | the same with `.per_s` | requests per second of two connections per server, each with 32 in flight |
 //! | `mixed.per_s` | the same with `set` and `get` in turns on each connection |
-//! | `get_old` | the same for a client with `readOnly`, whose reads may be as old as those of ZooKeeper |
+//! | `get_old` | the same for a client with `readOnly`, whose reads may be stale, as in ZooKeeper |
 //! | `watch` | median time from sending a write at one follower to the event at the other |
 //! | `expiry` | time by which an ephemeral znode outlives the timeout of its silent session |
 //! | `failover` | time from killing the leader to the next acknowledged write of a client of a follower |

@@ -34,7 +34,7 @@ impl ReferenceEnsemble {
         self.ports.iter().step_by(3).map(|port| port.address).collect()
     }
 
-    /// Fails if a server has ended by itself.
+    /// Fails if a server has exited unexpectedly.
     pub(super) fn check(&mut self) -> Result<(), Diagnostic> {
         for (index, server) in self.servers.iter_mut().enumerate() {
             if let Some(Ok(Some(status))) = server.as_mut().map(Child::try_wait) {
@@ -85,7 +85,7 @@ fn spawn(folder: &Path) -> io::Result<Child> {
     let log = File::create(folder.join("log"))?;
     let classes = std::env::var_os("CLASSPATH").unwrap_or_else(|| DEBIAN_JAR.into());
     let mut command = Command::new("java");
-    // The heap is that of `zkServer.sh`.
+    // The heap size is the default of `zkServer.sh`.
     command.args(["-Xmx1000m", "-cp"]).arg(classes).arg(MAIN).arg(folder.join("zoo.cfg"));
     command.stdin(Stdio::null()).stderr(log.try_clone()?).stdout(log).spawn()
 }

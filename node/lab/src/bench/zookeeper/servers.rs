@@ -20,7 +20,7 @@ pub(super) enum Servers {
 pub(super) struct Roles {
     pub(super) leader: String,
     pub(super) followers: [String; 2],
-    /// The place of the leader among the servers.
+    /// The index of the leader among the servers.
     pub(super) leader_at: usize,
 }
 
@@ -77,7 +77,7 @@ impl Servers {
     }
 }
 
-/// Returns the answer to the four-letter word `srvr`.
+/// Returns the response to the four-letter word `srvr`.
 async fn summary(address: SocketAddr) -> std::io::Result<String> {
     let (mut stream, mut text) = (TcpStream::connect(address).await?, String::new());
     stream.write_all(b"srvr").await?;

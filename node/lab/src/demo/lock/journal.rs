@@ -1,6 +1,6 @@
 //! The script that each attempt runs, and the journal in which the script records its progress.
 
-/// One line of the journal: an attempt, its action, and its fence.
+/// One line of the journal: an attempt, its action, and its fencing token.
 pub(super) struct JournalLine {
     pub(super) attempt: String,
     pub(super) what: String,
@@ -33,7 +33,7 @@ case $TENURE_ATTEMPT in *'#1') while [ ! -e "$GATE" ]; do sleep 0.05; done;; esa
 echo "$TENURE_ATTEMPT ends $TENURE_FENCE" >> "$JOURNAL"
 "#;
 
-/// The script that runs under the lock. It finds the fence of the lock in `TENURE_FENCE`.
+/// The script that runs under the lock. It finds the fencing token of the lock in `TENURE_FENCE`.
 pub(super) const UNDER_LOCK: &str = r#"
 echo "$TENURE_ATTEMPT locks $TENURE_FENCE" >> "$JOURNAL"
 EFFECT

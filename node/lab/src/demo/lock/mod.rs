@@ -3,8 +3,8 @@
 //!
 //! A worker gets a task, takes a lock, does the work and releases the lock. Before it can report, it is frozen. The
 //! cluster must assume that the worker is dead, and gives the task to another worker, which also takes the lock. The
-//! steps of the two workers never overlap, so no lock and no fence can prevent the second effect. A record that is
-//! stored together with the effect can.
+//! steps of the two workers never overlap, so no lock and no fencing token can prevent the second effect. A record that
+//! is stored together with the effect can.
 //!
 //! # Invariants
 //!
@@ -29,7 +29,7 @@ use story_cluster::StoryCluster;
 struct Way {
     name: &'static str,
     title: &'static str,
-    /// The shell command of the effect. `$SINK` is a file, and `$TENURE_FENCE` is the fence of the lock.
+    /// The shell command of the effect. `$SINK` is a file, and `$TENURE_FENCE` is the fencing token of the lock.
     effect: &'static str,
     lesson: &'static str,
 }
@@ -61,13 +61,13 @@ const WAYS: [Way; 4] = [
     },
 ];
 
-/// The outcome of one task.
+/// The outcome of one story, which is the run of one task with one way to guard its effect.
 struct Story {
     /// Number of effects, counted where they happen.
     effects: usize,
-    /// The workers that got the task, in order, with the fence of each attempt.
+    /// The workers that got the task, in order, with the fencing token of each attempt.
     attempts: Vec<(String, u64)>,
-    /// The fences under which the lock was granted, in order.
+    /// The fencing tokens under which the lock was granted, in order.
     locks: Vec<u64>,
 }
 

@@ -1,4 +1,5 @@
-//! The cluster on which the stories run: controls its nodes, and prints what happens.
+//! The cluster of the demo `lock-is-not-enough`. It runs each *story*, one task whose worker is frozen at a chosen
+//! moment, and prints what happens.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -207,7 +208,7 @@ impl<'a> StoryCluster<'a> {
     }
 
     /// Returns true if a late result of this task was refused. A worker that wakes up may also notice first that its
-    /// right has ended. It then sends no result.
+    /// lease has expired. It then sends no result.
     async fn is_refused(&self, task: &str) -> Result<bool, Diagnostic> {
         let begin = Instant::now();
         while begin.elapsed() < LATE {
