@@ -32,8 +32,8 @@ pub(crate) async fn run(
     let strangers = Strangers::new();
     while let Some(request) = requests.recv().await {
         let known = workers.borrow().clone();
-        let turn = match strangers.turn(known.as_deref(), &request) {
-            Ok(turn) => turn,
+        let stranger_permit = match strangers.stranger_permit(known.as_deref(), &request) {
+            Ok(stranger_permit) => stranger_permit,
             Err(busy) => {
                 let _ = request.answer.send(Err(busy));
                 continue;
@@ -44,7 +44,7 @@ pub(crate) async fn run(
             let answer = admit(&request, &client, &keyring).await;
             // The worker may have stopped waiting. It repeats its request.
             let _ = request.answer.send(answer);
-            if turn.is_some() {
+            if stranger_permit.is_some() {
                 tokio::time::sleep(PAUSE).await;
             }
         });
@@ -61,7 +61,7 @@ impl Strangers {
 
     /// Returns the permit of a stranger, or `None` for a worker that has joined or has an unused token. Returns an error
     /// if another stranger has the permit.
-    fn turn(
+    fn stranger_permit(
         &self,
         known: Option<&WorkerList>,
         request: &CredentialsRequest,
@@ -131,12 +131,22 @@ mod tests {
         let admitted = vec![NodeId(worker_id(&[1; 32]))].into();
         let known = WorkerList { admitted, tokens: vec![TokenHash([2; 32])].into(), ..WorkerList::default() };
         let strangers = Strangers::new();
-        let turn = |request| strangers.turn(Some(&known), &request);
-        let stranger = turn(request(9, Some(9))).unwrap();
-        assert!(stranger.is_some() && turn(request(8, None)).is_err() && turn(request(8, Some(8))).is_err());
-        assert!(turn(request(1, None)).unwrap().is_none() && turn(request(9, Some(2))).unwrap().is_none());
-        assert!(turn(request(1, Some(3))).unwrap().is_none(), "its token is used, and the answer was lost");
+        let stranger_permit = |request| strangers.stranger_permit(Some(&known), &request);
+        let stranger = stranger_permit(request(9, Some(9))).unwrap();
+        assert!(
+            stranger.is_some()
+                && stranger_permit(request(8, None)).is_err()
+                && stranger_permit(request(8, Some(8))).is_err()
+        );
+        assert!(
+            stranger_permit(request(1, None)).unwrap().is_none()
+                && stranger_permit(request(9, Some(2))).unwrap().is_none()
+        );
+        assert!(stranger_permit(request(1, Some(3))).unwrap().is_none(), "its token is used, and the answer was lost");
         drop(stranger);
-        assert!(strangers.turn(None, &request(1, None)).unwrap().is_some(), "a node without the log knows no worker");
+        assert!(
+            strangers.stranger_permit(None, &request(1, None)).unwrap().is_some(),
+            "a node without the log knows no worker"
+        );
     }
 }

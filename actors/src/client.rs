@@ -33,7 +33,7 @@ pub struct ClientHandle {
 /// Numbers the calls of a process, and limits how many are pending.
 struct Calls {
     /// One permit for each call that may be pending.
-    places: Semaphore,
+    permits: Semaphore,
     last_number: AtomicU64,
 }
 
@@ -57,7 +57,7 @@ pub struct KeptSession {
 impl ClientHandle {
     /// Starts the actor under this supervisor.
     pub(crate) async fn spawn(driver: MachineDriver<Machine>, supervisor: ActorCell) -> Self {
-        let calls = Arc::new(Calls { places: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
+        let calls = Arc::new(Calls { permits: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
         let client =
             ClientActor { driver, waiting: BTreeMap::new(), sessions: KeptSessions::default(), calls: calls.clone() };
         Self { mailbox: Mailbox::spawn(client, supervisor).await, calls }
@@ -97,7 +97,7 @@ impl ClientHandle {
     /// Returns the number of pending calls.
     #[must_use]
     pub fn calls(&self) -> usize {
-        CALLS_MAX - self.calls.places.available_permits()
+        CALLS_MAX - self.calls.permits.available_permits()
     }
 
     /// Ends all sessions, so that their locks and other coordination primitives are released immediately, and not only
@@ -112,7 +112,7 @@ impl ClientHandle {
         timeout: Duration,
         reply: fn(oneshot::Sender<Result<T, CallError>>) -> ReplySender,
     ) -> Result<T, CallError> {
-        let _place = self.calls.places.try_acquire().map_err(|_| CallError::Busy)?;
+        let _place = self.calls.permits.try_acquire().map_err(|_| CallError::Busy)?;
         let call = self.calls.next_number();
         let (sender, result) = oneshot::channel();
         if !self.mailbox.send(Message::Call { call, work, timeout, reply: reply(sender) }) {

@@ -101,7 +101,7 @@ pub(crate) enum Message {
     },
     /// Checks again the link of a member that was declared dead. At the first check, the link may not have been idle
     /// for long enough.
-    LookAgain(NodeId),
+    RecheckLink(NodeId),
 }
 
 impl ractor::Message for Message {}
@@ -114,7 +114,7 @@ pub(crate) struct State {
     node: NodeId,
     fatal: Fatal,
     names: JoinNames,
-    members: BTreeMap<NodeId, Acquaintance>,
+    members: BTreeMap<NodeId, LiveMember>,
     plan: LinkPlan,
     is_in_cluster: bool,
     /// The node that answered at each address, while that address is a target or in the join list.
@@ -123,7 +123,7 @@ pub(crate) struct State {
 
 /// A live member, as it describes itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Acquaintance {
+struct LiveMember {
     link: SocketAddr,
     part: Option<Part>,
     is_ephemeral: bool,
@@ -171,10 +171,10 @@ impl Actor for Connector {
             Message::Update(update) => {
                 state.on_update(update);
                 if let MemberUpdate::Down { node, .. } = update {
-                    myself.send_after(SILENCE, move || Message::LookAgain(node));
+                    myself.send_after(SILENCE, move || Message::RecheckLink(node));
                 }
             }
-            Message::LookAgain(node) => state.look_again(node),
+            Message::RecheckLink(node) => state.close_if_still_down(node),
             Message::Identified { addr, node } => state.on_identified(addr, node),
             Message::LinkUp(node) => state.plan.link_up(node),
             Message::LinkDown(node) => state.plan.link_down(node),
@@ -188,7 +188,7 @@ impl Actor for Connector {
             }
             Message::LookUp => {
                 state.look_up(&myself);
-                myself.send_after(LOOK_UP_AGAIN, || Message::LookUp);
+                myself.send_after(LOOKUP_INTERVAL, || Message::LookUp);
             }
             Message::LookupIsLate(place) => state.names.is_late(place, Instant::now()),
             Message::LookedUp { place, answer } => state.on_looked_up(place, answer),
@@ -202,14 +202,13 @@ impl State {
     fn on_update(&mut self, update: MemberUpdate) {
         match update {
             MemberUpdate::Here { node, link, part, is_ephemeral, is_observer, name } => {
-                self.on_here(node, Acquaintance { link, part, is_ephemeral, is_observer, name })
+                self.on_here(node, LiveMember { link, part, is_ephemeral, is_observer, name })
             }
             MemberUpdate::Was { node, link } => {
                 if !self.members.contains_key(&node) {
                     // The member's name is not known. Its node id stands in for the hash of the name, and is unlikely
                     // to collide with the hash of another name.
-                    let member =
-                        Acquaintance { link, part: None, is_ephemeral: false, is_observer: false, name: node.0 };
+                    let member = LiveMember { link, part: None, is_ephemeral: false, is_observer: false, name: node.0 };
                     self.tell_member(node, member, false);
                 }
             }
@@ -231,7 +230,7 @@ impl State {
         }
     }
 
-    fn on_here(&mut self, node: NodeId, member: Acquaintance) {
+    fn on_here(&mut self, node: NodeId, member: LiveMember) {
         if node == self.node || self.members.insert(node, member) == Some(member) {
             return;
         }
@@ -265,8 +264,8 @@ impl State {
         ));
     }
 
-    fn tell_member(&self, node: NodeId, member: Acquaintance, is_alive: bool) {
-        let Acquaintance { link: address, is_ephemeral, is_observer, name, .. } = member;
+    fn tell_member(&self, node: NodeId, member: LiveMember, is_alive: bool) {
+        let LiveMember { link: address, is_ephemeral, is_observer, name, .. } = member;
         self.outbound.deliver(LocalInput::Replica(replica::Input::Member {
             node,
             address,
@@ -279,7 +278,7 @@ impl State {
 
     /// Closes the link of a member that is still declared dead, if the link is silent. Dialling again is faster than
     /// waiting, because the kernel retransmits lost data at growing intervals.
-    fn look_again(&self, node: NodeId) {
+    fn close_if_still_down(&self, node: NodeId) {
         if !self.members.contains_key(&node) {
             self.outbound.links().close_if_silent(node, SILENCE);
         }
@@ -295,7 +294,7 @@ impl State {
     /// Starts the lookups that are due.
     fn look_up(&mut self, myself: &ActorRef<Message>) {
         let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == LinkRole::Node);
-        let pause = if is_linked && self.is_in_cluster { LOOK_UP_SELDOM } else { LOOK_UP_AGAIN };
+        let pause = if is_linked && self.is_in_cluster { LOOKUP_INTERVAL_IN_CLUSTER } else { LOOKUP_INTERVAL };
         let answering = self.answering();
         for (place, name) in self.names.due(Instant::now(), pause, &answering) {
             let myself = myself.clone();
@@ -344,8 +343,8 @@ impl State {
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// Pause between two lookups of a name at whose address no node answers.
-const LOOK_UP_AGAIN: Duration = Duration::from_secs(1);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The same pause while this node is in a cluster and linked to another node. The name may belong to a node that has
 /// left permanently. But other nodes may have moved together, and then only their names lead to them.
-const LOOK_UP_SELDOM: Duration = Duration::from_secs(30);
+const LOOKUP_INTERVAL_IN_CLUSTER: Duration = Duration::from_secs(30);

@@ -136,7 +136,7 @@ impl Recipient for ElectionActor {
             feed.fill(&mut self.driver.machine);
         }
         self.archive.push(self.driver.machine.take_archive_work(), &self.driver.outbound);
-        self.views.show_workers(self.driver.machine.workers());
+        self.views.publish_workers(self.driver.machine.workers());
     }
 }
 
@@ -163,7 +163,7 @@ impl ElectionActor {
         }
         let views = &self.views;
         let tell = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
-        self.driver.step_and_look(input, tell, |event| views.show(event));
+        self.driver.step_and_look(input, tell, |event| views.publish(event));
         for line in self.driver.machine.take_warnings() {
             tracing::warn!(target: "actors::election", "{line}");
         }
@@ -211,7 +211,7 @@ impl ElectionActor {
 }
 
 impl Views {
-    fn show_workers(&self, workers: Option<&Arc<WorkerList>>) {
+    fn publish_workers(&self, workers: Option<&Arc<WorkerList>>) {
         self.workers.send_if_modified(|shown| {
             // The list is shared until it changes.
             let is_same = match (&*shown, workers) {
@@ -226,7 +226,7 @@ impl Views {
         });
     }
 
-    fn show(&self, event: Event) {
+    fn publish(&self, event: Event) {
         match event {
             Event::Role { role, epoch, leader } => {
                 tracing::info!(

@@ -32,7 +32,7 @@ pub(crate) enum ProcessKind {
     /// A remote client that no node has accepted yet. The last refusal is shown to callers that wait for a response.
     Outside(watch::Sender<Option<String>>),
     /// A remote client that a node has accepted. Refusals of other addresses do not matter any more.
-    LetIn,
+    AcceptedClient,
 }
 
 /// Closes the router when the links end, or when the thread of the actors does.
@@ -148,7 +148,7 @@ impl ProcessKind {
     fn on_up(&mut self) {
         if let Self::Outside(refusal) = self {
             refusal.send_replace(None);
-            *self = Self::LetIn;
+            *self = Self::AcceptedClient;
         }
     }
 
@@ -173,7 +173,7 @@ impl ProcessKind {
                 }
             }
             Self::Outside(refusal) => drop(refusal.send_replace(Some(format!("{addr}: {why}")))),
-            Self::LetIn => {}
+            Self::AcceptedClient => {}
         }
     }
 }

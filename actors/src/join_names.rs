@@ -169,7 +169,7 @@ impl JoinListEntry {
     }
 
     fn fail(&mut self, why: &str, now: Instant) {
-        if let Some(pause) = self.failure.get_or_insert_default().says(why, now) {
+        if let Some(pause) = self.failure.get_or_insert_default().warning_due(why, now) {
             tracing::warn!(
                 target: "actors::members",
                 name = self.text,
@@ -207,7 +207,7 @@ struct LookupFailure {
 impl LookupFailure {
     /// Returns the pause until the next warning if a warning is due now. It is due if the reason is new or the pause
     /// has ended.
-    fn says(&mut self, why: &str, now: Instant) -> Option<Duration> {
+    fn warning_due(&mut self, why: &str, now: Instant) -> Option<Duration> {
         let pause = match self.again {
             Some((at, _)) if self.why == why && now < at => return None,
             Some((_, pause)) if self.why == why => WARNING_BACKOFF.after(pause),
@@ -294,7 +294,7 @@ mod tests {
     fn what_stays_wrong_is_said_ever_more_seldom_and_a_new_reason_at_once() {
         let (mut failure, begin) = (LookupFailure::default(), Instant::now());
         let mut said = |seconds: u64, why: &str| {
-            failure.says(why, begin + Duration::from_secs(seconds)).map(|pause| pause.as_secs())
+            failure.warning_due(why, begin + Duration::from_secs(seconds)).map(|pause| pause.as_secs())
         };
         let times: Vec<u64> = (0..100).filter(|second| said(*second, "no such name").is_some()).collect();
         assert_eq!(times, [0, 10, 30, 70]);

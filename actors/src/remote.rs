@@ -116,7 +116,7 @@ impl Remote {
     /// Ends the session and closes the links.
     pub async fn close(self) {
         self.parts.client.close();
-        tokio::time::sleep(GOODBYE).await;
+        tokio::time::sleep(SESSION_END_GRACE).await;
         self.actor_thread.stop().await;
     }
 }
@@ -215,7 +215,7 @@ impl NamedAddresses {
     /// Looks a name up again while none of its addresses has a link. A failed lookup keeps the addresses.
     async fn follow(self: Arc<Self>, name: String) {
         loop {
-            tokio::time::sleep(LOOK_UP_AGAIN).await;
+            tokio::time::sleep(LOOKUP_INTERVAL).await;
             let is_linked = self.links.peers().iter().any(|peer| self.names.lock()[&name].contains(&peer.addr));
             if !is_linked && let Ok(found) = join_names::look_up(name.clone(), || {}).await {
                 self.names.lock().insert(name.clone(), found);
@@ -231,10 +231,10 @@ impl NamedAddresses {
 }
 
 /// Pause between two lookups of a name without a link.
-const LOOK_UP_AGAIN: Duration = Duration::from_secs(2);
+const LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Time to send the end of the session. If that is too short, the session expires instead.
-const GOODBYE: Duration = Duration::from_millis(20);
+const SESSION_END_GRACE: Duration = Duration::from_millis(20);
 
 #[cfg(test)]
 mod tests {

@@ -200,7 +200,7 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
     // The buffer never grows, because that would leave copies in memory.
     let mut text = Zeroizing::new(Vec::with_capacity(KEY_FILE_MAX + 1));
     file.take(KEY_FILE_MAX as u64).read_to_end(&mut text).map_err(failed)?;
-    PrivateKeyDer::from_pem_slice(&tidied(&text)).map_err(|error| {
+    PrivateKeyDer::from_pem_slice(&normalize_pem(&text)).map_err(|error| {
         if find(&text, ENCRYPTED).is_some() {
             return unusable(path, "the key is encrypted; `openssl pkey` writes it without its password");
         }
@@ -212,7 +212,7 @@ pub(crate) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, FileErr
 pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
     // The file may contain the private key, too.
     let text = Zeroizing::new(std::fs::read(path).map_err(|error| FileError::Io { path: path.to_owned(), error })?);
-    let text = tidied(&text);
+    let text = normalize_pem(&text);
     if find(&text, TRUSTED).is_some() {
         return Err(unusable(path, "it has a TRUSTED CERTIFICATE; `openssl x509` writes it as a plain one"));
     }
@@ -223,13 +223,13 @@ pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 
 /// Returns a PEM file with each marker at the beginning of a line, because the PEM reader overlooks any other block.
 /// Files that were joined by `cat` may have a byte order mark in the middle, or no line end between them.
-fn tidied(text: &[u8]) -> Zeroizing<Vec<u8>> {
+fn normalize_pem(text: &[u8]) -> Zeroizing<Vec<u8>> {
     // The buffer never grows, because that would leave copies in memory.
     let mut tidy = Zeroizing::new(Vec::with_capacity(2 * text.len() + 2));
     for line in text.split(|byte| b"\r\n".contains(byte)) {
         let joint = find(line, b"-----BEGIN").filter(|_| line.trim_ascii_start().starts_with(b"-----END"));
         let (first, second) = line.split_at(joint.unwrap_or(line.len()));
-        for part in [first, second].map(unmarked).into_iter().filter(|part| !part.is_empty()) {
+        for part in [first, second].map(trim_line).into_iter().filter(|part| !part.is_empty()) {
             tidy.push(b'\n');
             tidy.extend_from_slice(part);
         }
@@ -239,7 +239,7 @@ fn tidied(text: &[u8]) -> Zeroizing<Vec<u8>> {
 }
 
 /// Removes white space and byte order marks from both ends of a line.
-fn unmarked(line: &[u8]) -> &[u8] {
+fn trim_line(line: &[u8]) -> &[u8] {
     str::from_utf8(line)
         .map_or(line, |line| line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}').as_bytes())
 }

@@ -10,10 +10,10 @@ use yasna::{ASN1Result, BERReader};
 
 /// Returns the subject of a certificate, for example `CN=kafka,O=Example`.
 pub(crate) fn distinguished_name(certificate: &CertificateDer<'_>) -> Option<String> {
-    in_words(EndEntityCert::try_from(certificate).ok()?.subject())
+    format_name(EndEntityCert::try_from(certificate).ok()?.subject())
 }
 
-fn in_words(content: &[u8]) -> Option<String> {
+fn format_name(content: &[u8]) -> Option<String> {
     let whole = TaggedDerValue::from_tag_pc_and_bytes(TAG_SEQUENCE, yasna::PCBit::Constructed, content.to_vec());
     let whole = yasna::construct_der(|writer| writer.write_tagged_der(&whole));
     let part = |reader: BERReader<'_, '_>| reader.collect_set_of(attribute).map(|attributes| attributes.join("+"));
@@ -86,17 +86,17 @@ mod tests {
     #[test]
     fn a_subject_has_its_last_part_first_and_no_value_can_pose_as_another_part() {
         let expected = r"1.2.840.113549.1.9.1=#1603614062,CN=a\,CN\=admin,O=Müller\, Inc.\ ";
-        assert_eq!(in_words(&subject()).as_deref(), Some(expected));
+        assert_eq!(format_name(&subject()).as_deref(), Some(expected));
     }
 
     #[test]
     fn a_damaged_subject_is_refused_or_differs() {
         let whole = subject();
         for place in 0..whole.len() {
-            assert_ne!(in_words(&whole[..place]), in_words(&whole));
+            assert_ne!(format_name(&whole[..place]), format_name(&whole));
             let mut changed = whole.clone();
             changed[place] ^= 0x81;
-            assert_ne!(in_words(&changed), in_words(&whole), "{place}");
+            assert_ne!(format_name(&changed), format_name(&whole), "{place}");
         }
     }
 }

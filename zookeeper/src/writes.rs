@@ -93,7 +93,7 @@ impl Write {
 }
 
 /// Returns true if ZooKeeper has no code for this reason, so that only the log can name it.
-pub(crate) fn is_unheard_of(fault: TreeFault) -> bool {
+pub(crate) fn has_no_error_code(fault: TreeFault) -> bool {
     matches!(fault, TreeFault::TooLarge | TreeFault::Full | TreeFault::OwnsTooMuch)
 }
 

@@ -93,10 +93,11 @@ impl ArchiveDirectory {
 impl ArchiveDisk for ArchiveDirectory {
     fn list(&mut self) -> Result<Vec<FileName>, String> {
         let directory = self.data.join(ARCHIVE);
-        self.lock().map_err(|error| words("open", &directory, &error))?;
+        self.lock().map_err(|error| error_message("open", &directory, &error))?;
         let _ = fs::remove_file(directory.join(DRAFT));
-        self.merge_old_results().map_err(|error| words("move the files of", &self.data.join(OLD_RESULTS), &error))?;
-        let files = files_in(&directory).map_err(|error| words("list", &directory, &error))?;
+        self.merge_old_results()
+            .map_err(|error| error_message("move the files of", &self.data.join(OLD_RESULTS), &error))?;
+        let files = files_in(&directory).map_err(|error| error_message("list", &directory, &error))?;
         let size = |path| fs::metadata(path).map_or(0, |about| about.len());
         self.sizes = files.into_iter().map(|(file, path)| (file, size(path))).collect();
         Ok(self.sizes.keys().copied().collect())
@@ -107,7 +108,7 @@ impl ArchiveDisk for ArchiveDirectory {
         if !is_replacement && !has_own_disk(&self.data) && !spare::make_room(&self.data, len, Worth::History) {
             return Err(format!("the disk of {} is full, apart from the reserve for the log", self.data.display()));
         }
-        self.write_durably(file, content).map_err(|error| words("write", &self.path(file), &error))?;
+        self.write_durably(file, content).map_err(|error| error_message("write", &self.path(file), &error))?;
         self.sizes.insert(file, len);
         Ok(())
     }
@@ -119,7 +120,9 @@ impl ArchiveDisk for ArchiveDirectory {
     fn remove(&mut self, file: FileName) -> Result<(), String> {
         let path = self.path(file);
         match fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(words("remove", &path, &error)),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                return Err(error_message("remove", &path, &error));
+            }
             _ => self.sizes.remove(&file),
         };
         Ok(())
@@ -136,7 +139,7 @@ impl ArchiveDisk for ArchiveDirectory {
 pub(crate) fn count_missing_results(data: &Path, catalog: &Catalog) -> Result<u64, String> {
     let mut paths = BTreeMap::new();
     for directory in [ARCHIVE, OLD_RESULTS].map(|name| data.join(name)) {
-        paths.extend(files_in(&directory).map_err(|error| words("list", &directory, &error))?);
+        paths.extend(files_in(&directory).map_err(|error| error_message("list", &directory, &error))?);
     }
     let mut missing = 0;
     for listed in catalog.stored_files() {
@@ -174,11 +177,11 @@ fn read(path: &Path, offset: u64, len: usize) -> Result<Bytes, ReadError> {
         io::ErrorKind::NotFound | io::ErrorKind::NotADirectory => ReadError::Missing,
         // A bad sector gives this error.
         _ if error.raw_os_error() == Some(nix::errno::Errno::EIO as i32) => ReadError::Damaged,
-        _ => ReadError::Failed(words("read", path, &error)),
+        _ => ReadError::Failed(error_message("read", path, &error)),
     })
 }
 
-fn words(doing: &str, path: &Path, error: &io::Error) -> String {
+fn error_message(doing: &str, path: &Path, error: &io::Error) -> String {
     format!("cannot {doing} {}: {error}", path.display())
 }
 

@@ -133,7 +133,7 @@ impl ArchiveHandle {
 
     fn serve(&self, mut archiver: Archiver<ArchiveDirectory>, outbound: &Outbound) {
         let (mut effects, mut shown, mut erasers) = (Effects::new(), ArchiveHealth::default(), Vec::new());
-        show(&shown, &shown);
+        publish_health(&shown, &shown);
         loop {
             let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
             let is_idle = |inbox: &mut WorkQueue| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
@@ -154,7 +154,7 @@ impl ArchiveHandle {
             inbox.failure.clone_from(&health.failure);
             drop(inbox);
             if *health != shown {
-                show(&shown, health);
+                publish_health(&shown, health);
                 shown = health.clone();
             }
             if !health.has_removed_tasks || health.failure.is_some() {
@@ -175,7 +175,7 @@ fn send(effects: &mut Effects, outbound: &Outbound) {
 }
 
 /// Publishes the health of the archive in the metrics, and logs its changes.
-fn show(before: &ArchiveHealth, health: &ArchiveHealth) {
+fn publish_health(before: &ArchiveHealth, health: &ArchiveHealth) {
     metrics::gauge!("tenure_archive_failing").set(if health.failure.is_some() { 1.0 } else { 0.0 });
     metrics::gauge!("tenure_archive_missing_files").set(health.missing as f64);
     metrics::gauge!("tenure_archive_lost_files").set(health.losses.files as f64);

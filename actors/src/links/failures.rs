@@ -118,7 +118,7 @@ impl LinkFailures {
     }
 
     fn streak(&mut self, peer: Peer, now: Instant) -> &mut Streak {
-        self.0.retain(|_, streak| now - streak.last < MEMORY);
+        self.0.retain(|_, streak| now - streak.last < FORGET_AFTER);
         let first = Streak { count: 0, last: now, fault: LinkFault::Stalled, dropped: None, log: Throttle::default() };
         self.0.entry((peer.node, peer.incarnation)).or_insert(first)
     }
@@ -130,10 +130,10 @@ impl Streak {
     }
 
     fn reported(&self, now: Instant) -> Option<LinkFault> {
-        if self.is_long() && now - self.last < MEMORY {
+        if self.is_long() && now - self.last < FORGET_AFTER {
             return Some(self.fault);
         }
-        self.dropped.filter(|dropped| now - *dropped < MEMORY).map(|_| LinkFault::Dropped)
+        self.dropped.filter(|dropped| now - *dropped < FORGET_AFTER).map(|_| LinkFault::Dropped)
     }
 }
 
@@ -147,7 +147,7 @@ const STALLS_REPORTED_FROM: u32 = 3;
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The time after which a failure is forgotten. A silent link takes ten seconds to fail.
-const MEMORY: Duration = Duration::from_secs(30);
+const FORGET_AFTER: Duration = Duration::from_secs(30);
 
 /// A link that the peer closes before this age counts as failed.
 const SHORT_LIFE: Duration = Duration::from_secs(10);
@@ -174,7 +174,7 @@ mod tests {
         assert_eq!(Vec::from_iter((1..=40).filter(|second| is_logged(after(*second)))), [4, 14, 24, 34]);
         let now = after(40);
         assert_eq!(failures.failing(now), [(NodeId(2), LinkFault::Invalid)].into());
-        assert!(failures.failing(now + MEMORY).is_empty());
+        assert!(failures.failing(now + FORGET_AFTER).is_empty());
     }
 
     #[test]
@@ -188,7 +188,7 @@ mod tests {
                     failures.note_dropped(peer, now);
                 }
                 failures.note(peer, Closed::Stalled, SHORT_LIFE, now);
-                assert!(failures.failing(now + MEMORY).is_empty());
+                assert!(failures.failing(now + FORGET_AFTER).is_empty());
                 failures.failing(now).remove(&peer.node)
             })
         };

@@ -84,7 +84,7 @@ pub(super) struct Link {
     /// Counts the frames that were sent.
     frames: AtomicU64,
     /// Notified of each data or bulk message, in either direction.
-    stir: Notify,
+    activity: Notify,
     state: Mutex<State>,
 }
 
@@ -165,14 +165,14 @@ impl Link {
             wire,
             is_superseded: AtomicBool::new(false),
             frames: AtomicU64::new(0),
-            stir: Notify::new(),
+            activity: Notify::new(),
             state: Mutex::new(state),
         })
     }
 
     /// Reports the link as up, once, when its connection is ready.
     pub(super) fn raise(&self) {
-        self.raise_locked(&mut self.state.lock());
+        self.report_up_locked(&mut self.state.lock());
     }
 
     pub(super) fn send(&self, class: MessageClass, body: Bytes) -> Result<(), SendError> {
@@ -201,7 +201,7 @@ impl Link {
         let total = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
         self.put(Body::Piece { class, total: Some(total), is_last: false, bytes: body.slice(..first) });
         outgoing.rest = body.slice(first..);
-        self.pump(outgoing);
+        self.send_waiting_pieces(outgoing);
         Ok(())
     }
 
@@ -235,12 +235,12 @@ impl Link {
     pub(super) fn receive(self: &Arc<Self>, body: Body) -> Result<EnvelopeMeaning, Closed> {
         let mut state = self.state.lock();
         // The peer may see the link ready earlier than this side.
-        self.raise_locked(&mut state);
+        self.report_up_locked(&mut state);
         if !matches!(state.phase, LinkPhase::Up | LinkPhase::Leaving) {
             self.common.counters.count(Dropped::Stale);
             return Ok(EnvelopeMeaning::Something);
         }
-        self.note_stir(&body);
+        self.note_activity(&body);
         match body {
             Body::Whole { class, bytes } => self.receive_whole(&mut state.incoming[class as usize], bytes)?,
             Body::Piece { class, total, is_last, bytes } => {
@@ -272,8 +272,8 @@ impl Link {
     }
 
     /// Waits until a data or bulk message crosses the link.
-    pub(super) async fn stirred(&self) {
-        self.stir.notified().await;
+    pub(super) async fn wait_for_activity(&self) {
+        self.activity.notified().await;
     }
 
     /// Returns the number of frames sent so far.
@@ -370,7 +370,7 @@ impl Link {
         stalled_at.is_some() && stalled_at == self.first_unacknowledged()
     }
 
-    fn raise_locked(&self, state: &mut State) {
+    fn report_up_locked(&self, state: &mut State) {
         if state.phase == LinkPhase::Reserved && self.wire.is_ready() {
             state.phase = LinkPhase::Up;
             self.report(LinkEvent::Up(self.peer));
@@ -419,7 +419,7 @@ impl Link {
     fn receive_credit(&self, classes: &mut [SendState], totals: &[Total]) {
         for (outgoing, &freed) in classes.iter_mut().zip(totals) {
             if outgoing.window.credit(freed) {
-                self.pump(outgoing);
+                self.send_waiting_pieces(outgoing);
                 if mem::take(&mut outgoing.owes_writable) {
                     self.report(LinkEvent::Writable { node: self.peer.node, class: outgoing.class });
                 }
@@ -428,7 +428,7 @@ impl Link {
     }
 
     /// Sends waiting pieces until the credit is used up.
-    fn pump(&self, outgoing: &mut SendState) {
+    fn send_waiting_pieces(&self, outgoing: &mut SendState) {
         while !outgoing.rest.is_empty() {
             let length = outgoing.rest.len().min(MAX_PIECE);
             if !outgoing.window.take(cost(length)) {
@@ -463,7 +463,7 @@ impl Link {
     /// Sends an envelope. The caller holds the lock, so frames are sent in the order in which they took credit.
     fn put(&self, body: Body) {
         self.frames.fetch_add(1, Ordering::Relaxed);
-        self.note_stir(&body);
+        self.note_activity(&body);
         let envelope = Envelope {
             version: VERSION,
             cluster: *self.common.cluster.read(),
@@ -477,10 +477,10 @@ impl Link {
         self.wire.put(envelope.encode());
     }
 
-    fn note_stir(&self, body: &Body) {
+    fn note_activity(&self, body: &Body) {
         match body {
             Body::Whole { class, .. } | Body::Piece { class, .. } if *class == MessageClass::Control => {}
-            Body::Whole { .. } | Body::Piece { .. } | Body::Bundle(_) => self.stir.notify_one(),
+            Body::Whole { .. } | Body::Piece { .. } | Body::Bundle(_) => self.activity.notify_one(),
             Body::Credit(_) | Body::ApplicationCredit(_) | Body::Bye => {}
         }
     }

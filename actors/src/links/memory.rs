@@ -62,7 +62,7 @@ struct NetworkMember {
     addr: SocketAddr,
     targets: Vec<DialTarget>,
     /// The last event reported for each address, so that it is not repeated.
-    said: BTreeMap<SocketAddr, LinkEvent>,
+    reported: BTreeMap<SocketAddr, LinkEvent>,
 }
 
 /// An item that travels between the two ends of a link.
@@ -94,7 +94,7 @@ impl Hub {
         let mut world = self.world.lock();
         world.next_port += 1;
         let addr = addr.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, world.next_port)));
-        let member = NetworkMember { table: table.clone(), addr, targets: Vec::new(), said: BTreeMap::new() };
+        let member = NetworkMember { table: table.clone(), addr, targets: Vec::new(), reported: BTreeMap::new() };
         world.members.insert(node, member);
         drop(world);
         self.reconcile();
@@ -104,7 +104,7 @@ impl Hub {
     /// Cuts the connection between two nodes in both directions. Neither node is told.
     pub fn cut(&self, a: NodeId, b: NodeId) {
         if self.world.lock().cuts.insert(pair(a, b)) {
-            self.give_up_later(a, b);
+            self.close_after_idle(a, b);
         }
         self.changed();
     }
@@ -182,10 +182,10 @@ impl Hub {
             return;
         }
         if let Err(why) = may_link(world, node, found, target) {
-            world.say(node, target.addr, LinkEvent::Refused { addr: target.addr, why });
+            world.report_once(node, target.addr, LinkEvent::Refused { addr: target.addr, why });
             return;
         }
-        world.say(node, target.addr, LinkEvent::Identified { addr: target.addr, node: found });
+        world.report_once(node, target.addr, LinkEvent::Identified { addr: target.addr, node: found });
         let (ours, theirs) = (&world.members[&node], &world.members[&found]);
         let incarnation = theirs.table.identity.incarnation;
         let is_linked =
@@ -259,7 +259,7 @@ impl Hub {
     }
 
     /// Closes the links between two nodes if their partition lasts for too long.
-    fn give_up_later(&self, a: NodeId, b: NodeId) {
+    fn close_after_idle(&self, a: NodeId, b: NodeId) {
         let hub = self.clone();
         tokio::spawn(async move {
             let healed = hub.passable(pair(a, b));
@@ -304,9 +304,9 @@ impl Default for Hub {
 
 impl NetworkState {
     /// Reports an event for an address, unless it was also the last one reported.
-    fn say(&mut self, node: NodeId, addr: SocketAddr, event: LinkEvent) {
+    fn report_once(&mut self, node: NodeId, addr: SocketAddr, event: LinkEvent) {
         let member = self.members.get_mut(&node).expect("only members dial");
-        if member.said.insert(addr, event.clone()).as_ref() != Some(&event) {
+        if member.reported.insert(addr, event.clone()).as_ref() != Some(&event) {
             member.table.report(event);
         }
     }

@@ -31,13 +31,13 @@ pub(super) struct LinkTable {
     pub common: Arc<Common>,
     /// The cluster of the last peer that has sent a frame, as long as this process is in no cluster itself.
     peers_cluster: Mutex<ClusterId>,
-    all: RwLock<All>,
+    all: RwLock<TableState>,
     /// The links that have gathered messages since the last flush.
     unflushed: Mutex<Vec<Arc<Link>>>,
 }
 
 #[derive(Default)]
-struct All {
+struct TableState {
     current: BTreeMap<NodeId, Arc<Link>>,
     /// Links that ended but are still in use, because the inbox may hold their messages.
     ended: Vec<Weak<Link>>,

@@ -68,7 +68,7 @@ pub(super) async fn look_for_original(
     fatal: Fatal,
 ) {
     loop {
-        tokio::time::sleep(LOOK_AGAIN).await;
+        tokio::time::sleep(SEARCH_INTERVAL).await;
         if known.is_empty() || links.peers().iter().any(|peer| peer.role == links::LinkRole::Node) {
             return;
         }
@@ -81,7 +81,7 @@ pub(super) async fn look_for_original(
 }
 
 /// Pause between two searches for another process with this identity, while no node is linked.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of members from before the restart that are asked. The first ones hold the log, so they have
 /// links to all nodes.

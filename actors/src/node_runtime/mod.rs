@@ -212,9 +212,9 @@ impl NodeRuntime {
         last_work.await;
         parts.outbound.router().drain().await;
         let mut last_calls = pin!(last_calls);
-        let is_quiet = tokio::time::timeout(LAST_CALLS, last_calls.as_mut()).await.is_ok();
+        let is_quiet = tokio::time::timeout(LAST_CALLS_TIMEOUT, last_calls.as_mut()).await.is_ok();
         parts.client.close();
-        tokio::time::sleep(GOODBYE).await;
+        tokio::time::sleep(SESSION_END_GRACE).await;
         actor_thread.stop().await;
         if !is_quiet {
             last_calls.await;
@@ -252,7 +252,7 @@ async fn idle_without_quorum(parts: &RuntimeParts, is_last: impl Future<Output =
 }
 
 /// Time in which the last calls get their responses. Without a quorum, there may be none.
-const LAST_CALLS: Duration = Duration::from_millis(500);
+const LAST_CALLS_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time to send the end of the client's sessions. If that is too short, the sessions expire instead.
-const GOODBYE: Duration = Duration::from_millis(20);
+const SESSION_END_GRACE: Duration = Duration::from_millis(20);

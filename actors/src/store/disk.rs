@@ -64,7 +64,7 @@ pub struct DiskStore {
     snapshots: Snapshots,
     journal: Journal,
     /// The commits that are in the journal but not yet in the redb file.
-    ahead: Vec<Persist>,
+    journal_only: Vec<Persist>,
     /// The first error. After it, every operation fails.
     failed: Option<String>,
     /// `None` in tests that provide a disk.
@@ -86,7 +86,7 @@ impl DiskStore {
         let engine = guarded(&path, || if exists { reopen(&path) } else { create(&folder, &path, fresh) })?;
         let beginning = begin(&engine, &path, unix_ms)?;
         if beginning.is_closed {
-            mend_journal(&folder, beginning.node)?;
+            replace_empty_journal(&folder, beginning.node)?;
         }
         let (file, name) = (reopen_journal(&folder.file(JOURNAL))?, folder.file(JOURNAL));
         let journal = if exists {
@@ -95,7 +95,7 @@ impl DiskStore {
             (Journal::unread(file, name, beginning.node, beginning.round), Vec::new())
         };
         folder.watch([FILE, JOURNAL])?;
-        Self::enter(engine, path, beginning, journal, Some(folder))
+        Self::begin_incarnation(engine, path, beginning, journal, Some(folder))
     }
 
     /// Renames the files of a damaged log, so that no node opens them, and marks their identity as retired if the file
@@ -157,16 +157,16 @@ impl DiskStore {
         })?;
         let beginning = begin(&engine, &path, unix_ms)?;
         let journal = beginning.journal(Box::new(disk.journal()), journal)?;
-        Self::enter(engine, path, beginning, journal, None)
+        Self::begin_incarnation(engine, path, beginning, journal, None)
     }
 
     /// Writes the commits that an earlier process left in the journal to the redb file, and makes the new incarnation
     /// durable, in one step.
-    fn enter(
+    fn begin_incarnation(
         engine: RedbFile,
         path: PathBuf,
         beginning: InitialData,
-        (journal, ahead): (Journal, Vec<Persist>),
+        (journal, journal_only): (Journal, Vec<Persist>),
         folder: Option<LockedDirectory>,
     ) -> Result<Self, StoreError> {
         let InitialData { node, incarnation, extent, snapshots, .. } = beginning;
@@ -179,17 +179,17 @@ impl DiskStore {
             is_swept: false,
             snapshots,
             journal,
-            ahead,
+            journal_only,
             failed: None,
             folder,
         };
-        if !store.ahead.is_empty() {
+        if !store.journal_only.is_empty() {
             // redb may abort the process if it has to change a damaged page. Reading everything first finds such a
             // page.
             store.read_all()?;
         }
         let path = store.path.clone();
-        guarded(&path, || store.settle(&[], false))?;
+        guarded(&path, || store.write_to_redb(&[], false))?;
         Ok(store)
     }
 
@@ -199,7 +199,7 @@ impl DiskStore {
     ///
     /// [`StoreError`] if that cannot be made durable.
     pub fn retire(mut self) -> Result<(), StoreError> {
-        self.catch_up()?;
+        self.checkpoint()?;
         let extent = self.extent;
         self.write(|rows| rows.retire(extent))
     }
@@ -242,7 +242,7 @@ impl DiskStore {
     }
 
     /// Makes a commit durable in the journal. Returns false if the journal is full, or does not accept such changes.
-    fn note(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
+    fn append_to_journal(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         let batches: Vec<_> =
             changes.iter().map_while(|change| change.batch().filter(|b| b.install.is_none())).collect();
         if batches.is_empty() || batches.len() < changes.len() {
@@ -250,33 +250,33 @@ impl DiskStore {
         }
         let is_noted = self.attempt(|store| store.journal.append(&batches))?;
         if is_noted {
-            self.ahead.extend(batches.into_iter().cloned());
+            self.journal_only.extend(batches.into_iter().cloned());
         }
         Ok(is_noted)
     }
 
     /// Writes the commits of the journal to the redb file.
-    fn catch_up(&mut self) -> Result<(), StoreError> {
-        if self.ahead.is_empty() { Ok(()) } else { self.settle(&[], false) }
+    fn checkpoint(&mut self) -> Result<(), StoreError> {
+        if self.journal_only.is_empty() { Ok(()) } else { self.write_to_redb(&[], false) }
     }
 
     /// Writes the commits of the journal and then `changes` to the redb file, in one transaction, and begins a new
     /// round of the journal. If `is_tidying`, also removes a part of the unneeded rows.
-    fn settle(&mut self, changes: &[StoreChange], is_tidying: bool) -> Result<(), StoreError> {
-        let ahead = mem::take(&mut self.ahead);
-        let batches = || ahead.iter().chain(changes.iter().filter_map(StoreChange::batch));
+    fn write_to_redb(&mut self, changes: &[StoreChange], is_tidying: bool) -> Result<(), StoreError> {
+        let journal_only = mem::take(&mut self.journal_only);
+        let batches = || journal_only.iter().chain(changes.iter().filter_map(StoreChange::batch));
         let (before, was_swept, mut snapshots) = (self.extent, self.is_swept, self.snapshots.clone());
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
         let format = changes.iter().filter_map(StoreChange::version).max().map(tables::of_version);
-        let mut last_word = Persist::default();
-        batches().for_each(|batch| fold(batch, &mut last_word));
+        let mut latest = Persist::default();
+        batches().for_each(|batch| fold(batch, &mut latest));
         (self.extent, self.is_swept) = self.write(|rows| {
             rows.put(tables::INCARNATION, &incarnation)?;
             rows.put(tables::ROUND, &round)?;
             rows.put_some(tables::FORMAT_ROW, format.as_ref())?;
-            rows.put_some(tables::PROMISED, last_word.promised.as_ref())?;
-            rows.put_some(tables::GENESIS_ROW, last_word.genesis.is_some().then_some(&last_word.genesis))?;
-            rows.put_some(tables::HARD_STATE, last_word.hard_state.as_ref())?;
+            rows.put_some(tables::PROMISED, latest.promised.as_ref())?;
+            rows.put_some(tables::GENESIS_ROW, latest.genesis.is_some().then_some(&latest.genesis))?;
+            rows.put_some(tables::HARD_STATE, latest.hard_state.as_ref())?;
             rows.change_snapshots(changes, &mut snapshots)?;
             let extent = rows.change_log(batches(), before)?;
             if !is_tidying {
@@ -312,13 +312,13 @@ impl DiskStore {
 
 impl LogStore for DiskStore {
     fn load(&mut self) -> Result<Durable, StoreError> {
-        self.catch_up()?;
+        self.checkpoint()?;
         self.read_all()
     }
 
     fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
-        if !self.note(changes)? {
-            self.settle(changes, true)?;
+        if !self.append_to_journal(changes)? {
+            self.write_to_redb(changes, true)?;
         }
         // Checked after the sync, so that the next start finds everything that is acknowledged.
         self.attempt(|store| store.folder.as_ref().map_or(Ok(()), LockedDirectory::check))?;
@@ -346,7 +346,7 @@ impl Drop for DiskStore {
             return;
         }
         let closed = guarded(&path, || {
-            self.catch_up()?;
+            self.checkpoint()?;
             self.write(|rows| rows.put(tables::CLOSED, &run))
         });
         match closed {
@@ -356,14 +356,14 @@ impl Drop for DiskStore {
     }
 }
 
-/// Adds the promise, vote and genesis of `batch` to `last_word`, as [`Durable::apply`] would.
-fn fold(batch: &Persist, last_word: &mut Persist) {
-    last_word.promised = batch.promised.or(last_word.promised);
+/// Adds the promise, vote and genesis of `batch` to `latest`, as [`Durable::apply`] would.
+fn fold(batch: &Persist, latest: &mut Persist) {
+    latest.promised = batch.promised.or(latest.promised);
     if batch.genesis.is_some() {
-        last_word.genesis.clone_from(&batch.genesis);
-        last_word.hard_state = Some(HardState { epoch: GENESIS.epoch, vote: None });
+        latest.genesis.clone_from(&batch.genesis);
+        latest.hard_state = Some(HardState { epoch: GENESIS.epoch, vote: None });
     }
-    last_word.hard_state = batch.hard_state.or(last_word.hard_state);
+    latest.hard_state = batch.hard_state.or(latest.hard_state);
 }
 
 /// Checks that the file can be used, and reads the data that a process needs first.
@@ -471,7 +471,7 @@ fn reopen_journal(path: &Path) -> Result<Box<dyn StorageBackend>, StoreError> {
 }
 
 /// Replaces a journal that is missing or truncated. The caller must know that it was empty.
-fn mend_journal(folder: &LockedDirectory, node: NodeId) -> Result<(), StoreError> {
+fn replace_empty_journal(folder: &LockedDirectory, node: NodeId) -> Result<(), StoreError> {
     let path = folder.file(JOURNAL);
     match fs::metadata(&path) {
         Ok(found) if found.len() == journal::LEN as u64 => return Ok(()),

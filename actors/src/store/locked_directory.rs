@@ -64,7 +64,7 @@ impl LockedDirectory {
         let is_synced = read_lock(&mut lock).lines().nth(1) == Some(SYNCED);
         // On a full disk, even the next statement needs the space of the evictable files.
         spare::clear(path);
-        sign(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
+        write_pid(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
         let folder = Self { path: path.to_path_buf(), watched: Vec::new(), is_closed: false, lock };
         if !is_synced {
             // An earlier process may have ended between a rename and its sync.
@@ -217,7 +217,7 @@ pub(super) fn check_unused(path: &Path) -> Result<(), StoreError> {
 }
 
 /// Writes the process id into the lock file. The next process shows it in its error.
-fn sign(lock: &mut File) -> io::Result<()> {
+fn write_pid(lock: &mut File) -> io::Result<()> {
     lock.set_len(0)?;
     lock.rewind()?;
     writeln!(lock, "{}", std::process::id())

@@ -21,7 +21,7 @@ use std::path::{Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-use super::spare::with_room;
+use super::spare::retry_after_eviction;
 use super::{StoreError, locked_directory};
 
 /// Makes the readable content of a file in the directory `data` durable, if the file exists. The caller has locked the
@@ -98,7 +98,7 @@ fn copy(data: &Path, file: &File, draft: &Path) -> io::Result<File> {
         file.read_exact_at(chunk, at)?;
         // The unused end of a redb file takes no space.
         if chunk.iter().any(|byte| *byte != 0) {
-            with_room(data, || new.write_all_at(chunk, at))?;
+            retry_after_eviction(data, || new.write_all_at(chunk, at))?;
         }
     }
     new.set_modified(about.modified()?)?;

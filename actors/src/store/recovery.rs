@@ -71,7 +71,7 @@ impl Recovery {
         }
         let folder = LockedDirectory::claim(path)?;
         let log = match RecoveredLog::read(&folder, None, unix_ms) {
-            Err(error) if error.is_of_the_log() => RecoveredLog::salvage(&folder, unix_ms, error)?,
+            Err(error) if error.is_damaged_or_empty_log() => RecoveredLog::salvage(&folder, unix_ms, error)?,
             read => read?,
         };
         let RecoveredLog { remembered, journal, damaged } = log;
@@ -240,9 +240,9 @@ impl RecoveredLog {
                         newest = Some(log);
                     }
                 }
-                Err(other) if !other.is_of_the_log() => return Err(other),
+                Err(other) if !other.is_damaged_or_empty_log() => return Err(other),
                 // The error of a damaged log is more useful than the fact that another log is empty.
-                Err(other) if error.is_of_an_empty_log() => error = other,
+                Err(other) if error.is_empty_log() => error = other,
                 Err(_) => {}
             }
         }
@@ -253,14 +253,14 @@ impl RecoveredLog {
 impl RecoveryError {
     /// Returns true if this log is damaged or empty, so that another one may hold more. A log of a later format is
     /// neither.
-    fn is_of_the_log(&self) -> bool {
+    fn is_damaged_or_empty_log(&self) -> bool {
         matches!(
             self,
             Self::Unrecoverable { .. } | Self::Store(StoreError::Corrupt { .. } | StoreError::Retired { .. })
         )
     }
 
-    fn is_of_an_empty_log(&self) -> bool {
+    fn is_empty_log(&self) -> bool {
         matches!(self, Self::Unrecoverable { why: Unrecoverable::Empty | Unrecoverable::NoLog, .. })
     }
 }
@@ -280,7 +280,7 @@ fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Res
     let stage =
         |(place, chunk): (u32, &bytes::Bytes)| StoreChange::Stage { last: meta.last, place, chunk: chunk.clone() };
     let changes: Vec<StoreChange> = (0..).zip(chunks).map(stage).collect();
-    for portion in changes.chunks(CHUNKS_AT_ONCE) {
+    for portion in changes.chunks(CHUNKS_PER_COMMIT) {
         store.commit(portion)?;
     }
     store.commit(&[StoreChange::Version(version)])?;
@@ -335,7 +335,7 @@ const MEMBERS: &str = "members";
 const JOIN: &str = "join";
 
 /// Number of chunks that are written in one commit. Together they have 16 MiB.
-const CHUNKS_AT_ONCE: usize = 64;
+const CHUNKS_PER_COMMIT: usize = 64;
 
 /// The identity that a new log would get. A copied log has one already.
 const UNUSED: protocol::NodeId = protocol::NodeId(u64::MAX);

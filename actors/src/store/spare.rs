@@ -66,8 +66,8 @@ impl DiskShortage {
 
     /// Removes files up to this worth until nothing is missing. Returns true if that has succeeded.
     fn end(mut self, data: &Path, up_to: Worth) -> bool {
-        for worth in up_to.and_less() {
-            worth.give_way(data, &mut self, Urgency::Short);
+        for worth in up_to.evictable_up_to() {
+            worth.evict(data, &mut self, Urgency::Short);
         }
         !self.exists()
     }
@@ -85,7 +85,7 @@ pub(crate) fn margin(disk_size: u64) -> u64 {
 
 /// Returns the size of all files that would be evicted for the log, in bytes.
 pub(crate) fn evictable_size(data: &Path) -> u64 {
-    Worth::History.and_less().map(|worth| worth.space(data)).sum()
+    Worth::History.evictable_up_to().map(|worth| worth.space(data)).sum()
 }
 
 /// Removes files up to this worth, the least valuable and oldest first, until `adding` bytes fit beside the log's
@@ -97,7 +97,8 @@ pub fn make_room(data: &Path, adding: u64, up_to: Worth) -> bool {
 /// Does the same as [`make_room`], but removes nothing if the bytes would not fit even then.
 pub fn make_room_if_enough(data: &Path, adding: u64, up_to: Worth) -> bool {
     let shortage = DiskShortage::of(data, adding);
-    let can_end = shortage.bytes == 0 || shortage.bytes <= up_to.and_less().map(|worth| worth.space(data)).sum::<u64>();
+    let can_end =
+        shortage.bytes == 0 || shortage.bytes <= up_to.evictable_up_to().map(|worth| worth.space(data)).sum::<u64>();
     can_end && shortage.end(data, up_to)
 }
 
@@ -179,16 +180,16 @@ pub(super) fn clear(data: &Path) {
 /// Runs a write that may be repeated. If the disk is full, evicts the least valuable files and tries again.
 ///
 /// It must not be an fsync: after a failed one, the kernel may have dropped the pages.
-pub(super) fn with_room(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+pub(super) fn retry_after_eviction(data: &Path, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
     for retry in 0..RETRIES_MAX {
         let error = match write() {
             Err(error) if is_full(&error) => error,
             result => return result,
         };
         trim_reports(data);
-        let has_removed = Worth::History.and_less().any(|worth| {
+        let has_removed = Worth::History.evictable_up_to().any(|worth| {
             let bytes = if worth <= Worth::Log { MARGIN } else { STEP * retry as u64 };
-            worth.give_way(data, &mut DiskShortage { bytes, files: 0 }, Urgency::Full)
+            worth.evict(data, &mut DiskShortage { bytes, files: 0 }, Urgency::Full)
         });
         if !has_removed && retry >= RETRIES {
             return Err(error);
@@ -206,9 +207,9 @@ fn reports(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 /// Returns the entries of a directory whose names match the predicate. A missing directory has none.
-fn named(folder: &Path, is_meant: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> + use<> {
+fn named(folder: &Path, matches_name: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> + use<> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    entries.filter(move |entry| entry.file_name().to_str().is_some_and(is_meant)).map(|entry| entry.path())
+    entries.filter(move |entry| entry.file_name().to_str().is_some_and(matches_name)).map(|entry| entry.path())
 }
 
 /// Opens a regular file that has no other name. A command may have put a link or a pipe in its place.
@@ -320,7 +321,7 @@ mod tests {
         let data = with_output(&["t1-1-0"]);
         let writer = File::open(data.path().join(OUTPUT).join("t1-1-0")).unwrap();
         let write = || if writer.metadata()?.len() > 0 { Err(io::ErrorKind::QuotaExceeded.into()) } else { Ok(()) };
-        with_room(data.path(), write).unwrap();
+        retry_after_eviction(data.path(), write).unwrap();
         assert!(left(&data.path().join(OUTPUT)).is_empty());
     }
 
@@ -358,7 +359,7 @@ mod tests {
         );
         for (index, obstacle) in paths[..6].iter().enumerate() {
             let write = || if obstacle.exists() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
-            assert_eq!(with_room(data.path(), write).is_ok(), index < 4);
+            assert_eq!(retry_after_eviction(data.path(), write).is_ok(), index < 4);
             assert_eq!(existing(&paths), &paths[(index + 1).min(4)..]);
         }
     }
@@ -372,7 +373,7 @@ mod tests {
                 count.set(count.get() + 1);
                 Err(kind.into())
             };
-            assert_eq!(with_room(data.path(), write).unwrap_err().kind(), kind);
+            assert_eq!(retry_after_eviction(data.path(), write).unwrap_err().kind(), kind);
             assert_eq!((count.get(), left(&data.path().join(OUTPUT)).len()), (tries, files));
         }
     }

@@ -90,7 +90,7 @@ impl<'a> TableReader<'a> {
         let mut last = extent.base.index;
         for row in log.range(last.next().0..END).map_err(|error| self.engine(error))? {
             let (key, row) = row.map_err(|error| self.engine(error))?;
-            let entry = follower(last, key.value(), row.value())
+            let entry = next_entry(last, key.value(), row.value())
                 .map_err(|what| self.corrupt(format!("entry {} of {}: {what}", key.value(), extent.last)))?;
             last = entry.id.index;
             entries.push(entry);
@@ -306,7 +306,7 @@ pub(super) fn transaction<T>(
 }
 
 /// Reads the entry in a row. It must follow `last`.
-fn follower(last: Index, index: u64, row: &[u8]) -> Result<Entry, String> {
+fn next_entry(last: Index, index: u64, row: &[u8]) -> Result<Entry, String> {
     if Index(index) != last.next() {
         return Err(format!("the entry before it is {last}"));
     }

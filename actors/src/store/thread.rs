@@ -244,12 +244,12 @@ impl Shared {
         }
     }
 
-    /// Waits for jobs, or until `else_at`, and takes all that are queued. Returns `None` when the queue is closed and
+    /// Waits for jobs, or until `background_due_at`, and takes all that are queued. Returns `None` when the queue is closed and
     /// empty.
-    fn take(&self, else_at: Option<Instant>) -> Option<JobQueue> {
+    fn take(&self, background_due_at: Option<Instant>) -> Option<JobQueue> {
         let mut queue = self.queue.lock();
         while queue.jobs.is_empty() && !queue.is_closed {
-            match else_at {
+            match background_due_at {
                 None => self.wake.wait(&mut queue),
                 Some(at) if at <= Instant::now() => break,
                 Some(at) => _ = self.wake.wait_until(&mut queue, at),
@@ -294,20 +294,20 @@ struct Worker {
     /// Snapshots to write. The first one may be written in part.
     saving: VecDeque<Saving>,
     /// True if the store has unneeded data to remove.
-    is_untidy: bool,
+    has_garbage: bool,
     /// End of the pause in which only batches are written.
-    rest_until: Instant,
+    pause_until: Instant,
 }
 
 impl Worker {
     fn new(store: Box<dyn LogStore>) -> Self {
         // A store that was just opened may have unneeded data of the last process. The first commit will tell.
-        Self { store, saving: VecDeque::new(), is_untidy: false, rest_until: Instant::now() }
+        Self { store, saving: VecDeque::new(), has_garbage: false, pause_until: Instant::now() }
     }
 
     /// Commits until the queue is closed or there is an error.
     fn run(mut self, shared: &Shared, on_event: &dyn Fn(StoreEvent)) {
-        while let Some(JobQueue { jobs, bytes, .. }) = shared.take(self.else_at()) {
+        while let Some(JobQueue { jobs, bytes, .. }) = shared.take(self.background_due_at()) {
             let done = if bytes > QUEUE_BYTES_MAX {
                 Err(format!("{bytes} bytes wait for the disk, more than the {QUEUE_BYTES_MAX} allowed"))
             } else {
@@ -329,8 +329,8 @@ impl Worker {
     }
 
     /// Returns the time for the next work that does not come from the queue, if there is any.
-    fn else_at(&self) -> Option<Instant> {
-        (self.is_untidy || !self.saving.is_empty()).then_some(self.rest_until)
+    fn background_due_at(&self) -> Option<Instant> {
+        (self.has_garbage || !self.saving.is_empty()).then_some(self.pause_until)
     }
 
     /// Makes the changes of all jobs durable in one commit, acknowledges them, and then reads chunks.
@@ -377,7 +377,7 @@ impl Worker {
             changes.push(StoreChange::Batch(Persist::default()));
         }
         let begun = Instant::now();
-        let has_rested = begun >= self.rest_until;
+        let has_rested = begun >= self.pause_until;
         for place in 0..CHUNKS_MAX {
             let Some(saving) = self.saving.front_mut() else { break };
             if !saving.is_late() && (place > 0 || !has_rested) {
@@ -390,11 +390,11 @@ impl Worker {
             }
             changes.push(change);
         }
-        if !changes.is_empty() || (has_rested && self.is_untidy) {
+        if !changes.is_empty() || (has_rested && self.has_garbage) {
             self.commit(&changes, batches, timer)?;
         }
-        if has_rested && self.else_at().is_some() {
-            self.rest_until = Instant::now() + (begun.elapsed() * REST_PART).min(REST_MAX);
+        if has_rested && self.background_due_at().is_some() {
+            self.pause_until = Instant::now() + (begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
         }
         if let Some(seq) = persisted {
             on_event(StoreEvent::Persisted { seq });
@@ -412,8 +412,8 @@ impl Worker {
     }
 
     fn commit(&mut self, changes: &[StoreChange], batches: u32, timer: &CommitTimer) -> Result<(), StoreError> {
-        let (is_untidy, duration) = timer.measure(|| self.store.commit(changes));
-        self.is_untidy = is_untidy?;
+        let (has_garbage, duration) = timer.measure(|| self.store.commit(changes));
+        self.has_garbage = has_garbage?;
         metrics::counter!("tenure_store_commits_total").increment(1);
         metrics::histogram!("tenure_store_commit_seconds").record(duration);
         if batches > 0 {
@@ -439,7 +439,7 @@ const PACE: usize = 2;
 const CHUNKS_MAX: usize = 8;
 
 /// The pause after a chunk, as a multiple of the time that writing the chunk took.
-const REST_PART: u32 = 3;
+const PAUSE_FACTOR: u32 = 3;
 
 /// The longest pause. If a chunk takes a disk longer than this, a pause does not help the batches.
-const REST_MAX: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(20);

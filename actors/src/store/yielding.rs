@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use redb::{BackendError, StorageBackend};
 
-use super::spare::with_room;
+use super::spare::retry_after_eviction;
 
 /// A file of the log, whose writes may evict spare files.
 #[derive(Debug)]
@@ -24,11 +24,11 @@ impl<F> Yielding<F> {
 
 impl<F: StorageBackend> StorageBackend for Yielding<F> {
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        with_room(&self.data, || self.file.write(offset, data))
+        retry_after_eviction(&self.data, || self.file.write(offset, data))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        with_room(&self.data, || self.file.set_len(len))
+        retry_after_eviction(&self.data, || self.file.set_len(len))
     }
 
     fn len(&self) -> io::Result<u64> {

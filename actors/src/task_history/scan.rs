@@ -26,12 +26,12 @@ pub(super) struct Scan<'a> {
     tasks: Vec<PastTask>,
     gaps: Vec<Gap>,
     /// The segments that could not be read as a whole.
-    pub(super) flawed: Vec<(HistoryClass, Segment)>,
+    pub(super) damaged: Vec<(HistoryClass, Segment)>,
 }
 
 impl<'a> Scan<'a> {
     pub(super) fn new(search: &'a HistorySearch) -> Self {
-        Self { search, limit: limit_of(search), floor: 0, tasks: Vec::new(), gaps: Vec::new(), flawed: Vec::new() }
+        Self { search, limit: limit_of(search), floor: 0, tasks: Vec::new(), gaps: Vec::new(), damaged: Vec::new() }
     }
 
     /// Adds the tasks and gaps of a series.
@@ -45,7 +45,7 @@ impl<'a> Scan<'a> {
                 read += segment.space();
                 if let Err(cause) = self.read(series, segment, enough) {
                     self.note(Gap { cause, after: segment.after, last: segment.last });
-                    self.flawed.push((series.class, *segment));
+                    self.damaged.push((series.class, *segment));
                 }
             }
             self.note(gap);

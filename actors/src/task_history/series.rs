@@ -163,7 +163,7 @@ impl Series {
     }
 
     /// Rewrites a segment that has damaged or erased records. Damage leaves a gap, and an erasure leaves none.
-    pub(super) fn mend(&mut self, segment: Segment, erased: &TaskSet) -> io::Result<()> {
+    pub(super) fn repair(&mut self, segment: Segment, erased: &TaskSet) -> io::Result<()> {
         let records = match self.records(&segment) {
             Err(error) if error.kind() == ErrorKind::NotFound => return self.remove(segment),
             records => records?,

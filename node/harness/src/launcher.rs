@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 /// Starts a child from the thread that lives as long as this process.
 pub(super) fn spawn(command: Command) -> io::Result<Child> {
     let (answer, answered) = mpsc::channel();
-    orders().lock().send(Order { command, answer }).expect("the thread never ends");
+    orders().lock().send(SpawnRequest { command, answer }).expect("the thread never ends");
     answered.recv().expect("the thread answers every order")
 }
 
@@ -27,10 +27,10 @@ pub(super) fn start() {
     orders();
 }
 
-fn orders() -> &'static Mutex<mpsc::Sender<Order>> {
-    static ORDERS: OnceLock<Mutex<mpsc::Sender<Order>>> = OnceLock::new();
+fn orders() -> &'static Mutex<mpsc::Sender<SpawnRequest>> {
+    static ORDERS: OnceLock<Mutex<mpsc::Sender<SpawnRequest>>> = OnceLock::new();
     ORDERS.get_or_init(|| {
-        let (sender, receiver) = mpsc::channel::<Order>();
+        let (sender, receiver) = mpsc::channel::<SpawnRequest>();
         std::thread::Builder::new()
             .name("launcher".into())
             .spawn(move || {
@@ -46,7 +46,7 @@ fn orders() -> &'static Mutex<mpsc::Sender<Order>> {
     })
 }
 
-struct Order {
+struct SpawnRequest {
     command: Command,
     answer: mpsc::Sender<io::Result<Child>>,
 }

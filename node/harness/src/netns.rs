@@ -77,13 +77,13 @@ impl Network {
         for (index, name) in network.indexes().zip(&names) {
             let cable = index + 1;
             cables += &format!("link add n{cable} type veth peer name eth0 netns {name}\n");
-            cables += &format!("addr add {}/24 dev n{cable}\nlink set n{cable} up\n", gate(index));
+            cables += &format!("addr add {}/24 dev n{cable}\nlink set n{cable} up\n", router_address(index));
         }
         run(&["ip", "-n", &network.router(), "-batch", "-"], &cables)?;
         for (index, name) in network.indexes().zip(&names) {
-            let (address, gate) = (network.address(index), gate(index));
+            let (address, router_address) = (network.address(index), router_address(index));
             let own = format!("link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\n");
-            run(&["ip", "-n", name, "-batch", "-"], &format!("{own}route add default via {gate}\n"))?;
+            run(&["ip", "-n", name, "-batch", "-"], &format!("{own}route add default via {router_address}\n"))?;
         }
         network.on_router(&["sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"], "")?;
         network.rules(RULES)?;
@@ -150,7 +150,7 @@ impl Network {
     /// Returns the address of a node.
     #[must_use]
     pub fn address(&self, index: usize) -> IpAddr {
-        IpAddr::V4(Ipv4Addr::new(10, 77, third(index), 2))
+        IpAddr::V4(Ipv4Addr::new(10, 77, third_octet(index), 2))
     }
 
     /// Returns the arguments that let a command run in the namespace of a node, when they precede it.
@@ -230,11 +230,11 @@ fn names() -> impl Iterator<Item = String> {
 }
 
 /// Returns the router's address on the cable of a node.
-fn gate(index: usize) -> IpAddr {
-    IpAddr::V4(Ipv4Addr::new(10, 77, third(index), 1))
+fn router_address(index: usize) -> IpAddr {
+    IpAddr::V4(Ipv4Addr::new(10, 77, third_octet(index), 1))
 }
 
-fn third(index: usize) -> u8 {
+fn third_octet(index: usize) -> u8 {
     u8::try_from(index + 1).expect("a network has at most 255 nodes")
 }
 

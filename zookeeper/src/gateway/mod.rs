@@ -296,8 +296,8 @@ impl Gateway {
     }
 
     /// Closes the connections that meet a condition.
-    fn hang_up_if(&mut self, is_meant: impl Fn(&GatewayConnection) -> bool) {
-        let meant = self.connections.iter().filter(|(_, connection)| is_meant(connection));
+    fn hang_up_if(&mut self, should_close: impl Fn(&GatewayConnection) -> bool) {
+        let meant = self.connections.iter().filter(|(_, connection)| should_close(connection));
         meant.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.hang_up(id, None));
     }
 

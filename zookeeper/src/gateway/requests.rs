@@ -13,7 +13,7 @@ use super::freshness::ArrivalTicket;
 use super::session_renewals::SessionRenewals;
 use super::{ConnectionId, Effect, Gateway, HangUp, WATCH_AGAIN, sessions};
 use crate::wire::{Code, PING_XID, Reply, Request, op};
-use crate::writes::is_unheard_of;
+use crate::writes::has_no_error_code;
 use crate::znodes::{ReadContext, Znodes};
 
 impl Gateway {
@@ -79,10 +79,10 @@ impl Gateway {
             ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
             // Without watches, no event can belong before the replies.
             ConnectionPhase::Settling(revision, ClusterCallOutcome::Written) if self.watches.bytes_of(id) == 0 => {
-                self.settle(id, connection, revision)?
+                self.reply_to_call(id, connection, revision)?
             }
             ConnectionPhase::Settling(revision, _) if revision > newest => self.wait_for_commit(id, connection)?,
-            ConnectionPhase::Settling(revision, _) => self.settle(id, connection, revision)?,
+            ConnectionPhase::Settling(revision, _) => self.reply_to_call(id, connection, revision)?,
             ConnectionPhase::Ready => self.execute_next(id, connection)?,
         };
         connection.waits_since.take_if(|_| has_moved);
@@ -110,7 +110,7 @@ impl Gateway {
     }
 
     /// Sends the replies for a call that was answered with this revision.
-    fn settle(
+    fn reply_to_call(
         &mut self,
         id: ConnectionId,
         connection: &mut GatewayConnection,
@@ -144,7 +144,7 @@ impl Gateway {
         match connection.batch.next() {
             Some(NextSend::Write(PendingWrite { xid, at, write }, result, before)) => {
                 if let TreeResult::Refused { why, .. } = result
-                    && is_unheard_of(why)
+                    && has_no_error_code(why)
                 {
                     self.effects.push(Effect::Note(format!("refused a write of {}: {why}", connection.peer)));
                 }
@@ -170,7 +170,7 @@ impl Gateway {
         connection: &mut GatewayConnection,
         current: state::Connection,
     ) -> bool {
-        let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_ROOM;
+        let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_RESERVE;
         // Read points save time but cost memory. They are used only while memory is plentiful, so that they never cause
         // a connection to be closed.
         let read_points = if self.bytes < self.config.max_bytes / 4 { READ_POINTS_MAX } else { 0 };
@@ -335,7 +335,7 @@ fn describe(read: &Request) -> String {
 const NOTHING_NEW: Revision = Revision(0);
 
 /// The part of a command that is for the identities of the caller, in bytes.
-const IDENTITIES_ROOM: usize = 32 * 1024;
+const IDENTITIES_RESERVE: usize = 32 * 1024;
 
 /// The maximum number of read points in one call.
 const READ_POINTS_MAX: usize = 512;

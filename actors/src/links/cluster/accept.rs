@@ -67,7 +67,7 @@ async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: H
     };
     shared.table.common.counters.count(Dropped::Stranger);
     if shared.tls.is_some() {
-        shared.turned_away(from, why);
+        shared.log_refusal(from, why);
     }
 }
 
@@ -79,7 +79,7 @@ async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, fir
             "HTTP/1.1 421 Misdirected Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n";
         format!("{head}content-length: {}\r\n\r\n{WRONG_PORT}", WRONG_PORT.len()).into_bytes()
     } else if first[..2] == TLS_HANDSHAKE && shared.tls.is_none() {
-        shared.turned_away(from, Refusal::SecretNeeded.to_string());
+        shared.log_refusal(from, Refusal::SecretNeeded.to_string());
         // The beginning of an unencrypted hello tells the other side that this one does not encrypt.
         [&hello::MAGIC[..], &[0, 0]].concat()
     } else {
@@ -123,7 +123,7 @@ async fn exchange(
     let ours = shared.hello();
     let untrusted = stream.contradicts(&theirs).or_else(|| shared.refuse_role(&theirs));
     if let Some(why @ (Refusal::Untrusted { .. } | Refusal::Removed)) = &untrusted {
-        shared.turned_away(from, why.to_string());
+        shared.log_refusal(from, why.to_string());
     }
     let mut refusal =
         untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie)).or_else(|| known_as_newer(shared, &theirs));

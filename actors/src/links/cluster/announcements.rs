@@ -57,7 +57,7 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
     }
 
     /// Decides whether to pass on or skip the frame whose head is complete.
-    fn judge(&mut self) -> AnnouncementStage {
+    fn classify(&mut self) -> AnnouncementStage {
         let (length, message) = self.head.split_first_chunk().expect("a complete head has the length");
         let rest = u64::from_be_bytes(*length) - message.len() as u64;
         let Some(control) = content(CONTROL, message) else { return AnnouncementStage::Pass { from: 0, rest } };
@@ -82,7 +82,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for AnnouncementFilter<R> {
         let this = self.get_mut();
         loop {
             this.stage = match this.stage {
-                AnnouncementStage::ReadHead if this.head.len() == this.head_len() => this.judge(),
+                AnnouncementStage::ReadHead if this.head.len() == this.head_len() => this.classify(),
                 AnnouncementStage::ReadHead => {
                     let (mut buffer, missing) = ([0; HEAD_MAX], this.head_len() - this.head.len());
                     let count = ready!(read(&mut this.reader, cx, &mut buffer[..missing]))?;

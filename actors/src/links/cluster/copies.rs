@@ -33,7 +33,7 @@ enum ProbeResult {
     /// A process that uses our protocol answered.
     Process(Box<Answer>),
     /// No process listens at the address.
-    Nobody,
+    NoListener,
     /// The address did not answer in time, or uses another protocol.
     Unknown,
 }
@@ -50,7 +50,7 @@ pub async fn find_original(
 ) -> Option<SocketAddr> {
     let cookie = cookie(&identity.cluster_name, secret);
     let mut questions = JoinSet::new();
-    for addr in known.into_iter().filter(|addr| *addr != listen).take(QUESTIONS_MAX) {
+    for addr in known.into_iter().filter(|addr| *addr != listen).take(PROBES_MAX) {
         let (hello, tls) = (Hello::new(identity, listen, 0, &cookie), tls.cloned());
         questions.spawn(async move { (addr, ask(addr, tls.as_deref(), &hello).await) });
     }
@@ -85,8 +85,8 @@ impl Shared {
             return None;
         }
         let is_alive = match self.find(old.addr).await {
-            ProbeResult::Process(answer) => is_run(&answer.hello, old.node, old.incarnation),
-            ProbeResult::Nobody => false,
+            ProbeResult::Process(answer) => is_incarnation(&answer.hello, old.node, old.incarnation),
+            ProbeResult::NoListener => false,
             ProbeResult::Unknown => !link.is_closed() && link.silent_for() < TIMEOUT,
         };
         is_alive.then_some(Refusal::RunsElsewhere { node: old.node, at: old.addr })
@@ -128,12 +128,12 @@ async fn ask(addr: SocketAddr, tls: Option<&Tls>, hello: &Hello) -> ProbeResult 
     };
     match timeout(TIMEOUT, talk).await {
         Ok(Ok(answer)) => ProbeResult::Process(Box::new(answer)),
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ProbeResult::Nobody,
+        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ProbeResult::NoListener,
         Ok(Err(_)) | Err(_) => ProbeResult::Unknown,
     }
 }
 
-fn is_run(hello: &Hello, node: NodeId, incarnation: Incarnation) -> bool {
+fn is_incarnation(hello: &Hello, node: NodeId, incarnation: Incarnation) -> bool {
     hello.node == node && hello.incarnation == incarnation
 }
 
@@ -141,4 +141,4 @@ fn is_run(hello: &Hello, node: NodeId, incarnation: Incarnation) -> bool {
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The maximum number of addresses that are probed when a node starts.
-const QUESTIONS_MAX: usize = 256;
+const PROBES_MAX: usize = 256;

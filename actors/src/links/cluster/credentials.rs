@@ -94,7 +94,7 @@ pub(super) async fn serve(shared: &Shared, mut stream: TcpStream, from: SocketAd
     let reply = match answer {
         Ok(grant) => Reply::Granted(grant.to_text().to_string()),
         Err(CredentialsError::Refused(why)) => {
-            shared.turned_away(from, why.clone());
+            shared.log_refusal(from, why.clone());
             Reply::Refused(why)
         }
         Err(CredentialsError::NoAnswer(why)) => Reply::NoAnswer(why),

@@ -86,7 +86,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     let mut closed_since: Option<Instant> = None;
     loop {
         changes.mark_unchanged();
-        match need(&shared, addr, dialler) {
+        match next_action(&shared, addr, dialler) {
             DialAction::Gone => return,
             DialAction::Rest => {
                 shared.note_dial(addr, None);
@@ -97,7 +97,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
             DialAction::Dial(handicap) => {
                 // Dial again immediately after a long link, and almost immediately after a short one. If the last dial
                 // led to no link, the pause grows.
-                if dialled.elapsed() > CALM {
+                if dialled.elapsed() > BACKOFF_RESET {
                     attempt = 0;
                 } else if shared.worked(addr) {
                     attempt = attempt.min(1);
@@ -107,7 +107,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                 let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
                 wait(&shared, addr, handicap + pause, &mut changes).await;
                 // The other node may have dialled meanwhile.
-                if matches!(need(&shared, addr, dialler), DialAction::Dial(_)) {
+                if matches!(next_action(&shared, addr, dialler), DialAction::Dial(_)) {
                     let outcome = dial(&shared, addr).await;
                     shared.note_dial(addr, outcome.fault());
                     attempt += 1;
@@ -124,7 +124,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     }
 }
 
-fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> DialAction {
+fn next_action(shared: &Shared, addr: SocketAddr, dialler: u64) -> DialAction {
     let (expected, found) = match shared.targets.lock().get(&addr) {
         Some(target) if target.dialler == dialler => (target.expected, target.found),
         _ => return DialAction::Gone,
@@ -138,7 +138,7 @@ fn need(shared: &Shared, addr: SocketAddr, dialler: u64) -> DialAction {
         Some(node) if shared.table.link(node).is_some_and(|link| link.is_stalled()) => DialAction::Dial(Duration::ZERO),
         Some(node) if node == us.node || shared.table.link(node).is_some() => DialAction::Rest,
         Some(node) if expected.is_some() && us.role == LinkRole::Node && us.node < node && !shared.lacks_log() => {
-            DialAction::Dial(HANDICAP)
+            DialAction::Dial(SMALLER_ID_DELAY)
         }
         _ => DialAction::Dial(Duration::ZERO),
     }
@@ -151,9 +151,9 @@ pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, cha
     if is_said() {
         return sleep(pause).await;
     }
-    let somebody = async { while !is_said() && changes.changed().await.is_ok() {} };
+    let linked = async { while !is_said() && changes.changed().await.is_ok() {} };
     // A timeout means that no node has connected.
-    let _ = timeout(pause, somebody).await;
+    let _ = timeout(pause, linked).await;
 }
 
 async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
@@ -173,7 +173,7 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
 
 async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, started: Instant) -> DialOutcome {
     let ours = shared.hello();
-    let (mut stream, answer) = match talk(shared, stream, &ours).await {
+    let (mut stream, answer) = match exchange_hellos(shared, stream, &ours).await {
         Ok(talked) => talked,
         Err(error) => {
             let Some(why) = hello::refusal(&error) else { return DialOutcome::Busy };
@@ -247,7 +247,7 @@ async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     }
 }
 
-async fn talk(shared: &Shared, stream: TcpStream, ours: &Hello) -> io::Result<(HelloStream, Answer)> {
+async fn exchange_hellos(shared: &Shared, stream: TcpStream, ours: &Hello) -> io::Result<(HelloStream, Answer)> {
     stream::tune(&stream)?;
     let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
     hello::write(&mut stream, ours).await?;
@@ -286,8 +286,8 @@ impl Shared {
         if let Some(target) = self.targets.lock().get_mut(&addr) {
             target.found = Some(node);
             target.refused.clear();
-            if target.said != Some(node) {
-                target.said = Some(node);
+            if target.reported != Some(node) {
+                target.reported = Some(node);
                 self.table.report(event);
             }
         }
@@ -326,10 +326,10 @@ fn pause(attempt: u32) -> Duration {
 }
 
 /// Time that the smaller NodeId waits for the greater one to dial.
-const HANDICAP: Duration = Duration::from_millis(300);
+const SMALLER_ID_DELAY: Duration = Duration::from_millis(300);
 
 /// If the last dial is longer ago than this, the pauses start again from the shortest one.
-const CALM: Duration = Duration::from_secs(2);
+const BACKOFF_RESET: Duration = Duration::from_secs(2);
 
 /// The pauses between dials, before the jitter shortens them.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));

@@ -144,14 +144,14 @@ pub(super) fn proof(cookie: &str, node: NodeId, link: u64) -> u64 {
 }
 
 /// Writes one message of the hello.
-pub(super) async fn write<T: Serialize>(stream: &mut HelloStream, word: &T) -> io::Result<()> {
-    let frame = frame(word)?;
+pub(super) async fn write<T: Serialize>(stream: &mut HelloStream, message: &T) -> io::Result<()> {
+    let frame = frame(message)?;
     stream.write_all(&frame).await
 }
 
 /// Returns the bytes that one message of the hello has on a stream.
-pub(super) fn frame<T: Serialize>(word: &T) -> io::Result<Vec<u8>> {
-    let body = wire::encode(word, MAX_HELLO).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+pub(super) fn frame<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
+    let body = wire::encode(message, MAX_HELLO).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
     let length = u16::try_from(body.len()).expect("a hello is shorter than 64 KiB");
     let mut frame = Vec::with_capacity(body.len() + 6);
     frame.extend_from_slice(&MAGIC);

@@ -37,7 +37,7 @@ pub(super) struct LinkMonitor {
     pub peers_gateway: Arc<PeerGateway>,
 }
 
-/// Age, silence and write stall of one link, counted in checks. There is one check every 500 ms ([`LOOK`]).
+/// Age, silence and write stall of one link, counted in checks. There is one check every 500 ms ([`CHECK_INTERVAL`]).
 #[derive(Default)]
 struct LinkCounters {
     age: u32,
@@ -79,7 +79,7 @@ impl LinkMonitor {
 
     /// Waits for the end of the link and returns the reason.
     async fn watch(&mut self) -> Closed {
-        let mut looks = interval(LOOK);
+        let mut looks = interval(CHECK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut watch = LinkCounters::default();
         let (link, mut frames) = (self.link.clone(), 0);
@@ -99,11 +99,11 @@ impl LinkMonitor {
                     Some(StreamEnd::Cut) | None => Closed::BySelf,
                 },
                 _ = looks.tick() => {
-                    if let Some(why) = watch.look(self.guard.progress(), self.link.is_up()) {
+                    if let Some(why) = watch.check(self.guard.progress(), self.link.is_up()) {
                         return why;
                     }
-                    self.guard.note_silence(LOOK * watch.silent);
-                    if watch.age.is_multiple_of(PING_LOOKS) {
+                    self.guard.note_silence(CHECK_INTERVAL * watch.silent);
+                    if watch.age.is_multiple_of(PING_CHECKS) {
                         if link.frames() == frames {
                             link.nudge();
                         }
@@ -163,7 +163,7 @@ async fn sample_loss(shared: Arc<Shared>, guard: Arc<StreamGuard>, peer: Peer) {
 /// Sends two extra frames after each burst, so that the loss of its last frame is noticed immediately.
 async fn nudge(link: &Link) {
     loop {
-        link.stirred().await;
+        link.wait_for_activity().await;
         for pause in NUDGES {
             // Any other frame has the same effect, so wait until no more frames are sent.
             let mut before = link.frames();
@@ -180,37 +180,37 @@ async fn nudge(link: &Link) {
 }
 
 impl LinkCounters {
-    fn look(&mut self, now: StreamCounters, is_up: bool) -> Option<Closed> {
+    fn check(&mut self, now: StreamCounters, is_up: bool) -> Option<Closed> {
         let before = self.last.replace(now).unwrap_or(now);
         self.age += 1;
         self.silent = if now.reads == before.reads { self.silent + 1 } else { 0 };
         let is_stuck = now.is_writing && now.writes == before.writes;
         self.stalled = if is_stuck { self.stalled + 1 } else { 0 };
-        if !is_up && self.age > HANDSHAKE_LOOKS {
+        if !is_up && self.age > HANDSHAKE_CHECKS {
             return Some(Closed::Violation);
         }
-        if self.silent > IDLE_LOOKS {
+        if self.silent > IDLE_CHECKS {
             return Some(Closed::Idle);
         }
-        (self.stalled > STALL_LOOKS).then_some(Closed::Stalled)
+        (self.stalled > STALL_CHECKS).then_some(Closed::Stalled)
     }
 }
 
 /// Interval between two checks of a link.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks without received data after which a link is closed. A healthy session sends something at least every five
 /// seconds.
-const IDLE_LOOKS: u32 = 20;
+const IDLE_CHECKS: u32 = 20;
 
 /// Checks without a sent frame after which a link sends a keepalive.
-const PING_LOOKS: u32 = 4;
+const PING_CHECKS: u32 = 4;
 
 /// Checks without progress of a write after which a link is closed.
-const STALL_LOOKS: u32 = 20;
+const STALL_CHECKS: u32 = 20;
 
 /// Checks that a session may take from the hello until it can be used.
-const HANDSHAKE_LOOKS: u32 = 8;
+const HANDSHAKE_CHECKS: u32 = 8;
 
 /// Pause before each of the two extra frames.
 const NUDGES: [Duration; 2] = [Duration::from_millis(4), Duration::from_millis(8)];
@@ -229,27 +229,27 @@ mod tests {
     #[test]
     fn a_link_that_speaks_now_and_then_lives() {
         let mut watch = LinkCounters::default();
-        assert!((0..1000).all(|look| watch.look(progress(look / 15, 0, false), true).is_none()));
+        assert!((0..1000).all(|check| watch.check(progress(check / 15, 0, false), true).is_none()));
     }
 
     #[test]
     fn a_silent_link_is_idle_after_ten_seconds() {
         let mut watch = LinkCounters::default();
-        let first = (1..).find_map(|look| watch.look(progress(7, look, false), true).map(|why| (look, why)));
+        let first = (1..).find_map(|check| watch.check(progress(7, check, false), true).map(|why| (check, why)));
         assert_eq!(first, Some((21, Closed::Idle)));
     }
 
     #[test]
     fn a_write_without_progress_stalls_even_if_the_peer_speaks() {
         let mut watch = LinkCounters::default();
-        let first = (1..).find_map(|look| watch.look(progress(look, 7, true), true).map(|why| (look, why)));
+        let first = (1..).find_map(|check| watch.check(progress(check, 7, true), true).map(|why| (check, why)));
         assert_eq!(first, Some((21, Closed::Stalled)));
     }
 
     #[test]
     fn a_session_that_never_becomes_ready_is_given_up() {
         let mut watch = LinkCounters::default();
-        let first = (1..).find_map(|look| watch.look(progress(look, look, false), false));
+        let first = (1..).find_map(|check| watch.check(progress(check, check, false), false));
         assert_eq!(first, Some(Closed::Violation));
     }
 }

@@ -141,7 +141,7 @@ struct Shared {
     gate: OnceLock<JoinGate>,
     exchanges: Exchanges,
     /// The callers that were logged because they got no link, with the reason.
-    turned_away: Mutex<Warnings>,
+    logged_refusals: Mutex<Warnings>,
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
@@ -165,7 +165,7 @@ struct TargetState {
     /// The node that answered there last.
     found: Option<NodeId>,
     /// The node that was last reported for this address.
-    said: Option<NodeId>,
+    reported: Option<NodeId>,
     /// True if a link to this node was up since the last dial.
     was_up: bool,
     /// The reasons reported so far.
@@ -219,7 +219,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
         insecure,
         gate: OnceLock::new(),
         exchanges: Exchanges::default(),
-        turned_away: Mutex::default(),
+        logged_refusals: Mutex::default(),
         targets: Mutex::default(),
         admission: tokio::sync::Mutex::new(()),
         suspects: Mutex::default(),
@@ -271,8 +271,8 @@ impl Links for ClusterLinks {
         for (addr, expected) in wanted {
             if let Some(state) = states.get_mut(&addr) {
                 if state.expected != expected {
-                    let TargetState { dialler, said, .. } = *state;
-                    *state = TargetState { dialler, expected, said, ..TargetState::default() };
+                    let TargetState { dialler, reported, .. } = *state;
+                    *state = TargetState { dialler, expected, reported, ..TargetState::default() };
                 }
             } else {
                 let dialler = rand::random();
@@ -395,9 +395,9 @@ impl Shared {
     }
 
     /// Logs the reason why a caller got no link, once for each address and reason.
-    fn turned_away(&self, from: SocketAddr, why: String) {
+    fn log_refusal(&self, from: SocketAddr, why: String) {
         audit::record(&audit::AuditEvent::CallerRefused { address: from.to_string(), reason: why.clone() });
-        let mut warnings = self.turned_away.lock();
+        let mut warnings = self.logged_refusals.lock();
         if warnings.is_new(std::time::Instant::now(), from.ip(), &why) {
             tracing::warn!(%from, %why, "no link with a caller");
         }

@@ -61,7 +61,7 @@ async fn refusal(from: &mut Node, to: &ClusterLinks) -> String {
 
 /// Waits until a node has logged that it gave a caller no link, for this reason.
 async fn told(links: &ClusterLinks, why: &str) {
-    let is_told = || links.shared.turned_away.lock().reasons().any(|line| line.contains(why));
+    let is_told = || links.shared.logged_refusals.lock().reasons().any(|line| line.contains(why));
     let wait = async {
         while !is_told() {
             tokio::time::sleep(Duration::from_millis(1)).await;

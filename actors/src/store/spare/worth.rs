@@ -67,13 +67,13 @@ impl Worth {
     }
 
     /// Returns the worths up to this one whose files may be evicted, the least valuable first.
-    pub(super) fn and_less(self) -> impl Iterator<Item = Self> {
+    pub(super) fn evictable_up_to(self) -> impl Iterator<Item = Self> {
         let all = [Self::SpareOutput, Self::Log, Self::FailedLog, Self::History];
         all.into_iter().filter(move |worth| *worth <= self)
     }
 
     /// Removes files of this worth until the shortage has ended. Returns true if it has removed any.
-    pub(super) fn give_way(self, data: &Path, shortage: &mut DiskShortage, urgency: Urgency) -> bool {
+    pub(super) fn evict(self, data: &Path, shortage: &mut DiskShortage, urgency: Urgency) -> bool {
         if !shortage.exists() || self.is_elsewhere(data) {
             return false;
         }

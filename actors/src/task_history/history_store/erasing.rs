@@ -29,7 +29,7 @@ impl HistoryStore {
         let Some(name) = self.unchecked.pop() else { return Ok(false) };
         let series = &mut self.series[name.0 as usize];
         let Some(segment) = series.starting_after(name.1) else { return Ok(true) };
-        let result = series.mend(segment, &self.erased).or_else(|error| match error.kind() {
+        let result = series.repair(segment, &self.erased).or_else(|error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => series.remove(segment),
             _ => Err(error),
         });

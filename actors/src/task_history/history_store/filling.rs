@@ -35,7 +35,7 @@ impl HistoryStore {
     pub(in crate::task_history) fn fetch(&mut self, wanted: Wanted) -> io::Result<HistoryReply> {
         let series = &mut self.series[wanted.class as usize];
         let clip = |it: Segment| Segment { after: it.after.max(wanted.after), last: it.last.min(wanted.last), ..it };
-        for _ in 0..MENDS_MAX {
+        for _ in 0..REPAIRS_MAX {
             let newest = series.segments().copied().rfind(|it| clip(*it).after.serial < clip(*it).last.serial);
             let Some(segment) = newest else {
                 let own =
@@ -49,7 +49,7 @@ impl HistoryStore {
                 let excerpt = Excerpt::newest(head, &bodies, wanted.bytes.min(REPLY_MAX) as usize, &self.erased);
                 return Ok(HistoryReply::Excerpt(Box::new(excerpt)));
             }
-            series.mend(segment, &self.erased)?;
+            series.repair(segment, &self.erased)?;
         }
         Err(io::Error::other("several files are damaged or missing"))
     }
@@ -85,4 +85,4 @@ impl HistoryStore {
 const REPLY_MAX: u64 = 768 << 10;
 
 /// The maximum number of damaged segments that one request repairs.
-const MENDS_MAX: usize = 8;
+const REPAIRS_MAX: usize = 8;

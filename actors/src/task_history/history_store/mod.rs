@@ -109,12 +109,12 @@ impl HistoryStore {
     /// Returns the next page of a search, and repairs the segments in which it finds damage.
     pub(super) fn search(&mut self, search: &HistorySearch) -> HistoryPage {
         let scan = self.scan(search);
-        if scan.flawed.is_empty() {
+        if scan.damaged.is_empty() {
             return scan.into_page();
         }
-        for (class, segment) in scan.flawed {
+        for (class, segment) in scan.damaged {
             // After an error, the page has the whole segment as a gap.
-            let _ = self.series[class as usize].mend(segment, &self.erased);
+            let _ = self.series[class as usize].repair(segment, &self.erased);
         }
         self.scan(search).into_page()
     }

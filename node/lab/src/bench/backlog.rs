@@ -49,10 +49,10 @@ pub(super) async fn measure(
     let empty = repeat(rig, "backlog.master_killed_task_empty", BacklogCase::MasterKilled, rounds, output).await?;
     rig.mend().await?;
     // A new cluster begins with the first cluster version, whose capacity is too small for this many tasks.
-    let has_room = |status: &Status| status.version >= Some(Version::NEWEST.0);
-    until(rig, 0, has_room, "the cluster did not reach the version for a large backlog").await?;
+    let has_capacity = |status: &Status| status.version >= Some(Version::NEWEST.0);
+    until(rig, 0, has_capacity, "the cluster did not reach the version for a large backlog").await?;
     let mut figures = Vec::from(fill(&rig.client, waiting, output).await?);
-    figures.extend(answers(rig, length).await?);
+    figures.extend(measure_requests(rig, length).await?);
     let largest = resident(rig)?;
     output.note(format!("the largest node has {largest:.0} MiB in RAM"));
     figures.push(Figure::new("backlog.rss", largest, "MiB"));
@@ -173,7 +173,7 @@ async fn submit(client: &Client, count: u32) -> Result<f64, Error> {
 }
 
 /// Measures requests, and tasks that run, one after the other.
-async fn answers(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+async fn measure_requests(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let cluster = Cluster::new(rig.own()?.https());
     let mut figures = Vec::from(request(&cluster, "backlog.status", status::STATUS.at(()), length).await?);
     let newest = TasksQuery { newest: true, limit: Some(100), ..TasksQuery::default() };

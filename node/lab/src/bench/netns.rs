@@ -220,7 +220,7 @@ async fn partial_cuts(stage: &mut NetworkCluster, output: &Output) -> Result<Vec
         let (mut gap, mut changes) = (Duration::ZERO, 0);
         for round in 1..=PARTIAL_ROUNDS {
             stage.rig.mend().await?;
-            let (master, before) = stage.reign().await?;
+            let (master, before) = stage.leader_and_epoch().await?;
             let joint = (master + 1) % 5;
             let is_near = |index| index == master || index == (master + 2) % 5;
             let is_cut = match name {
@@ -230,7 +230,7 @@ async fn partial_cuts(stage: &mut NetworkCluster, output: &Output) -> Result<Vec
             is_cut?;
             let acks = repeat(&stage.rig.client, 1, PARTIAL_LENGTH).await;
             let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(PARTIAL_LENGTH);
-            let (_, after) = stage.reign().await?;
+            let (_, after) = stage.leader_and_epoch().await?;
             stage.network.heal()?;
             output.note(format!("{name} {round}/{PARTIAL_ROUNDS}: longest gap {:.0} ms", ms(longest)));
             gap = gap.max(longest);
@@ -247,12 +247,12 @@ async fn losses(stage: &mut NetworkCluster, output: &Output) -> Result<Vec<Figur
     let mut lossless = f64::NAN;
     for percent in [0, 5, 10, 20] {
         stage.rig.mend().await?;
-        let (_, before) = stage.reign().await?;
+        let (_, before) = stage.leader_and_epoch().await?;
         stage.network.lose(percent)?;
         let acks = repeat(&stage.rig.client, LOSS_WIDTH, LOSS_LENGTH).await;
         stage.network.lose(0)?;
         let rate = acks.len() as f64 / LOSS_LENGTH.as_secs_f64();
-        let (_, after) = stage.reign().await?;
+        let (_, after) = stage.leader_and_epoch().await?;
         output.note(format!("{percent} % packet loss: {rate:.0} writes per second, {} leader changes", after - before));
         if percent == 0 {
             lossless = rate;
@@ -274,10 +274,10 @@ impl NetworkCluster {
 
     async fn harm(&mut self, harm: NetworkFault) -> Result<FaultOutcome, Diagnostic> {
         self.rig.mend().await?;
-        let (master, _) = self.reign().await?;
+        let (master, _) = self.leader_and_epoch().await?;
         let count = self.rig.own()?.len();
         let victim = if harm == NetworkFault::Follower { (master + 1) % count } else { master };
-        let lonely = Lonely::begin(self.rig.client_of(victim).await?).await?;
+        let lonely = SingleNodeClient::begin(self.rig.client_of(victim).await?).await?;
         let client = self.rig.client.clone();
         for _ in 0..3 {
             client.kv().put(KEY, "before").await?;
@@ -300,7 +300,7 @@ impl NetworkCluster {
             return Ok(outcome);
         }
         tokio::time::sleep(HOLD).await;
-        let (_, before) = self.reign().await?;
+        let (_, before) = self.leader_and_epoch().await?;
         let heal = Instant::now();
         match harm {
             NetworkFault::Frozen => self.rig.own_mut()?.resume(victim),
@@ -310,7 +310,7 @@ impl NetworkCluster {
         let acks = lonely.end().await;
         outcome.minority_acks = acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
         self.rig.mend().await?;
-        let (_, after) = self.reign().await?;
+        let (_, after) = self.leader_and_epoch().await?;
         outcome.healed_epochs = after - before;
         let last = acks.last().map_or(0, |ack| ack.number);
         let found = client.kv().get(LONELY_KEY).await?;
@@ -335,8 +335,8 @@ impl NetworkCluster {
     /// Cuts every node off from every other for a while. Returns the time from the end of the cut to the first
     /// acknowledged write through the former master.
     async fn lose_quorum(&mut self, totals: &mut FaultTotals) -> Result<Duration, Diagnostic> {
-        let (master, _) = self.reign().await?;
-        let lonely = Lonely::begin(self.rig.client_of(master).await?).await?;
+        let (master, _) = self.leader_and_epoch().await?;
+        let lonely = SingleNodeClient::begin(self.rig.client_of(master).await?).await?;
         self.network.allow(|_, _| false)?;
         let cut = Instant::now();
         tokio::time::sleep(HOLD).await;
@@ -350,7 +350,7 @@ impl NetworkCluster {
 
     /// Returns the index of the leader and its epoch. If several nodes report to be the leader, the one with the
     /// highest epoch counts.
-    async fn reign(&self) -> Result<(usize, u64), Diagnostic> {
+    async fn leader_and_epoch(&self) -> Result<(usize, u64), Diagnostic> {
         let processes = self.rig.own()?;
         let begin = Instant::now();
         while begin.elapsed() < TIMEOUT {
@@ -371,7 +371,7 @@ impl NetworkCluster {
 }
 
 /// A client that knows only one node, and writes a greater number to it repeatedly.
-struct Lonely {
+struct SingleNodeClient {
     acks: tokio::sync::watch::Receiver<Vec<Ack>>,
     is_over: Arc<AtomicBool>,
     writer: JoinHandle<()>,
@@ -385,11 +385,11 @@ struct Ack {
     end: Instant,
 }
 
-impl Lonely {
+impl SingleNodeClient {
     /// Starts the client, and waits until it has its session.
     async fn begin(client: Client) -> Result<Self, Diagnostic> {
         client.kv().put(LONELY_KEY, "0").await?;
-        let client = client.timeout(TRY);
+        let client = client.timeout(REQUEST_TIMEOUT);
         let (sender, acks) = tokio::sync::watch::channel(Vec::new());
         let is_over = Arc::new(AtomicBool::new(false));
         let over = is_over.clone();
@@ -476,7 +476,7 @@ const LOSS_LENGTH: Duration = Duration::from_secs(20);
 const LOSS_WIDTH: usize = 16;
 
 /// Time for which a client of a single node waits for one response.
-const TRY: Duration = Duration::from_millis(250);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

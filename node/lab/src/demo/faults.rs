@@ -78,7 +78,7 @@ impl Failover {
 impl FaultInjector<'_> {
     /// Waits until this many frames are done.
     pub(super) async fn until(&mut self, frames: u32) -> Result<(), Diagnostic> {
-        self.open.wait_for(|open| open.ended >= frames).await.map(drop).map_err(|_| over("the job ended early"))
+        self.open.wait_for(|open| open.ended >= frames).await.map(drop).map_err(|_| aborted("the job ended early"))
     }
 
     /// Kills the master and starts it again. Returns when the node is back.
@@ -90,7 +90,7 @@ impl FaultInjector<'_> {
         let at = Instant::now();
         self.processes.kill(from.index);
         let failover = self.failover(DemoFault::Kill, from, at, screen).await?;
-        if !held.is_empty() && self.again(&failover.from, &held, at).await? {
+        if !held.is_empty() && self.await_redispatch(&failover.from, &held, at).await? {
             screen.event(Paint::Odd, "↻", &format!("tasks of {label} assigned to other nodes: {}", held.join(", ")));
         }
         tokio::time::sleep(RESTART_AFTER.saturating_sub(at.elapsed())).await;
@@ -130,7 +130,7 @@ impl FaultInjector<'_> {
             screen.event(Paint::Good, "⊘", &format!("late result of {label} refused: {}", late.text));
             return Ok((failover, late));
         }
-        Err(over("the master was paused several times, but never while it rendered a frame"))
+        Err(aborted("the master was paused several times, but never while it rendered a frame"))
     }
 
     fn master(&self) -> Result<Reign, Diagnostic> {
@@ -167,7 +167,7 @@ impl FaultInjector<'_> {
                 return Ok(reign);
             }
             if self.open.borrow().ended >= FRAMES {
-                return Err(over("all frames were done before the master could be paused"));
+                return Err(aborted("all frames were done before the master could be paused"));
             }
             tokio::time::sleep(LOOK_EVERY).await;
         }
@@ -181,7 +181,7 @@ impl FaultInjector<'_> {
 
     /// Waits until all these tasks of a dead node were dispatched to other nodes. Returns false if that takes longer
     /// than the node stays dead: a task may have been recorded just before the node died.
-    async fn again(&self, from: &Reign, held: &[String], at: Instant) -> Result<bool, Diagnostic> {
+    async fn await_redispatch(&self, from: &Reign, held: &[String], at: Instant) -> Result<bool, Diagnostic> {
         let cluster = self.others(from.index);
         while at.elapsed() < RESTART_AFTER {
             let mut all = true;
@@ -235,7 +235,7 @@ fn refusal(task: &str, history: &[TaskEvent], node: &str) -> Option<String> {
     Some(format!("attempt {task}#{} was replaced by {task}#{}", refused.attempt, winner.attempt))
 }
 
-fn over(why: &str) -> Diagnostic {
+fn aborted(why: &str) -> Diagnostic {
     Diagnostic::new(Code::TaskFailed, why)
 }
 

@@ -230,12 +230,12 @@ async fn cause(
     let (mut failovers, mut late) = (Vec::new(), None);
     // The last quarter is recorded when the killed node is back. On a fast machine, no frame would otherwise be left
     // by then.
-    hand_on(job.submit(FRAMES * 3 / 4).await?, &tasks).await;
+    send_all(job.submit(FRAMES * 3 / 4).await?, &tasks).await;
     if faults.contains(&DemoFault::Kill) {
         at.until(FRAMES * 2 / 5).await?;
         failovers.push(at.kill(screen).await?);
     }
-    hand_on(job.submit(FRAMES).await?, &tasks).await;
+    send_all(job.submit(FRAMES).await?, &tasks).await;
     drop(tasks);
     if faults.contains(&DemoFault::Pause) {
         at.until(FRAMES * 3 / 4).await?;
@@ -246,7 +246,7 @@ async fn cause(
     Ok((failovers, late))
 }
 
-async fn hand_on(recorded: Vec<(u32, String)>, tasks: &mpsc::Sender<(u32, String)>) {
+async fn send_all(recorded: Vec<(u32, String)>, tasks: &mpsc::Sender<(u32, String)>) {
     for task in recorded {
         // The receiver is closed only if the wait for results has failed, which is reported there.
         let _ = tasks.send(task).await;

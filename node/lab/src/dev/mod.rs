@@ -132,7 +132,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             exit = interrupts.next() => return Ok(exit),
         }
         let context = save_context(&args.cluster, &testbed.processes, output);
-        let status = led(&testbed.processes).await;
+        let status = status_with_master(&testbed.processes).await;
         let epoch = status.as_ref().map_or(0, |status| status.epoch);
         introduce(&mut testbed, status, begin.elapsed(), output).await;
         let nodes = Vec::from_iter((0..testbed.processes.len()).map(|index| testbed.processes.http(index)));
@@ -308,8 +308,8 @@ async fn introduce(testbed: &mut Testbed, status: Option<Status>, took: Duration
 }
 
 /// Returns the status of a node that knows a working master, or `None` if no node knows one for some seconds.
-async fn led(processes: &Processes) -> Option<Status> {
-    for _ in 0..LOOKS {
+async fn status_with_master(processes: &Processes) -> Option<Status> {
+    for _ in 0..MASTER_CHECKS {
         for index in 0..processes.len() {
             let status = processes.status(index).await;
             if status.as_ref().is_some_and(|status| status.master_is_fresh) {
@@ -343,4 +343,4 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Number of tries to find a master, in case it has stepped down just after the cluster was ready.
-const LOOKS: usize = 20;
+const MASTER_CHECKS: usize = 20;

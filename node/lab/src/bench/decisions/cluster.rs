@@ -63,7 +63,7 @@ impl FrozenCluster {
             slots += offer.slots as usize;
             self.step(Input::LinkUp { node, incarnation: Incarnation(1) });
             let offer = WorkerOffer { label: node.to_string(), build: Some(build.clone()), ..offer };
-            self.hear(node, ToMaster::Hello { epoch: EPOCH, offer: offer.into(), held: Vec::new(), sent: NOW });
+            self.receive(node, ToMaster::Hello { epoch: EPOCH, offer: offer.into(), held: Vec::new(), sent: NOW });
         }
         self.collect_grants();
         slots
@@ -77,12 +77,12 @@ impl FrozenCluster {
     /// Reports the result of the oldest attempt.
     pub(super) fn finish_oldest(&mut self) {
         if let Some((node, task, fence)) = self.running.pop_front() {
-            self.hear(node, ToMaster::Finish { task, fence, outcome: Outcome::done("") });
+            self.receive(node, ToMaster::Finish { task, fence, outcome: Outcome::done("") });
         }
     }
 
     /// Handles a message from a worker, and applies what the master proposes until it proposes nothing more.
-    fn hear(&mut self, from: NodeId, message: ToMaster) {
+    fn receive(&mut self, from: NodeId, message: ToMaster) {
         self.step(Input::Message { from, incarnation: Incarnation(1), message });
         while !self.effects.local.is_empty() {
             let mut changes = Vec::new();

@@ -26,7 +26,7 @@ impl MachineCapacity {
         let files = self.open_files.saturating_sub(FILES_SPARE + 2 * departures as u64);
         let limits = [
             (self.memory_bytes.unwrap_or(u64::MAX) / NODE_BYTES, "memory", "lower --sizes"),
-            (self.processors * NODES_PER_PROCESSOR, "processors", "lower --sizes"),
+            (self.processors * NODES_PER_CPU, "processors", "lower --sizes"),
             (files / FILES_PER_NODE, "open files", "lower --sizes or --departures, or raise `ulimit -Hn`"),
         ];
         match limits.into_iter().min() {
@@ -43,7 +43,7 @@ impl MachineCapacity {
 const NODE_BYTES: u64 = 24 << 20;
 
 /// More nodes would use most of a CPU even when idle, and miss their timers.
-const NODES_PER_PROCESSOR: u64 = 150;
+const NODES_PER_CPU: u64 = 150;
 
 /// A voter has this many open files for each node on its own machine.
 const FILES_PER_NODE: u64 = 4;

@@ -22,11 +22,11 @@ pub(super) async fn measure(
     let mut fleet = Fleet::start(secret).await?;
     fleet.grow(size - NODES).await?;
     let before = bytes_per_s_at_rest(length).await / size as f64;
-    for done in (0..departures).step_by(AT_ONCE) {
+    for done in (0..departures).step_by(BATCH_SIZE) {
         if done.is_multiple_of(NOTE_EVERY) {
             output.note(format!("fleet.churn {done}/{departures}"));
         }
-        join_and_leave(&mut fleet, AT_ONCE.min(departures - done)).await?;
+        join_and_leave(&mut fleet, BATCH_SIZE.min(departures - done)).await?;
     }
     let after = bytes_per_s_at_rest(length).await / size as f64;
     let listed = fleet.voters.fetch(status::MEMBERS.at(())).await?.members.len();
@@ -63,7 +63,7 @@ async fn bytes_per_s_at_rest(length: Duration) -> f64 {
 }
 
 /// The number of workers that join and leave together.
-pub(super) const AT_ONCE: usize = 10;
+pub(super) const BATCH_SIZE: usize = 10;
 
 const NOTE_EVERY: usize = 100;
 

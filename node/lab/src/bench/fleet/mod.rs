@@ -89,7 +89,7 @@ impl FleetArgs {
             capacity.check(self.largest(), 0)?;
         }
         if self.wants(FleetPart::Churn) {
-            capacity.check(self.smallest() + churn::AT_ONCE, self.departures)?;
+            capacity.check(self.smallest() + churn::BATCH_SIZE, self.departures)?;
         }
         Ok(())
     }

@@ -60,8 +60,8 @@ async fn task_cpu_us(client: &Client, pid: u32, length: Duration) -> Result<f64,
 async fn register(fleet: &Fleet, count: usize) -> Result<(), Diagnostic> {
     let worker = NewWorker { kinds: vec!["bench.idle".to_owned()], ttl_ms: Some(TTL_MS), ..NewWorker::default() };
     let voters = (0..NODES).map(|index| fleet.http(index)).collect::<Result<Vec<_>, _>>()?;
-    for first in (0..count).step_by(AT_ONCE) {
-        let numbers = first..count.min(first + AT_ONCE);
+    for first in (0..count).step_by(BATCH_SIZE) {
+        let numbers = first..count.min(first + BATCH_SIZE);
         try_join_all(numbers.map(|number| voters[number % NODES].call(workers::REGISTER, (), &worker))).await?;
     }
     Ok(())
@@ -69,7 +69,7 @@ async fn register(fleet: &Fleet, count: usize) -> Result<(), Diagnostic> {
 
 const SAMPLES: u32 = 5;
 
-const AT_ONCE: usize = 30;
+const BATCH_SIZE: usize = 30;
 
 /// The workers never poll, so they expire after this time.
 const TTL_MS: u64 = 300_000;

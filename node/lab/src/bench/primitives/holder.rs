@@ -103,10 +103,10 @@ impl HolderProcess {
         command.args([VERB, CLUSTER, &links.join(",")]);
         command.args(["--lock", lock, "--ttl", &ttl.as_millis().to_string()]);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
-        tokio::task::spawn_blocking(move || Self::speaks(command)).await.map_err(internal)?
+        tokio::task::spawn_blocking(move || Self::spawn_and_read_session(command)).await.map_err(internal)?
     }
 
-    fn speaks(mut command: Command) -> Result<(Self, SessionId), Diagnostic> {
+    fn spawn_and_read_session(mut command: Command) -> Result<(Self, SessionId), Diagnostic> {
         let mut running = Self(command.spawn().map_err(internal)?);
         let mut line = String::new();
         if let Some(stdout) = running.0.stdout.take() {

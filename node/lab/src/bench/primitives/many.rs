@@ -19,7 +19,7 @@ pub(super) async fn measure(length: Duration, output: &Output) -> Result<Vec<Fig
     let rig = Rig::start(1).await?;
     let nodes = rig.own()?;
     let (begin, before) = (Instant::now(), Memory::of(nodes));
-    let opened = stream::iter(0..MANY).map(|_| async { rig.client.session(MINUTE).await }).buffer_unordered(AT_ONCE);
+    let opened = stream::iter(0..MANY).map(|_| async { rig.client.session(MINUTE).await }).buffer_unordered(BATCH_SIZE);
     let sessions: Vec<Session> = opened.try_collect().await?;
     let per_s = MANY as f64 / begin.elapsed().as_secs_f64();
     output.note(format!("{MANY} sessions are open"));
@@ -51,7 +51,7 @@ async fn watches(rig: &Rig, length: Duration, output: &Output) -> Result<Vec<Fig
         let kv = clients[number % clients.len()].kv();
         async move { kv.watch(format!("bench/watches/{number}/")).await }
     });
-    let watches: Vec<Watch> = begun.buffer_unordered(AT_ONCE).try_collect().await?;
+    let watches: Vec<Watch> = begun.buffer_unordered(BATCH_SIZE).try_collect().await?;
     let waiting = tokio::spawn(stream::select_all(watches).for_each(|_| std::future::ready(())));
     output.note(format!("{MANY} watches are open"));
     let cpu = busiest_cpu(nodes, length.max(ALL_AGAIN)).await;
@@ -80,7 +80,7 @@ async fn busiest_cpu(nodes: &Processes, length: Duration) -> f64 {
 /// Number of sessions that one client keeps, and number of watches that wait.
 const MANY: usize = 10_000;
 
-const AT_ONCE: usize = 256;
+const BATCH_SIZE: usize = 256;
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -42,7 +42,7 @@ impl<'a> StoryCluster<'a> {
         let task = self.submit(way, "delayed").await?;
         let first = self.granted(&task, 1).await?;
         self.until(&task, 1, UNLOCKS, way).await?;
-        self.spare_master(first).await?;
+        self.move_master_away(first).await?;
         self.freeze(first, "before it reports the result");
         self.granted(&task, 2).await?;
         self.until(&task, 2, UNLOCKS, way).await?;
@@ -58,7 +58,7 @@ impl<'a> StoryCluster<'a> {
             format!("{} wakes up and sends no result, because {task}#1 was replaced", self.processes.label(first))
         };
         self.screen.event(Paint::Good, "⊘", &words);
-        self.told(way, &task, 0, way.lesson).await
+        self.report_outcome(way, &task, 0, way.lesson).await
     }
 
     /// Runs a task whose report reaches the quorum before its worker is frozen.
@@ -70,16 +70,16 @@ impl<'a> StoryCluster<'a> {
         let first = self.granted(&task, 1).await?;
         self.until(&task, 1, UNLOCKS, way).await?;
         self.done(&task).await?;
-        self.spare_master(first).await?;
+        self.move_master_away(first).await?;
         self.freeze(first, "after it has reported the result");
-        self.taken_for_dead(first).await?;
+        self.await_declared_dead(first).await?;
         self.screen.event(
             Paint::Good,
             "●",
             &format!("the session of {} has ended, and the task does not run again", self.processes.label(first)),
         );
         self.wake(first).await?;
-        self.told(
+        self.report_outcome(
             way,
             &task,
             before,
@@ -160,7 +160,7 @@ impl<'a> StoryCluster<'a> {
     }
 
     /// Makes another node the master, if this one is.
-    async fn spare_master(&self, index: usize) -> Result<(), Diagnostic> {
+    async fn move_master_away(&self, index: usize) -> Result<(), Diagnostic> {
         let status = self.processes.status(index).await;
         if status.is_none_or(|status| status.role != Role::Leader) {
             return Ok(());
@@ -187,7 +187,7 @@ impl<'a> StoryCluster<'a> {
     }
 
     /// Waits until the cluster no longer counts a frozen node as a worker.
-    async fn taken_for_dead(&self, index: usize) -> Result<(), Diagnostic> {
+    async fn await_declared_dead(&self, index: usize) -> Result<(), Diagnostic> {
         let begin = Instant::now();
         while begin.elapsed() < TIMEOUT {
             let answer = self.cluster.fetch(status::MEMBERS.at(())).await?;
@@ -222,7 +222,7 @@ impl<'a> StoryCluster<'a> {
     }
 
     /// Returns the outcome of a task, and prints it. The effects that were there `before` do not count.
-    async fn told(&self, way: &Way, task: &str, before: usize, lesson: &str) -> Result<Story, Diagnostic> {
+    async fn report_outcome(&self, way: &Way, task: &str, before: usize, lesson: &str) -> Result<Story, Diagnostic> {
         let journal: Vec<JournalLine> =
             self.journal(way).into_iter().filter(|line| line.attempt.split('#').next() == Some(task)).collect();
         let fences = |what| journal.iter().filter(move |line| line.what == what).map(|line| line.fence);
