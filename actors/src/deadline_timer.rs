@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_is_moved_forward_at_once_and_back_only_by_much() {
+    async fn it_is_advanced_immediately_and_postponed_only_by_a_large_step() {
         let soon = Duration::from_millis(30);
         assert!(rings_after(&[LATEST, soon, soon + EARLY / 2, Duration::MAX]).await >= soon);
         assert!(rings_after(&[soon, soon + 3 * EARLY]).await >= soon + 3 * EARLY);

@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stays_wrong_is_said_ever_more_seldom_and_a_new_reason_at_once() {
+    fn a_lasting_failure_is_logged_at_growing_intervals_and_a_new_reason_immediately() {
         let (mut failure, begin) = (LookupFailure::default(), Instant::now());
         let mut said = |seconds: u64, why: &str| {
             failure.warning_due(why, begin + Duration::from_secs(seconds)).map(|pause| pause.as_secs())

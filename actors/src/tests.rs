@@ -139,7 +139,7 @@ async fn one_node_alone_runs_a_task() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_no_time_to_drain_gives_back_what_runs_and_nobody_takes_it_for_dead() {
+async fn a_node_that_has_no_time_to_drain_gives_back_its_attempts_and_is_not_declared_dead() {
     let endless = Endless::default();
     let (_hub, mut nodes) = cluster_of(Hub::new(), 3, endless.clone()).await;
     let submit = CallWork::Write(Operation::Submit(vec![TaskSpec::new("echo", "")]));

@@ -184,11 +184,11 @@ mod tests {
     use super::*;
 
     fn file(content: &[u8], mode: u32) -> (tempfile::TempDir, PathBuf) {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("photos.secret");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("photos.secret");
         write(&path, content).unwrap();
         set_permissions(&path, Permissions::from_mode(mode)).unwrap();
-        (folder, path)
+        (directory, path)
     }
 
     #[test]
@@ -259,8 +259,8 @@ mod tests {
             let (_folder, path) = file(content, 0o600);
             assert!(matches!(read(&path), Err(FileError::NoText { .. })));
         }
-        let (folder, _) = file(b"", 0o600);
-        let missing = read(&folder.path().join("missing")).unwrap_err();
+        let (directory, _) = file(b"", 0o600);
+        let missing = read(&directory.path().join("missing")).unwrap_err();
         assert!(missing.remedy().unwrap().contains("tenure secret new > "), "{missing}");
     }
 

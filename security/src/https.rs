@@ -326,8 +326,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_accepts_the_names_of_the_node_and_no_others() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let names = ["n1.example", "10.0.0.1", "::1", "no name!"].map(str::to_owned).to_vec();
         let (server, client) =
             (HttpsServer::new(photos.clone(), names), HttpsClient::new(&photos.authorities()).unwrap());
@@ -336,31 +336,32 @@ mod tests {
         }
         let why = meet(&server, &client, "n2.example").await.unwrap_err();
         assert!(why.contains("is for other names") && why.contains("n1.example"), "{why}");
-        let other = file(folder.path(), "other", &[&Secret::generate().to_text()]);
+        let other = file(directory.path(), "other", &[&Secret::generate().to_text()]);
         let stranger = HttpsClient::new(&keyring("photos", other).authorities()).unwrap();
         let why = meet(&server, &stranger, "10.0.0.1").await.unwrap_err();
         assert!(why.contains("a CA that this client does not know"), "{why}");
     }
 
     #[tokio::test]
-    async fn a_client_with_both_authorities_goes_on_while_the_secret_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
+    async fn a_client_with_both_authorities_continues_while_the_secret_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
         let new = Secret::generate().to_text();
-        let path = file(folder.path(), "secret", &[FIXED, &new]);
+        let path = file(directory.path(), "secret", &[FIXED, &new]);
         let photos = keyring("photos", path);
         let (server, client) =
             (HttpsServer::new(photos.clone(), vec!["n1".into()]), HttpsClient::new(&photos.authorities()).unwrap());
         assert_eq!(meet(&server, &client, "n1").await, Ok(()));
-        file(folder.path(), "secret", &[&new]);
+        file(directory.path(), "secret", &[&new]);
         photos.reload().unwrap();
         assert_eq!(meet(&server, &client, "n1").await, Ok(()));
     }
 
     #[tokio::test]
     async fn the_certificate_of_an_organisation_is_shown_if_there_is_one() {
-        let folder = tempfile::tempdir().unwrap();
-        let secret = file(folder.path(), "secret", &[FIXED]);
-        let files = KeyringFiles { secret: secret.clone(), tls: Some(given(folder.path(), "https://photos.example")) };
+        let directory = tempfile::tempdir().unwrap();
+        let secret = file(directory.path(), "secret", &[FIXED]);
+        let files =
+            KeyringFiles { secret: secret.clone(), tls: Some(given(directory.path(), "https://photos.example")) };
         let own = Keyring::open("photos", files).unwrap();
         let server = HttpsServer::new(own.clone(), vec!["n1".into()]);
         let derived = HttpsClient::new(&keyring("photos", secret).authorities()).unwrap();
@@ -387,8 +388,8 @@ mod tests {
 
     #[tokio::test]
     async fn the_first_authority_is_enough_for_clients_with_and_without_ed25519() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let server = HttpsServer::new(photos.clone(), vec!["n1".into()]);
         let usual = provider().signature_verification_algorithms;
         let p256 = usual.mapping.iter().find(|(scheme, _)| *scheme == SignatureScheme::ECDSA_NISTP256_SHA256).unwrap();
@@ -400,8 +401,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_with_a_wrong_clock_is_told_what_its_clock_shows() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let server = HttpsServer::new(photos.clone(), vec!["n1".into()]);
         let clocks = [(UnixClock(|| 1_000_000_000), "not valid before"), (UnixClock(|| 5_000_000_000), "expired")];
         for (UnixClock(clock), fact) in clocks {

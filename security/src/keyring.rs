@@ -359,8 +359,8 @@ pub(crate) mod tests {
     pub(crate) const FIXED: &str = "tenure-secret-AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh9jDc0p";
 
     /// Writes a file that only its owner can read.
-    pub(crate) fn file(folder: &Path, name: &str, lines: &[&str]) -> PathBuf {
-        let path = folder.join(name);
+    pub(crate) fn file(directory: &Path, name: &str, lines: &[&str]) -> PathBuf {
+        let path = directory.join(name);
         write(&path, lines.join("\n")).unwrap();
         set_permissions(&path, Permissions::from_mode(0o600)).unwrap();
         path
@@ -371,13 +371,13 @@ pub(crate) mod tests {
     }
 
     /// Writes the certificates of an organisation for a process with this URI.
-    pub(crate) fn given(folder: &Path, uri: &str) -> TlsFiles {
+    pub(crate) fn given(directory: &Path, uri: &str) -> TlsFiles {
         let authority = CertificateAuthority::new(&[7; 32], "organisation");
         let own = authority.issue(uri, 0, 4_000_000_000).unwrap();
         TlsFiles {
-            certificate: file(folder, "certificate", &[&pem("CERTIFICATE", &own.chain[0])]),
-            key: file(folder, "key", &[&pem("PRIVATE KEY", own.key.secret_der())]),
-            authority: file(folder, "authority", &[&pem("CERTIFICATE", &authority.certificate())]),
+            certificate: file(directory, "certificate", &[&pem("CERTIFICATE", &own.chain[0])]),
+            key: file(directory, "key", &[&pem("PRIVATE KEY", own.key.secret_der())]),
+            authority: file(directory, "authority", &[&pem("CERTIFICATE", &authority.certificate())]),
         }
     }
 
@@ -404,14 +404,14 @@ pub(crate) mod tests {
 
     #[test]
     fn a_client_follows_its_file_and_keeps_its_keys_while_the_file_is_half_written() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let new = Secret::generate().to_text();
-        let path = file(folder.path(), "secret", &[FIXED]);
+        let path = file(directory.path(), "secret", &[FIXED]);
         let (client, node) = (Keyring::of_client("photos", &path).unwrap(), keyring("photos", path));
         let old = client.keys().ids();
-        file(folder.path(), "secret", &[FIXED, &new[..30]]);
+        file(directory.path(), "secret", &[FIXED, &new[..30]]);
         assert_eq!(client.keys().ids(), old);
-        file(folder.path(), "secret", &[FIXED, &new]);
+        file(directory.path(), "secret", &[FIXED, &new]);
         let both = client.keys();
         assert_eq!((both.ids().len(), node.keys().ids()), (2, old));
 
@@ -426,16 +426,16 @@ pub(crate) mod tests {
 
     #[test]
     fn certificates_that_do_not_fit_are_refused_with_the_name_of_the_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let secret = file(folder.path(), "secret", &[FIXED]);
-        let tls = given(folder.path(), "tenure://photos/1?role=member");
+        let directory = tempfile::tempdir().unwrap();
+        let secret = file(directory.path(), "secret", &[FIXED]);
+        let tls = given(directory.path(), "tenure://photos/1?role=member");
         let open = |tls: TlsFiles| Keyring::open("photos", KeyringFiles { secret: secret.clone(), tls: Some(tls) });
         let keyring = open(tls.clone()).unwrap();
         assert_eq!([1_000_000_000, 5_000_000_000].map(|at| keyring.refusal(at).is_some()), [false, true]);
         for (wrong, named) in [
             (TlsFiles { certificate: tls.authority.clone(), ..tls.clone() }, "/authority"),
             (TlsFiles { key: secret.clone(), ..tls.clone() }, "/secret"),
-            (TlsFiles { authority: folder.path().join("missing"), ..tls.clone() }, "/missing"),
+            (TlsFiles { authority: directory.path().join("missing"), ..tls.clone() }, "/missing"),
         ] {
             let error = open(wrong).unwrap_err().to_string();
             assert!(error.contains(named) && !error.contains(&FIXED[20..40]), "{error}");

@@ -213,8 +213,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_newcomer_recognises_members_and_gets_a_certificate_for_its_key() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let one = member(photos.clone(), 1);
         let pair = KeyPair::generate();
         let token = photos.join_token(vec!["a:1".into()]).unwrap();
@@ -244,9 +244,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_newcomer_tells_strangers_nothing() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
-        let other = keyring("photos", file(folder.path(), "other", &[&Secret::generate().to_text()]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
+        let other = keyring("photos", file(directory.path(), "other", &[&Secret::generate().to_text()]));
         let pair = KeyPair::generate();
         let newcomer = Newcomer::with_token("photos", &pair, &photos.join_token(vec![]).unwrap()).unwrap();
         let (_, refusal) = ask(&newcomer, &member(other, 1)).await;
@@ -259,8 +259,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_newcomer_doubts_the_clocks_if_the_certificate_of_a_member_is_not_valid_yet() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let token = photos.join_token(vec![]).unwrap();
         let newcomer = Newcomer::with_token("photos", &KeyPair::generate(), &token).unwrap();
         assert!(ask(&newcomer, &member(photos.clone(), 1)).await.1.is_none() && !newcomer.suspects_clock_skew());

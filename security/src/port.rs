@@ -225,10 +225,10 @@ mod tests {
             io::stderr().write_all(b"left out: the flaws of certificates: `openssl` 3 is needed\n").unwrap();
             return;
         }
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let openssl = |args: String| {
             let mut command = Command::new("openssl");
-            command.args(args.split_whitespace()).current_dir(&folder);
+            command.args(args.split_whitespace()).current_dir(&directory);
             command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap()
         };
         let issue = |name: &str, rest: &str| {
@@ -236,7 +236,7 @@ mod tests {
             assert!(openssl(args).wait().unwrap().success(), "{rest}");
         };
         issue("ca", "rsa:2048");
-        let [certificate, key] = ["ca.pem", "ca.key"].map(|name| folder.path().join(name));
+        let [certificate, key] = ["ca.pem", "ca.key"].map(|name| directory.path().join(name));
         let (clients, own) = (Some(certificate.clone()), Some(KeyFiles { certificate, key }));
         let server = PortServer::open(PortFiles { own, clients, is_client_optional: false }).unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();

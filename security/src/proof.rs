@@ -75,8 +75,8 @@ mod tests {
 
     #[test]
     fn only_a_recent_proof_of_the_same_secret_and_cluster_is_accepted() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = file(folder.path(), "secret", &[FIXED]);
+        let directory = tempfile::tempdir().unwrap();
+        let path = file(directory.path(), "secret", &[FIXED]);
         let photos = keyring("photos", path.clone());
         let proof = photos.prove_at(10_000).unwrap();
         assert!(photos.accepts_at(&proof, 10_000 + VALID) && photos.accepts_at(&proof, 10_000 - VALID));
@@ -84,7 +84,7 @@ mod tests {
         assert!(!photos.accepts_at(&proof.replace("10000", "13600"), 13_600), "the time is a part of it");
         assert!(!keyring("videos", path).accepts_at(&proof, 10_000));
         let other = Secret::generate().to_text();
-        assert!(!keyring("photos", file(folder.path(), "other", &[&other])).accepts_at(&proof, 10_000));
+        assert!(!keyring("photos", file(directory.path(), "other", &[&other])).accepts_at(&proof, 10_000));
         for nonsense in ["", "tenure-proof-", "tenure-proof-1", "tenure-proof-1-?", "tenure-proof--1-AA", &proof[5..]] {
             assert!(!photos.accepts_at(nonsense, 1), "{nonsense}");
         }
@@ -92,17 +92,17 @@ mod tests {
 
     #[test]
     fn a_proof_is_accepted_while_its_secret_is_replaced() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let new = Secret::generate().to_text();
-        let old = keyring("photos", file(folder.path(), "old", &[FIXED]));
-        let both = keyring("photos", file(folder.path(), "both", &[&new, FIXED]));
+        let old = keyring("photos", file(directory.path(), "old", &[FIXED]));
+        let both = keyring("photos", file(directory.path(), "both", &[&new, FIXED]));
         assert!(both.accepts(&old.prove().unwrap()) && !old.accepts(&both.prove().unwrap()));
     }
 
     #[test]
     fn the_objection_to_a_proof_names_the_clocks_or_the_secret() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = file(folder.path(), "secret", &[FIXED]);
+        let directory = tempfile::tempdir().unwrap();
+        let path = file(directory.path(), "secret", &[FIXED]);
         let photos = keyring("photos", path.clone());
         let proof = photos.prove_at(7_200).unwrap();
         let why = photos.objection_at(&proof, 0).unwrap();

@@ -288,23 +288,23 @@ mod tests {
 
     /// An organisation that writes the files of one node.
     struct Organisation {
-        folder: tempfile::TempDir,
+        directory: tempfile::TempDir,
         key: KeyPair,
         params: CertificateParams,
     }
 
     impl Organisation {
         fn new() -> Self {
-            let (folder, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
-            Self { folder, key, params: authority_params("organisation", 0) }
+            let (directory, key) = (tempfile::tempdir().unwrap(), KeyPair::generate().unwrap());
+            Self { directory, key, params: authority_params("organisation", 0) }
         }
 
         fn write(&self, name: &str, text: &str) {
-            file(self.folder.path(), name, &[text]);
+            file(self.directory.path(), name, &[text]);
         }
 
         fn read(&self, name: &str) -> String {
-            std::fs::read_to_string(self.folder.path().join(name)).unwrap()
+            std::fs::read_to_string(self.directory.path().join(name)).unwrap()
         }
 
         fn write_authority(&self, params: &CertificateParams) {
@@ -326,7 +326,7 @@ mod tests {
         /// Returns the keyring of node 1, which serves HTTPS as `n1.example`.
         fn open(&self) -> Arc<Keyring> {
             let [secret, certificate, key, authority] =
-                ["secret", "certificate", "key", "authority"].map(|name| self.folder.path().join(name));
+                ["secret", "certificate", "key", "authority"].map(|name| self.directory.path().join(name));
             let tls = Some(TlsFiles { certificate, key, authority });
             let keyring = Keyring::open("photos", KeyringFiles { secret, tls }).unwrap();
             drop(Tls::new(keyring.clone(), CertificateName::new("photos", 1, "member"), unix_time));

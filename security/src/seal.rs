@@ -247,8 +247,8 @@ mod tests {
     /// The expected values were computed by another program. Nodes of all releases must agree on them.
     #[test]
     fn keys_and_packets_never_change() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = file(folder.path(), "secret", &[FIXED]);
+        let directory = tempfile::tempdir().unwrap();
+        let path = file(directory.path(), "secret", &[FIXED]);
         let photos = keyring("photos", path.clone());
         assert_eq!(photos.keys().ids(), ["cd4976e3"]);
         assert_eq!(keyring("videos", path).keys().ids(), ["4a36b73a"], "the name of the cluster counts");
@@ -263,8 +263,8 @@ mod tests {
 
     #[test]
     fn a_datagram_is_opened_once_and_never_after_a_change() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let (mut sender, mut receiver) = (Seal::new(photos.clone(), 1), Seal::new(photos, 2));
         let sealed = sender.seal(b"news");
         assert!(!sealed.windows(4).any(|bytes| bytes == b"news"));
@@ -282,9 +282,9 @@ mod tests {
 
     #[test]
     fn another_secret_and_another_cluster_are_refused() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = file(folder.path(), "secret", &[FIXED]);
-        let other = file(folder.path(), "other", &[&Secret::generate().to_text()]);
+        let directory = tempfile::tempdir().unwrap();
+        let path = file(directory.path(), "secret", &[FIXED]);
+        let other = file(directory.path(), "other", &[&Secret::generate().to_text()]);
         let mut receiver = Seal::new(keyring("photos", path.clone()), 1);
         for stranger in [keyring("photos", other), keyring("videos", path)] {
             let id = stranger.keys().ids().remove(0);
@@ -309,15 +309,15 @@ mod tests {
 
     #[test]
     fn a_secret_is_replaced_in_three_steps_without_a_gap() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let text = Secret::generate().to_text();
         let new = text.as_str();
-        let files = ["a", "b"].map(|name| file(folder.path(), name, &[FIXED]));
+        let files = ["a", "b"].map(|name| file(directory.path(), name, &[FIXED]));
         let keyrings = files.clone().map(|path| keyring("photos", path));
         let mut nodes = [Seal::new(keyrings[0].clone(), 1), Seal::new(keyrings[1].clone(), 2)];
         for lines in [&[FIXED, new][..], &[new, FIXED], &[new]] {
             for place in [0, 1] {
-                file(folder.path(), ["a", "b"][place], lines);
+                file(directory.path(), ["a", "b"][place], lines);
                 keyrings[place].reload().unwrap();
                 for (from, to) in [(0, 1), (1, 0)] {
                     let mut sealed = nodes[from].seal(b"news");

@@ -12,8 +12,8 @@ const JOIN_TOKEN: &str = include_str!("../tests/data/0.3.0/join-token");
 const WORKER: &str = include_str!("../tests/data/0.3.0/worker");
 
 fn photos() -> Arc<Keyring> {
-    let folder = tempfile::tempdir().unwrap();
-    keyring("photos", file(folder.path(), "secret", &[FIXED]))
+    let directory = tempfile::tempdir().unwrap();
+    keyring("photos", file(directory.path(), "secret", &[FIXED]))
 }
 
 #[tokio::test]

@@ -480,8 +480,8 @@ mod tests {
 
     #[tokio::test]
     async fn nodes_with_one_secret_trust_each_other_and_name_themselves() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let (one, two) = (Tls::new(photos.clone(), member(1), unix_time), Tls::new(photos, member(2), unix_time));
         let (server, client) = meet(&one, &two).await;
         let (server, client) = (server.unwrap_or_else(|error| panic!("{error}")), client.unwrap());
@@ -494,9 +494,9 @@ mod tests {
 
     #[tokio::test]
     async fn another_secret_or_cluster_is_refused_by_both_sides() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = file(folder.path(), "secret", &[FIXED]);
-        let other = file(folder.path(), "other", &[&Secret::generate().to_text()]);
+        let directory = tempfile::tempdir().unwrap();
+        let path = file(directory.path(), "secret", &[FIXED]);
+        let other = file(directory.path(), "other", &[&Secret::generate().to_text()]);
         let photos = Tls::new(keyring("photos", path.clone()), member(1), unix_time);
         for stranger in [keyring("photos", other), keyring("videos", path)] {
             let (server, client) = meet(&photos, &Tls::new(stranger.clone(), member(2), unix_time)).await;
@@ -511,8 +511,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_clock_may_be_wrong_by_an_hour_and_not_by_a_day() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let right = Tls::new(photos.clone(), member(1), unix_time);
         for clock in [|| unix_time() - 59 * 60, || unix_time() + 59 * 60] {
             let wrong = Tls::new(photos.clone(), member(2), clock);
@@ -527,8 +527,8 @@ mod tests {
     #[test]
     fn a_certificate_is_replaced_in_time_and_with_the_secret() {
         static NOW: AtomicU64 = AtomicU64::new(1_000_000);
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let tls = Tls::new(photos.clone(), member(1), || NOW.load(Ordering::Relaxed));
         let first = tls.issued().unwrap();
         let is_same = |now| {
@@ -544,11 +544,11 @@ mod tests {
 
     #[tokio::test]
     async fn certificates_of_an_organisation_replace_the_derived_ones() {
-        let folder = tempfile::tempdir().unwrap();
-        let secret = file(folder.path(), "secret", &[FIXED]);
+        let directory = tempfile::tempdir().unwrap();
+        let secret = file(directory.path(), "secret", &[FIXED]);
         let derived = Tls::new(keyring("photos", secret.clone()), member(1), unix_time);
         for (uri, is_bound) in [("tenure://photos/2?role=member", true), ("https://photos.example", false)] {
-            let files = KeyringFiles { secret: secret.clone(), tls: Some(given(folder.path(), uri)) };
+            let files = KeyringFiles { secret: secret.clone(), tls: Some(given(directory.path(), uri)) };
             let own = Tls::new(Keyring::open("photos", files).unwrap(), member(2), unix_time);
             let (_, client) = meet(&own, &own).await;
             let client = client.unwrap_or_else(|error| panic!("{error}"));
@@ -560,8 +560,8 @@ mod tests {
     }
 
     fn photos(clock: fn() -> u64) -> Tls {
-        let folder = tempfile::tempdir().unwrap();
-        Tls::new(keyring("photos", file(folder.path(), "secret", &[FIXED])), member(1), clock)
+        let directory = tempfile::tempdir().unwrap();
+        Tls::new(keyring("photos", file(directory.path(), "secret", &[FIXED])), member(1), clock)
     }
 
     #[tokio::test]
@@ -584,13 +584,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_client_that_got_both_secrets_finds_the_one_that_is_left() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let new = Secret::generate().to_text();
-        let client = Keyring::of_client("photos", &file(folder.path(), "client", &[FIXED])).unwrap();
+        let client = Keyring::of_client("photos", &file(directory.path(), "client", &[FIXED])).unwrap();
         let client = Tls::new(client, CertificateName::new("photos", 2, "client"), unix_time);
-        let node = Tls::new(keyring("photos", file(folder.path(), "node", &[&new])), member(1), unix_time);
+        let node = Tls::new(keyring("photos", file(directory.path(), "node", &[&new])), member(1), unix_time);
         assert!(meet(&node, &client).await.1.is_err() && !client.keyring.suspects_clock_skew());
-        file(folder.path(), "client", &[FIXED, &new]);
+        file(directory.path(), "client", &[FIXED, &new]);
         assert!(meet(&node, &client).await.1.is_err(), "it begins with the first secret");
         assert!(meet(&node, &client).await.1.is_ok());
     }

@@ -231,8 +231,8 @@ mod tests {
 
     #[test]
     fn credentials_come_back_from_their_text() {
-        let folder = tempfile::tempdir().unwrap();
-        let photos = keyring("photos", file(folder.path(), "secret", &[FIXED]));
+        let directory = tempfile::tempdir().unwrap();
+        let photos = keyring("photos", file(directory.path(), "secret", &[FIXED]));
         let pair = KeyPair::generate();
         let (again, none) = KeyPair::parse(&pair.to_text(None)).unwrap();
         assert!(none.is_none());

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dropped_connection_is_reported_at_once_and_other_stalls_from_the_third() {
+    fn a_dropped_connection_is_reported_immediately_and_other_stalls_from_the_third() {
         let addr = ([127, 0, 0, 1], 1).into();
         let peer = Peer { node: NodeId(2), incarnation: Incarnation(1), role: LinkRole::Node, generation: 1, addr };
         let faults = |is_dropped: bool| {

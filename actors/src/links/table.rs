@@ -497,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_dials_at_once_the_greater_nodes_one_stays_on_both_sides() {
+    fn of_two_concurrent_dials_the_greater_nodes_link_stays_on_both_sides() {
         let newcomer = |node| NewPeer {
             node: NodeId(node),
             incarnation: Incarnation(1),

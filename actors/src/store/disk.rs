@@ -53,7 +53,7 @@ use super::{LogStore, StoreChange, StoreError};
 /// The store that uses two files of the data directory.
 #[derive(Debug)]
 pub struct DiskStore {
-    /// Must come before `folder`: closing the redb file writes to it, and that needs the directory's lock.
+    /// Must come before `directory`: closing the redb file writes to it, and that needs the directory's lock.
     engine: RedbFile,
     path: PathBuf,
     node: NodeId,
@@ -68,50 +68,50 @@ pub struct DiskStore {
     /// The first error. After it, every operation fails.
     failed: Option<String>,
     /// `None` in tests that provide a disk.
-    folder: Option<LockedDirectory>,
+    directory: Option<LockedDirectory>,
 }
 
 impl DiskStore {
-    /// Opens the store in `folder`, and creates both if they do not exist. `unix_ms` is the wall clock. It makes the
+    /// Opens the store in `directory`, and creates both if they do not exist. `unix_ms` is the wall clock. It makes the
     /// incarnation grow even if the directory was restored from a backup. `fresh` is a random identity for a new store.
     ///
     /// # Errors
     ///
     /// [`StoreError`] with the path and the cause.
-    pub fn open(folder: &Path, unix_ms: u64, fresh: NodeId) -> Result<Self, StoreError> {
-        let mut folder = LockedDirectory::claim(folder)?;
-        let path = folder.file(FILE);
+    pub fn open(directory: &Path, unix_ms: u64, fresh: NodeId) -> Result<Self, StoreError> {
+        let mut directory = LockedDirectory::claim(directory)?;
+        let path = directory.file(FILE);
         let exists = path.try_exists().map_err(|cause| StoreError::io("open", &path, cause))?;
-        check_journal(&folder.file(JOURNAL), &path, exists)?;
-        let engine = guarded(&path, || if exists { reopen(&path) } else { create(&folder, &path, fresh) })?;
+        check_journal(&directory.file(JOURNAL), &path, exists)?;
+        let engine = guarded(&path, || if exists { reopen(&path) } else { create(&directory, &path, fresh) })?;
         let beginning = begin(&engine, &path, unix_ms)?;
         if beginning.is_closed {
-            replace_empty_journal(&folder, beginning.node)?;
+            replace_empty_journal(&directory, beginning.node)?;
         }
-        let (file, name) = (reopen_journal(&folder.file(JOURNAL))?, folder.file(JOURNAL));
+        let (file, name) = (reopen_journal(&directory.file(JOURNAL))?, directory.file(JOURNAL));
         let journal = if exists {
             beginning.journal(file, name)?
         } else {
             (Journal::unread(file, name, beginning.node, beginning.round), Vec::new())
         };
-        folder.watch([FILE, JOURNAL])?;
-        Self::begin_incarnation(engine, path, beginning, journal, Some(folder))
+        directory.watch([FILE, JOURNAL])?;
+        Self::begin_incarnation(engine, path, beginning, journal, Some(directory))
     }
 
     /// Renames the files of a damaged log, so that no node opens them, and marks their identity as retired if the file
     /// can still be written. Removes nothing. Returns the new path, and the node if it can be read.
-    pub(super) fn set_aside(folder: &Path) -> Result<(PathBuf, Option<NodeId>), StoreError> {
-        let folder = LockedDirectory::claim(folder)?;
-        if !folder.file(FILE).exists() {
-            return Ok((folder.set_aside(JOURNAL, JOURNAL_DAMAGED)?, None));
+    pub(super) fn set_aside(directory: &Path) -> Result<(PathBuf, Option<NodeId>), StoreError> {
+        let directory = LockedDirectory::claim(directory)?;
+        if !directory.file(FILE).exists() {
+            return Ok((directory.set_aside(JOURNAL, JOURNAL_DAMAGED)?, None));
         }
         // The journal is moved first. The redb file cannot be opened without it, so after a crash in between, the next
         // start comes here again.
-        if folder.file(JOURNAL).exists() {
-            folder.set_aside(JOURNAL, JOURNAL_DAMAGED)?;
+        if directory.file(JOURNAL).exists() {
+            directory.set_aside(JOURNAL, JOURNAL_DAMAGED)?;
         }
         // The file is moved before it is marked. From then on no node uses this identity, even if the mark fails.
-        let path = folder.set_aside(FILE, DAMAGED)?;
+        let path = directory.set_aside(FILE, DAMAGED)?;
         let node = guarded(&path, || {
             let engine = reopen(&path)?;
             let node = TableReader::new(engine.db(), &path)?.row(tables::NODE)?;
@@ -124,14 +124,14 @@ impl DiskStore {
         Ok((path, node.ok()))
     }
 
-    /// Returns the node of the file in `folder`, and the voters of the newest configuration that can be read, even if
+    /// Returns the node of the file in `directory`, and the voters of the newest configuration that can be read, even if
     /// other parts are damaged. Returns `None` if they cannot be read.
     ///
     /// The journal is not read. It is ahead of the redb file only after a crash, and then a damaged redb file cannot be
     /// opened at all.
-    pub(super) fn last_voters(folder: &Path) -> Result<Option<(NodeId, BTreeSet<NodeId>)>, StoreError> {
-        let folder = LockedDirectory::claim(folder)?;
-        let path = folder.file(FILE);
+    pub(super) fn last_voters(directory: &Path) -> Result<Option<(NodeId, BTreeSet<NodeId>)>, StoreError> {
+        let directory = LockedDirectory::claim(directory)?;
+        let path = directory.file(FILE);
         let said = guarded(&path, || {
             let engine = reopen(&path)?;
             let rows = TableReader::new(engine.db(), &path)?;
@@ -143,7 +143,7 @@ impl DiskStore {
 
     /// Opens the store on a simulated disk that a test provides. `fresh` is set if the disk is empty.
     #[cfg(test)]
-    pub(super) fn over(
+    pub(super) fn on_simulated_disk(
         disk: &super::tests::platter::Platter,
         unix_ms: u64,
         fresh: Option<NodeId>,
@@ -167,7 +167,7 @@ impl DiskStore {
         path: PathBuf,
         beginning: InitialData,
         (journal, journal_only): (Journal, Vec<Persist>),
-        folder: Option<LockedDirectory>,
+        directory: Option<LockedDirectory>,
     ) -> Result<Self, StoreError> {
         let InitialData { node, incarnation, extent, snapshots, .. } = beginning;
         let mut store = Self {
@@ -181,7 +181,7 @@ impl DiskStore {
             journal,
             journal_only,
             failed: None,
-            folder,
+            directory,
         };
         if !store.journal_only.is_empty() {
             // redb may abort the process if it has to change a damaged page. Reading everything first finds such a
@@ -321,7 +321,7 @@ impl LogStore for DiskStore {
             self.write_to_redb(changes, true)?;
         }
         // Checked after the sync, so that the next start finds everything that is acknowledged.
-        self.attempt(|store| store.folder.as_ref().map_or(Ok(()), LockedDirectory::check))?;
+        self.attempt(|store| store.directory.as_ref().map_or(Ok(()), LockedDirectory::check))?;
         Ok(!self.is_swept || !self.snapshots.is_swept() || self.journal.is_half_full())
     }
 
@@ -350,7 +350,7 @@ impl Drop for DiskStore {
             self.write(|rows| rows.put(tables::CLOSED, &run))
         });
         match closed {
-            Ok(()) => self.folder.iter_mut().for_each(LockedDirectory::close),
+            Ok(()) => self.directory.iter_mut().for_each(LockedDirectory::close),
             Err(error) => tracing::warn!(%error, "the journal could not be emptied: the next start reads it"),
         }
     }
@@ -471,19 +471,19 @@ fn reopen_journal(path: &Path) -> Result<Box<dyn StorageBackend>, StoreError> {
 }
 
 /// Replaces a journal that is missing or truncated. The caller must know that it was empty.
-fn replace_empty_journal(folder: &LockedDirectory, node: NodeId) -> Result<(), StoreError> {
-    let path = folder.file(JOURNAL);
+fn replace_empty_journal(directory: &LockedDirectory, node: NodeId) -> Result<(), StoreError> {
+    let path = directory.file(JOURNAL);
     match fs::metadata(&path) {
         Ok(found) if found.len() == journal::LEN as u64 => return Ok(()),
-        Ok(_) => drop(folder.set_aside(JOURNAL, JOURNAL_CUT)?),
+        Ok(_) => drop(directory.set_aside(JOURNAL, JOURNAL_CUT)?),
         Err(cause) if cause.kind() == io::ErrorKind::NotFound => {}
         Err(cause) => return Err(StoreError::io("look at", &path, cause)),
     }
     // A full-length file whose content did not reach the disk would look damaged.
-    let draft = folder.file(JOURNAL_DRAFT);
+    let draft = directory.file(JOURNAL_DRAFT);
     Journal::create(&JournalFile(create_file(&draft)?), &draft, node)?;
     fs::rename(&draft, &path).map_err(|cause| StoreError::io("create", &path, cause))?;
-    folder.sync()?;
+    directory.sync()?;
     tracing::warn!(
         "{} was missing or incomplete and was created again: it was empty when the node stopped",
         path.display()
@@ -493,14 +493,14 @@ fn replace_empty_journal(folder: &LockedDirectory, node: NodeId) -> Result<(), S
 
 /// Creates the journal and the redb file. The redb file has another name until both are complete, because a crash could
 /// otherwise leave a file that looks damaged. A journal without a redb file does not count.
-fn create(folder: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<RedbFile, StoreError> {
-    let (journal, draft) = (folder.file(JOURNAL), folder.file(DRAFT));
+fn create(directory: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<RedbFile, StoreError> {
+    let (journal, draft) = (directory.file(JOURNAL), directory.file(DRAFT));
     let create_journal = || {
         let file = JournalFile(create_file(&journal)?);
         Journal::create(&file, &journal, fresh)?;
         file.drop_cache();
-        folder.sync()?;
-        folder.sync_ancestors()
+        directory.sync()?;
+        directory.sync_ancestors()
     };
     // Each half waits for the disk five times or more, so they run at the same time.
     let engine = thread::scope(|scope| {
@@ -511,7 +511,7 @@ fn create(folder: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<RedbFi
         other.join().unwrap_or_else(|panic| resume_unwind(panic)).map(|()| engine)
     })?;
     fs::rename(&draft, path).map_err(|cause| StoreError::io("create", path, cause))?;
-    folder.sync()?;
+    directory.sync()?;
     Ok(engine)
 }
 

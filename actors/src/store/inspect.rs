@@ -45,23 +45,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_tells_its_format_unless_a_node_uses_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing = folder.path().join("missing");
+    fn a_directory_tells_its_format_unless_a_node_uses_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let missing = directory.path().join("missing");
         assert_eq!(inspect(&missing).unwrap(), StoredLog::Nothing);
         assert!(!missing.exists(), "nothing was created");
 
-        let mut store = DiskStore::open(folder.path(), 1, NodeId(7)).unwrap();
+        let mut store = DiskStore::open(directory.path(), 1, NodeId(7)).unwrap();
         let own = std::process::id();
-        assert!(matches!(inspect(folder.path()), Err(StoreError::InUse { pid: Some(pid), .. }) if pid == own));
+        assert!(matches!(inspect(directory.path()), Err(StoreError::InUse { pid: Some(pid), .. }) if pid == own));
         store.load().unwrap();
         drop(store);
-        assert_eq!(inspect(folder.path()).unwrap(), StoredLog::Format(tables::FORMAT));
+        assert_eq!(inspect(directory.path()).unwrap(), StoredLog::Format(tables::FORMAT));
 
-        let mut store = DiskStore::open(folder.path(), 1, NodeId(7)).unwrap();
+        let mut store = DiskStore::open(directory.path(), 1, NodeId(7)).unwrap();
         store.commit(&[StoreChange::Version(Version::NEWEST.next())]).unwrap();
         drop(store);
         let newer = tables::NEWEST_FORMAT + 1;
-        assert!(matches!(inspect(folder.path()), Err(StoreError::Format { found, .. }) if found == newer));
+        assert!(matches!(inspect(directory.path()), Err(StoreError::Format { found, .. }) if found == newer));
     }
 }

@@ -65,15 +65,15 @@ impl LockedDirectory {
         // On a full disk, even the next statement needs the space of the evictable files.
         spare::clear(path);
         write_pid(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
-        let folder = Self { path: path.to_path_buf(), watched: Vec::new(), is_closed: false, lock };
+        let directory = Self { path: path.to_path_buf(), watched: Vec::new(), is_closed: false, lock };
         if !is_synced {
             // An earlier process may have ended between a rename and its sync.
-            folder.sync()?;
+            directory.sync()?;
         }
-        if recovery::complete(&folder)?.is_some() || !is_synced {
+        if recovery::complete(&directory)?.is_some() || !is_synced {
             [FILE, JOURNAL].into_iter().try_for_each(|name| page_cache::reconcile(path, name))?;
         }
-        Ok(folder)
+        Ok(directory)
     }
 
     /// Notes that the store has made its last commit, and has met no error.
@@ -184,7 +184,7 @@ fn create(path: &Path) -> Result<(), StoreError> {
 
 /// Makes the names in the directory `path` durable.
 pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|folder| folder.sync_all()).map_err(|cause| StoreError::io("sync", path, cause))
+    File::open(path).and_then(|directory| directory.sync_all()).map_err(|cause| StoreError::io("sync", path, cause))
 }
 
 /// Makes the names in a directory durable that may belong to another user. If this process cannot read or sync the
@@ -247,7 +247,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_of_the_lock_file_in_a_starting_child_does_not_keep_the_folder() {
+    fn a_copy_of_the_lock_file_in_a_starting_child_does_not_keep_the_directory() {
         let data = tempfile::tempdir().unwrap();
         let _copy = LockedDirectory::claim(data.path()).unwrap().lock.try_clone().unwrap();
         LockedDirectory::claim(data.path()).unwrap();

@@ -31,7 +31,7 @@ use super::{LogStore, NoteFile, StoreChange, StoreError, salvage};
 /// A data directory that can be recovered. It stays locked until this is dropped.
 #[derive(Debug)]
 pub struct Recovery {
-    folder: LockedDirectory,
+    directory: LockedDirectory,
     /// The data of the node.
     pub remembered: Remembered,
     /// The time of the last write to the log, if the file system knows it.
@@ -69,14 +69,14 @@ impl Recovery {
         if salvage::databases(path).is_empty() && !path.join(EXCHANGE).exists() {
             return Err(RecoveryError::NoData(path.to_path_buf()));
         }
-        let folder = LockedDirectory::claim(path)?;
-        let log = match RecoveredLog::read(&folder, None, unix_ms) {
-            Err(error) if error.is_damaged_or_empty_log() => RecoveredLog::salvage(&folder, unix_ms, error)?,
+        let directory = LockedDirectory::claim(path)?;
+        let log = match RecoveredLog::read(&directory, None, unix_ms) {
+            Err(error) if error.is_damaged_or_empty_log() => RecoveredLog::salvage(&directory, unix_ms, error)?,
             read => read?,
         };
         let RecoveredLog { remembered, journal, damaged } = log;
         let written = journal.and_then(|journal| fs::metadata(journal).and_then(|journal| journal.modified()).ok());
-        Ok(Self { folder, remembered, written, damaged })
+        Ok(Self { directory, remembered, written, damaged })
     }
 
     /// Reads the whole archive, and returns the number of archived tasks that this directory lacks.
@@ -85,7 +85,7 @@ impl Recovery {
     ///
     /// [`StoreError`] if a file cannot be read for another reason than its damage.
     pub fn count_missing_results(&self) -> Result<u64, StoreError> {
-        let path = self.folder.path();
+        let path = self.directory.path();
         crate::archive::count_missing_results(path, self.remembered.state.catalog())
             .map_err(|why| StoreError::io("check the archive in", path, std::io::Error::other(why)))
     }
@@ -93,7 +93,7 @@ impl Recovery {
     /// Returns true if the directory is the result of a recovery, and no node has used it since.
     #[must_use]
     pub fn is_done_already(&self) -> bool {
-        let has_old_files = self.folder.file(&format!("{ASIDE}0")).exists();
+        let has_old_files = self.directory.file(&format!("{ASIDE}0")).exists();
         has_old_files && self.damaged.is_none() && self.remembered.is_unused()
     }
 
@@ -104,9 +104,9 @@ impl Recovery {
     ///
     /// [`StoreError`]. The next process that uses the directory finds only old files or only new ones.
     pub fn finish(&self, new: RecoveredIdentity, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
-        let Self { folder, remembered, .. } = self;
+        let Self { directory, remembered, .. } = self;
         let new = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
-        begin_anew(folder, new, None, name, unix_ms)
+        begin_anew(directory, new, None, name, unix_ms)
     }
 }
 
@@ -117,24 +117,24 @@ impl Recovery {
 ///
 /// [`StoreError`]. The next process that uses the directory finds only old files or only new ones.
 pub(super) fn begin_anew(
-    folder: &LockedDirectory,
+    directory: &LockedDirectory,
     (new, version): (Durable, Version),
     archive: Option<&Path>,
     name: &str,
     unix_ms: u64,
 ) -> Result<PathBuf, StoreError> {
-    let draft = new_draft(folder)?;
+    let draft = new_draft(directory)?;
     let written = write_files(&draft, new, version, name, unix_ms).and_then(|()| {
         let Some(archive) = archive else { return Ok(()) };
         rename(archive, &draft.join(NEW).join(ARCHIVE)).and_then(|()| locked_directory::sync(&draft.join(NEW)))
     });
-    if let Err(error) = written.and_then(|()| rename(&draft, &folder.file(EXCHANGE))) {
+    if let Err(error) = written.and_then(|()| rename(&draft, &directory.file(EXCHANGE))) {
         // Usually the disk is full. The node that uses the directory next needs the space.
         let _ = remove(&draft);
         return Err(error);
     }
-    folder.sync()?;
-    let aside = complete(folder)?;
+    directory.sync()?;
+    let aside = complete(directory)?;
     Ok(aside.expect("there is an exchange to complete"))
 }
 
@@ -151,16 +151,16 @@ fn write_files(draft: &Path, new: Durable, version: Version, name: &str, unix_ms
 
 /// Completes the exchange of files that a recovery has begun in this directory, if there is one. Returns the directory
 /// with the old files.
-pub(super) fn complete(folder: &LockedDirectory) -> Result<Option<PathBuf>, StoreError> {
+pub(super) fn complete(directory: &LockedDirectory) -> Result<Option<PathBuf>, StoreError> {
     // A recovery that was killed has left a draft, which may be as large as the data. It does no other harm.
-    let _ = remove(&folder.file(DRAFT));
-    let exchange = folder.file(EXCHANGE);
+    let _ = remove(&directory.file(DRAFT));
+    let exchange = directory.file(EXCHANGE);
     if !exchange.exists() {
         return Ok(None);
     }
     let files = exchange.join(NEW);
     for name in [ARCHIVE, FILE, JOURNAL, NAME, MEMBERS, JOIN] {
-        let (new, place) = (files.join(name), folder.file(name));
+        let (new, place) = (files.join(name), directory.file(name));
         // As long as the new file has not been moved, the data directory has the old file under this name, or none.
         if !new.exists() {
             continue;
@@ -168,14 +168,14 @@ pub(super) fn complete(folder: &LockedDirectory) -> Result<Option<PathBuf>, Stor
         if place.exists() {
             rename(&place, &exchange.join(name))?;
             locked_directory::sync(&exchange)?;
-            folder.sync()?;
+            directory.sync()?;
         }
         rename(&new, &place)?;
-        folder.sync()?;
+        directory.sync()?;
         locked_directory::sync(&files)?;
     }
     remove(&files)?;
-    folder.set_aside(EXCHANGE, ASIDE).map(Some)
+    directory.set_aside(EXCHANGE, ASIDE).map(Some)
 }
 
 /// Completes an interrupted recovery. Called before anything in the directory is read.
@@ -199,16 +199,16 @@ struct RecoveredLog {
 impl RecoveredLog {
     /// Reads a copy of the directory's log, because opening a log writes to it. With `damaged`, reads a copy of that
     /// log as far as possible.
-    fn read(folder: &LockedDirectory, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
-        let draft = new_draft(folder)?;
-        let database = damaged.clone().unwrap_or_else(|| folder.file(FILE));
+    fn read(directory: &LockedDirectory, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
+        let draft = new_draft(directory)?;
+        let database = damaged.clone().unwrap_or_else(|| directory.file(FILE));
         let read = || {
             copy(&database, &draft.join(FILE))?;
             let journal = if damaged.is_some() {
-                salvage::mend(&draft, folder.path())?
+                salvage::mend(&draft, directory.path())?
             } else {
-                copy(&folder.file(JOURNAL), &draft.join(JOURNAL))?;
-                Some(folder.file(JOURNAL))
+                copy(&directory.file(JOURNAL), &draft.join(JOURNAL))?;
+                Some(directory.file(JOURNAL))
             };
             Ok((DiskStore::open(&draft, unix_ms, UNUSED)?.load()?, journal))
         };
@@ -221,16 +221,16 @@ impl RecoveredLog {
             StoreError::Format { found, known, .. } => StoreError::Format { path: database.clone(), found, known },
             other => other,
         })?;
-        let unrecoverable = |why| RecoveryError::Unrecoverable { path: folder.path().to_path_buf(), why };
+        let unrecoverable = |why| RecoveryError::Unrecoverable { path: directory.path().to_path_buf(), why };
         Ok(Self { remembered: Remembered::of(&durable).map_err(unrecoverable)?, journal, damaged })
     }
 
     /// Reads the damaged logs in the directory. `error` is the reason why its own log cannot be used. Among the logs of
     /// the node's last cluster, returns the one with the newest last entry.
-    fn salvage(folder: &LockedDirectory, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
+    fn salvage(directory: &LockedDirectory, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
         let mut newest: Option<Self> = None;
-        for database in salvage::databases(folder.path()) {
-            match Self::read(folder, Some(database), unix_ms) {
+        for database in salvage::databases(directory.path()) {
+            match Self::read(directory, Some(database), unix_ms) {
                 Ok(log) => {
                     let is_newer = |than: &Self| {
                         let (log, than) = (&log.remembered, &than.remembered);
@@ -299,8 +299,8 @@ fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Res
 }
 
 /// Creates the directory for the new files. Removes one that was left after a crash.
-fn new_draft(folder: &LockedDirectory) -> Result<PathBuf, StoreError> {
-    let draft = folder.file(DRAFT);
+fn new_draft(directory: &LockedDirectory) -> Result<PathBuf, StoreError> {
+    let draft = directory.file(DRAFT);
     remove(&draft)?;
     fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
     Ok(draft)

@@ -46,7 +46,7 @@ impl fmt::Display for Replaced {
     }
 }
 
-/// Opens the store in `folder` and reads it. If it is damaged, its files are moved away, and an empty store with a new
+/// Opens the store in `directory` and reads it. If it is damaged, its files are moved away, and an empty store with a new
 /// identity from `fresh` replaces it.
 ///
 /// For nodes that can get their data from other nodes. `knows_voters` is true if other nodes may vote. It is used only
@@ -56,43 +56,43 @@ impl fmt::Display for Replaced {
 ///
 /// [`StoreError`] for any error other than damage, and also for damage if no other node votes.
 pub fn open_or_replace(
-    folder: &Path,
+    directory: &Path,
     unix_ms: u64,
     knows_voters: bool,
     fresh: impl Fn() -> NodeId,
 ) -> Result<(DiskStore, Durable, Option<Replaced>), StoreError> {
-    let damage = match open_whole(folder, unix_ms, fresh()) {
+    let damage = match open_whole(directory, unix_ms, fresh()) {
         Ok((store, durable)) => return Ok((store, durable, None)),
-        Err(error @ StoreError::Corrupt { .. }) if may_be_held_elsewhere(folder, knows_voters)? => error.to_string(),
+        Err(error @ StoreError::Corrupt { .. }) if may_be_held_elsewhere(directory, knows_voters)? => error.to_string(),
         Err(error) => return Err(error),
     };
-    let (aside, node) = DiskStore::set_aside(folder)?;
-    let (store, durable) = open_whole(folder, unix_ms, fresh())?;
+    let (aside, node) = DiskStore::set_aside(directory)?;
+    let (store, durable) = open_whole(directory, unix_ms, fresh())?;
     Ok((store, durable, Some(Replaced { node, damage, aside })))
 }
 
-/// Returns true if `folder` contains a log that was given up.
+/// Returns true if `directory` contains a log that was given up.
 #[must_use]
-pub fn has_given_up(folder: &Path) -> bool {
-    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+pub fn has_given_up(directory: &Path) -> bool {
+    let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.into_iter().any(|name| name.to_string_lossy().contains(".damaged-"))
 }
 
-/// Returns true if `folder` contains the log of a node.
+/// Returns true if `directory` contains the log of a node.
 #[must_use]
-pub fn has_log(folder: &Path) -> bool {
-    folder.join(disk::FILE).exists()
+pub fn has_log(directory: &Path) -> bool {
+    directory.join(disk::FILE).exists()
 }
 
 /// Returns true if other nodes vote as well, so that they may hold the data of the damaged log.
-fn may_be_held_elsewhere(folder: &Path, knows_voters: bool) -> Result<bool, StoreError> {
-    let said = DiskStore::last_voters(folder)?;
+fn may_be_held_elsewhere(directory: &Path, knows_voters: bool) -> Result<bool, StoreError> {
+    let said = DiskStore::last_voters(directory)?;
     Ok(said.map_or(knows_voters, |(node, voters)| voters.iter().any(|voter| *voter != node)))
 }
 
 /// Opens a store and reads everything in it.
-fn open_whole(folder: &Path, unix_ms: u64, fresh: NodeId) -> Result<(DiskStore, Durable), StoreError> {
-    let mut store = DiskStore::open(folder, unix_ms, fresh)?;
+fn open_whole(directory: &Path, unix_ms: u64, fresh: NodeId) -> Result<(DiskStore, Durable), StoreError> {
+    let mut store = DiskStore::open(directory, unix_ms, fresh)?;
     let durable = store.load()?;
     Ok((store, durable))
 }

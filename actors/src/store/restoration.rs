@@ -44,7 +44,7 @@ pub enum RestoreError {
 pub struct Restoration {
     path: PathBuf,
     /// The locked data directory, from the first write on.
-    folder: Option<LockedDirectory>,
+    directory: Option<LockedDirectory>,
     /// The directory that takes the files of the archive.
     archive: Option<ArchiveDirectory>,
     /// The files in it, until the restoration is finished.
@@ -57,7 +57,7 @@ impl Restoration {
     /// Begins a restoration into this data directory, and does not touch it yet.
     #[must_use]
     pub fn new(path: &Path) -> Self {
-        Self { path: path.to_owned(), folder: None, archive: None, written: Vec::new(), failure: None }
+        Self { path: path.to_owned(), directory: None, archive: None, written: Vec::new(), failure: None }
     }
 
     /// Writes a file of the archive. [`Self::finish`] reports an error.
@@ -83,36 +83,37 @@ impl Restoration {
         self.claim()?;
         // An error may leave a log that needs the files.
         self.written.clear();
-        let folder = self.claim()?;
-        let archive = folder.file(ARCHIVE_DRAFT).join(ARCHIVE);
+        let directory = self.claim()?;
+        let archive = directory.file(ARCHIVE_DRAFT).join(ARCHIVE);
         let (durable, version) = (saved.succeeded_by(new, unix_ms), saved.state().successor_version());
-        let aside = begin_anew(folder, (durable, version), Some(&*archive).filter(|it| it.exists()), name, unix_ms)?;
+        let aside = begin_anew(directory, (durable, version), Some(&*archive).filter(|it| it.exists()), name, unix_ms)?;
         // There were no old files. An empty directory that stays does no harm.
         let _ = fs::remove_dir(aside);
         Ok(())
     }
 
     fn write(&mut self, name: FileName, content: &[u8]) -> Result<(), RestoreError> {
-        let folder = self.claim()?;
-        let parent = if folder.file(ARCHIVE).exists() { folder.path().to_owned() } else { folder.file(ARCHIVE_DRAFT) };
+        let directory = self.claim()?;
+        let parent =
+            if directory.file(ARCHIVE).exists() { directory.path().to_owned() } else { directory.file(ARCHIVE_DRAFT) };
         self.written.push(name);
         let written = self.archive.get_or_insert_with(|| ArchiveDirectory::new(&parent)).write(name, content, true);
         Ok(written.map_err(|why| StoreError::io("restore the archive into", &self.path, io::Error::other(why)))?)
     }
 
     fn claim(&mut self) -> Result<&LockedDirectory, RestoreError> {
-        if self.folder.is_none() {
+        if self.directory.is_none() {
             // Checked before anything is created in a directory that may belong to another program, and again under the
             // lock.
             check_empty(&self.path)?;
-            let folder = LockedDirectory::claim(&self.path)?;
-            check_empty(folder.path())?;
-            let draft = folder.file(ARCHIVE_DRAFT);
+            let directory = LockedDirectory::claim(&self.path)?;
+            check_empty(directory.path())?;
+            let draft = directory.file(ARCHIVE_DRAFT);
             let _ = fs::remove_dir_all(&draft);
             fs::create_dir(&draft).map_err(|cause| StoreError::io("create", &draft, cause))?;
-            self.folder = Some(folder);
+            self.directory = Some(directory);
         }
-        Ok(self.folder.as_ref().expect("it was just claimed"))
+        Ok(self.directory.as_ref().expect("it was just claimed"))
     }
 }
 
@@ -121,8 +122,8 @@ impl Drop for Restoration {
         if let Some(archive) = &mut self.archive {
             self.written.iter().for_each(|file| drop(archive.remove(*file)));
         }
-        if let Some(folder) = &self.folder {
-            let _ = fs::remove_dir_all(folder.file(ARCHIVE_DRAFT));
+        if let Some(directory) = &self.directory {
+            let _ = fs::remove_dir_all(directory.file(ARCHIVE_DRAFT));
         }
     }
 }

@@ -19,13 +19,13 @@ use super::tables::{self, TableReader};
 
 /// Returns the redb files in a data directory that may hold data: first its own, then those that were moved away, the
 /// newest first.
-pub(super) fn databases(folder: &Path) -> Vec<PathBuf> {
-    files(folder, FILE, DAMAGED)
+pub(super) fn databases(directory: &Path) -> Vec<PathBuf> {
+    files(directory, FILE, DAMAGED)
 }
 
 /// Repairs the copy of a damaged log in `draft`, so that it can be opened. Combines the redb file there with the
-/// journal in `folder` that continues it, and returns the path of that journal, if there is one.
-pub(super) fn mend(draft: &Path, folder: &Path) -> Result<Option<PathBuf>, StoreError> {
+/// journal in `directory` that continues it, and returns the path of that journal, if there is one.
+pub(super) fn mend(draft: &Path, directory: &Path) -> Result<Option<PathBuf>, StoreError> {
     let database = draft.join(FILE);
     let (node, round) = disk::guarded(&database, || {
         let engine = disk::reopen(&database)?;
@@ -37,7 +37,7 @@ pub(super) fn mend(draft: &Path, folder: &Path) -> Result<Option<PathBuf>, Store
         Ok((rows.row(tables::NODE)?, rows.row(tables::ROUND)?))
     })?;
     let (mut records, mut source) = (Vec::new(), None);
-    for journal in files(folder, JOURNAL, JOURNAL_DAMAGED) {
+    for journal in files(directory, JOURNAL, JOURNAL_DAMAGED) {
         disk::check_journal(&journal, &database, true)?;
         let image = fs::read(&journal).map_err(|cause| StoreError::io("read", &journal, cause))?;
         let found = Journal::readable(&image, node, round);
@@ -52,11 +52,11 @@ pub(super) fn mend(draft: &Path, folder: &Path) -> Result<Option<PathBuf>, Store
 
 /// Returns the file `own`, if it exists, and those that were moved away under `name` and a number, the highest number
 /// first.
-fn files(folder: &Path, own: &str, name: &str) -> Vec<PathBuf> {
-    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
+fn files(directory: &Path, own: &str, name: &str) -> Vec<PathBuf> {
+    let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let number = |file: &std::ffi::OsStr| file.to_str()?.strip_prefix(name)?.parse::<u64>().ok();
     let mut numbers: Vec<u64> = names.filter_map(|file| number(&file)).collect();
     numbers.sort_unstable_by(|a, b| b.cmp(a));
-    let aside = numbers.into_iter().map(|number| folder.join(format!("{name}{number}")));
-    Some(folder.join(own)).filter(|own| own.exists()).into_iter().chain(aside).collect()
+    let aside = numbers.into_iter().map(|number| directory.join(format!("{name}{number}")));
+    Some(directory.join(own)).filter(|own| own.exists()).into_iter().chain(aside).collect()
 }

@@ -126,16 +126,16 @@ pub fn disk_size(data: &Path) -> Option<u64> {
 /// lengths, so the commands can continue to write. Empties the other files of a command if they are too large for
 /// drafts.
 pub fn trim_reports(data: &Path) {
-    for folder in reports(data) {
-        let own = [EFFECTS, PROGRESS].map(|name| folder.join(name));
+    for directory in reports(data) {
+        let own = [EFFECTS, PROGRESS].map(|name| directory.join(name));
         for path in &own {
             // If the file system cannot do this, the space is free when the command has ended.
             let _ = trim(path);
         }
-        let mut others = files_below(&folder);
+        let mut others = files_below(&directory);
         others.retain(|(path, _)| !own.contains(path));
         if others.iter().map(|(_, space)| space).sum::<u64>() > DRAFTS_MAX {
-            let _ = fs::remove_file(folder.join(INTACT));
+            let _ = fs::remove_file(directory.join(INTACT));
             for (path, _) in others {
                 // The file is emptied and not removed, because a writer could keep filling a removed file.
                 let _ = open(&path).and_then(|file| file.set_len(0));
@@ -145,8 +145,8 @@ pub fn trim_reports(data: &Path) {
 }
 
 /// Returns the regular files in a directory and its subdirectories, each with its space in bytes. Follows no link.
-fn files_below(folder: &Path) -> Vec<(PathBuf, u64)> {
-    let (mut files, mut pending) = (Vec::new(), vec![folder.to_owned()]);
+fn files_below(directory: &Path) -> Vec<(PathBuf, u64)> {
+    let (mut files, mut pending) = (Vec::new(), vec![directory.to_owned()]);
     while let Some(path) = pending.pop() {
         match fs::symlink_metadata(&path) {
             Ok(about) if about.is_dir() => {
@@ -207,8 +207,8 @@ fn reports(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
 }
 
 /// Returns the entries of a directory whose names match the predicate. A missing directory has none.
-fn named(folder: &Path, matches_name: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn named(directory: &Path, matches_name: fn(&str) -> bool) -> impl Iterator<Item = PathBuf> + use<> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     entries.filter(move |entry| entry.file_name().to_str().is_some_and(matches_name)).map(|entry| entry.path())
 }
 
@@ -295,9 +295,9 @@ mod tests {
         data
     }
 
-    fn left(folder: &Path) -> Vec<String> {
+    fn left(directory: &Path) -> Vec<String> {
         let mut names: Vec<_> =
-            named(folder, |_| true).map(|path| path.file_name().unwrap().display().to_string()).collect();
+            named(directory, |_| true).map(|path| path.file_name().unwrap().display().to_string()).collect();
         names.sort();
         names
     }
@@ -379,10 +379,11 @@ mod tests {
     }
 
     #[test]
-    fn the_other_files_of_a_command_give_way_if_they_are_large_together() {
+    fn the_other_files_of_a_command_are_emptied_if_they_are_large_together() {
         let data = tempfile::tempdir().unwrap();
-        let (folder, foreign) = (data.path().join(REPORTS).join("tenure-a"), data.path().join("foreign"));
-        let paths = [folder.join(EFFECTS), foreign.join("a"), folder.join("effects.new"), folder.join("parts/a")];
+        let (directory, foreign) = (data.path().join(REPORTS).join("tenure-a"), data.path().join("foreign"));
+        let paths =
+            [directory.join(EFFECTS), foreign.join("a"), directory.join("effects.new"), directory.join("parts/a")];
         let write = |path: &Path, len| {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             // A file system may compress the content, but not this.
@@ -390,27 +391,27 @@ mod tests {
         };
         let trimmed = || {
             trim_reports(data.path());
-            (folder.join(INTACT).exists(), paths.each_ref().map(|path| fs::metadata(path).unwrap().len() >> 20))
+            (directory.join(INTACT).exists(), paths.each_ref().map(|path| fs::metadata(path).unwrap().len() >> 20))
         };
         paths.iter().for_each(|path| write(path, 1 << 20));
-        File::create(folder.join(INTACT)).unwrap();
-        std::os::unix::fs::symlink(&foreign, folder.join("link")).unwrap();
+        File::create(directory.join(INTACT)).unwrap();
+        std::os::unix::fs::symlink(&foreign, directory.join("link")).unwrap();
         assert_eq!(trimmed(), (true, [1, 1, 1, 1]));
-        (0..3).for_each(|part| write(&folder.join(format!("part-{part}")), 1 << 20));
+        (0..3).for_each(|part| write(&directory.join(format!("part-{part}")), 1 << 20));
         assert_eq!(trimmed(), (false, [1, 1, 0, 0]));
     }
 
     #[test]
     fn a_long_report_keeps_its_end_and_goes_at_the_next_start() {
         let data = tempfile::tempdir().unwrap();
-        let (folder, foreign) = (data.path().join(REPORTS).join("tenure-a"), data.path().join(REPORTS).join("own"));
+        let (directory, foreign) = (data.path().join(REPORTS).join("tenure-a"), data.path().join(REPORTS).join("own"));
         let text = vec![b'x'; 2 * REPORT_MAX as usize];
-        fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join(PROGRESS), &text).unwrap();
+        fs::create_dir_all(&directory).unwrap();
+        fs::write(directory.join(PROGRESS), &text).unwrap();
         fs::write(&foreign, &text).unwrap();
-        std::os::unix::fs::symlink(&foreign, folder.join(EFFECTS)).unwrap();
+        std::os::unix::fs::symlink(&foreign, directory.join(EFFECTS)).unwrap();
         trim_reports(data.path());
-        let kept = fs::read(folder.join(PROGRESS)).unwrap();
+        let kept = fs::read(directory.join(PROGRESS)).unwrap();
         assert_eq!((kept.len(), kept.iter().position(|&byte| byte != 0)), (text.len(), Some(REPORT_MAX as usize)));
         clear(data.path());
         assert_eq!(left(&data.path().join(REPORTS)), ["own"]);

@@ -84,8 +84,8 @@ impl HistoryThread {
         outbound: Outbound,
         fatal: Fatal,
     ) -> io::Result<Option<Self>> {
-        let folder = data.join(spare::HISTORY);
-        let (is_on, had_files) = (!settings.keep.is_zero() && settings.bytes > 0, folder.is_dir());
+        let directory = data.join(spare::HISTORY);
+        let (is_on, had_files) = (!settings.keep.is_zero() && settings.bytes > 0, directory.is_dir());
         let settings = match (is_on, had_files) {
             (true, _) => settings,
             // The history is off. Its files are kept, but erased tasks must still be removed from them.
@@ -93,7 +93,7 @@ impl HistoryThread {
             (false, false) => return Ok(None),
         };
         let (feed, (end, has_ended)) = (HistoryFeed::default(), oneshot::channel());
-        let writer = HistoryWriter::new(folder, settings, feed.clone(), outbound);
+        let writer = HistoryWriter::new(directory, settings, feed.clone(), outbound);
         std::thread::Builder::new().name("tenure-history".into()).spawn(move || {
             fatal.catch("the writer of the task history", || writer.run());
             drop(end);

@@ -37,7 +37,7 @@ pub(super) struct Series {
     /// The part of the open segment that is in its file, and the records after that part.
     stored: Option<Segment>,
     unwritten: Vec<u8>,
-    folder: ClassDirectory,
+    directory: ClassDirectory,
     cluster: ClusterId,
 }
 
@@ -51,16 +51,16 @@ pub(super) struct Gap {
 
 impl Series {
     /// Reads the heads of the files, and truncates the last file after a torn write.
-    pub(super) fn open(folder: &Path, class: HistoryClass, now: ClusterTime) -> io::Result<Self> {
-        let folder = ClassDirectory::new(folder, class);
-        let mut closed = VecDeque::from(folder.read_heads(now)?);
+    pub(super) fn open(directory: &Path, class: HistoryClass, now: ClusterTime) -> io::Result<Self> {
+        let directory = ClassDirectory::new(directory, class);
+        let mut closed = VecDeque::from(directory.read_heads(now)?);
         let stored = match closed.pop_back() {
-            Some(last) => Some(last.repaired(&last.read_records(&folder.path(&last))?)),
+            Some(last) => Some(last.repaired(&last.read_records(&directory.path(&last))?)),
             None => None,
         };
         let open = stored.unwrap_or(Segment::new(ClusterId::NONE, Mark::default(), GapCause::Earlier, now));
         let (floor, unwritten) = Default::default();
-        Ok(Self { class, closed, open, floor, stored, unwritten, folder, cluster: open.cluster })
+        Ok(Self { class, closed, open, floor, stored, unwritten, directory, cluster: open.cluster })
     }
 
     /// Makes this the series of the replica's cluster, and removes the files of a foreign one.
@@ -70,7 +70,7 @@ impl Series {
         }
         // A recovery continues with greater numbers. Any other cluster uses the same numbers for other tasks.
         if self.open.cluster != cluster && self.open.last.serial >= mark.serial {
-            self.segments().try_for_each(|segment| self.folder.remove(segment))?;
+            self.segments().try_for_each(|segment| self.directory.remove(segment))?;
             (self.closed, self.floor, self.stored, self.unwritten) = Default::default();
             self.open = Segment::new(cluster, Mark::default(), GapCause::Earlier, time);
         }
@@ -115,13 +115,13 @@ impl Series {
         if self.stored == Some(self.open) || self.open.last.serial == 0 {
             return Ok(());
         }
-        if let Some(lost) = self.stored.take_if(|stored| self.folder.lacks(stored)) {
+        if let Some(lost) = self.stored.take_if(|stored| self.directory.lacks(stored)) {
             (self.open.after, self.open.cause) = (lost.last, GapCause::Removed);
             self.open.len -= lost.len;
         }
         match self.stored {
-            Some(_) => self.folder.append(&self.open, &self.unwritten)?,
-            None => self.folder.create(&self.open, &self.unwritten)?,
+            Some(_) => self.directory.append(&self.open, &self.unwritten)?,
+            None => self.directory.create(&self.open, &self.unwritten)?,
         }
         self.stored = Some(self.open);
         self.unwritten.clear();
@@ -131,18 +131,18 @@ impl Series {
     /// Removes the oldest closed segment. Returns false if there is none.
     pub(super) fn remove_oldest(&mut self) -> io::Result<bool> {
         let Some(oldest) = self.closed.front() else { return Ok(false) };
-        self.folder.remove(oldest)?;
+        self.directory.remove(oldest)?;
         self.floor = self.floor.max(oldest.last);
         Ok(self.closed.pop_front().is_some())
     }
 
     /// Forgets the oldest segments, if their files were evicted or removed by an operator.
     pub(super) fn forget_removed(&mut self) {
-        while self.closed.front().is_some_and(|oldest| self.folder.lacks(oldest)) {
+        while self.closed.front().is_some_and(|oldest| self.directory.lacks(oldest)) {
             self.closed.pop_front();
         }
         // If there is anything to write, the flush notices the loss.
-        if self.stored == Some(self.open) && self.folder.lacks(&self.open) {
+        if self.stored == Some(self.open) && self.directory.lacks(&self.open) {
             self.forget(self.open);
         }
     }
@@ -157,7 +157,7 @@ impl Series {
         };
         let head = Segment { cluster: self.cluster, cause, ..excerpt.head };
         excerpt.head = head;
-        self.folder.publish(&[excerpt])?;
+        self.directory.publish(&[excerpt])?;
         self.place(head);
         self.set_cause(head.last, GapCause::Removed)
     }
@@ -172,7 +172,7 @@ impl Series {
             Some(false) => return Ok(()),
             Some(true) => {}
             None => {
-                let path = self.folder.path(&segment);
+                let path = self.directory.path(&segment);
                 tracing::warn!("{} is damaged; the task history keeps its intact records", path.display());
             }
         }
@@ -183,7 +183,7 @@ impl Series {
         if excerpts.pop_if(has_name_of_next).is_some() {
             self.set_cause(segment.last, GapCause::Damage)?;
         }
-        self.folder.publish(&excerpts)?;
+        self.directory.publish(&excerpts)?;
         if let Some(last) = excerpts.pop_if(|_| segment == self.open) {
             (self.open, self.stored, self.unwritten) = (last.head, Some(last.head), Vec::new());
         }
@@ -193,7 +193,7 @@ impl Series {
 
     /// Removes any segment, which leaves a gap.
     pub(super) fn remove(&mut self, segment: Segment) -> io::Result<()> {
-        self.folder.remove(&segment)?;
+        self.directory.remove(&segment)?;
         self.forget(segment);
         Ok(())
     }
@@ -206,7 +206,7 @@ impl Series {
         }
         let Some(next) = self.closed.iter_mut().find(|next| next.after.serial == last.serial) else { return Ok(()) };
         next.cause = cause;
-        if self.folder.lacks(next) { Ok(()) } else { self.folder.append(next, &[]) }
+        if self.directory.lacks(next) { Ok(()) } else { self.directory.append(next, &[]) }
     }
 
     /// Returns the segment with this number in its name.
@@ -239,7 +239,7 @@ impl Series {
 
     /// Returns the records of one of its segments.
     pub(super) fn records(&self, segment: &Segment) -> io::Result<Vec<u8>> {
-        let path = self.folder.path(segment);
+        let path = self.directory.path(segment);
         if *segment != self.open {
             return segment.read_records(&path);
         }

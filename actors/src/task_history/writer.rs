@@ -16,7 +16,7 @@ use crate::outbound::Outbound;
 
 /// The state of the thread.
 pub(super) struct HistoryWriter {
-    folder: PathBuf,
+    directory: PathBuf,
     settings: HistorySettings,
     feed: HistoryFeed,
     outbound: Outbound,
@@ -28,9 +28,9 @@ pub(super) struct HistoryWriter {
 
 impl HistoryWriter {
     /// Creates the writer. Called on the thread of the actors.
-    pub(super) fn new(folder: PathBuf, settings: HistorySettings, feed: HistoryFeed, outbound: Outbound) -> Self {
+    pub(super) fn new(directory: PathBuf, settings: HistorySettings, feed: HistoryFeed, outbound: Outbound) -> Self {
         show_failing(false);
-        Self { folder, settings, feed, outbound, runtime: Handle::current(), store: None }
+        Self { directory, settings, feed, outbound, runtime: Handle::current(), store: None }
     }
 
     /// Works until the feed is closed.
@@ -42,7 +42,7 @@ impl HistoryWriter {
             let result = self.handle(round);
             match (&result, is_failing) {
                 (Err(error), false) => {
-                    tracing::warn!(%error, "cannot write the task history in {}", self.folder.display());
+                    tracing::warn!(%error, "cannot write the task history in {}", self.directory.display());
                 }
                 (Ok(()), true) => tracing::info!("the task history is written again"),
                 _ => {}
@@ -82,7 +82,7 @@ impl HistoryWriter {
     fn take_store(&mut self, position: ReplicaPosition) -> io::Result<HistoryStore> {
         let mut store = match self.store.take() {
             Some(store) => store,
-            None => HistoryStore::open(&self.folder, self.settings, position.time)?,
+            None => HistoryStore::open(&self.directory, self.settings, position.time)?,
         };
         store.follow(position)?;
         Ok(store)

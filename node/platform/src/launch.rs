@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_has_its_folder_variables_limit_and_group_and_is_announced() {
+    fn a_child_has_its_directory_variables_limit_and_group_and_is_announced() {
         for system in SYSTEMS {
             let mut command = shell(r#"kill -0 -$$ && echo "$$ $(pwd -P) $ADDED ${HOME-none} $(ulimit -n)""#);
             command.set([("ADDED", "a b")]).variables.remove(OsStr::new("HOME"));

@@ -29,7 +29,7 @@ fn a_rule_of_sasl_admits_its_user_and_the_super_user_and_no_lookalike() {
 }
 
 #[test]
-fn a_wrong_password_or_mechanism_fails_at_once_with_a_token() {
+fn a_wrong_password_or_mechanism_fails_immediately_with_a_token() {
     let mut cluster = with_users(Config::default());
     let client = cluster.connect(0);
     assert_eq!(log_in(&mut cluster, client, "ada", "wrong"), Err(Code::AUTH_FAILED));

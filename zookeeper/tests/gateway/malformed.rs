@@ -102,7 +102,7 @@ fn a_huge_number_at_any_place_of_a_request_gets_a_reply() {
 }
 
 #[test]
-fn an_impossible_length_closes_the_connection_at_once() {
+fn an_impossible_length_closes_the_connection_immediately() {
     let mut cluster = Cluster::new();
     for len in [-1, i32::MIN, i32::MAX, FRAME_MAX as i32 + 1, 0] {
         for client in [cluster.open(0), cluster.connect(0)] {

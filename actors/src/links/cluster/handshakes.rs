@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silent_callers_from_many_addresses_give_way_to_nodes_that_share_one() {
+    async fn silent_callers_from_many_addresses_are_evicted_before_nodes_that_share_one() {
         let mut handshakes = Handshakes { capacity: CAPACITY_MIN, ..Handshakes::new() };
         for from in (2..=200).chain([1; 8]) {
             call(&mut handshakes, from, false);

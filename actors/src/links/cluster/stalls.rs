@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_that_stalls_at_once_stays_for_a_while() {
+    fn a_replacement_that_stalls_immediately_stays_for_a_while() {
         let mut progress = LinkProgress::default();
         first_stall(&mut progress, 1, |_| Some(7));
         assert_eq!(first_stall(&mut progress, 2, |_| Some(7)), Some(EXEMPT_CHECKS));

@@ -127,7 +127,7 @@ async fn the_end_of_the_gateway_stops_the_node_unless_the_links_were_shut_down()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn both_dialling_at_once_makes_one_link() {
+async fn concurrent_dials_make_one_link() {
     for _ in 0..10 {
         let (a, mut inbox_a) = start(identity(1)).await;
         let (b, mut inbox_b) = start(identity(2)).await;
@@ -227,7 +227,7 @@ async fn a_target_that_comes_and_goes_has_one_dialler() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_before_a_dial_ends_when_somebody_says_that_it_is_there() {
+async fn a_pause_before_a_dial_ends_when_a_peer_claims_the_address() {
     let (a, mut inbox_a) = start(identity(1)).await;
     let (b, _inbox_b) = start(identity(2)).await;
     let mut changes = a.shared.changes.subscribe();
@@ -308,7 +308,7 @@ async fn half_loser(to: SocketAddr, lose: Arc<Notify>) -> SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_half_open_link_gives_way_to_the_next_dial() {
+async fn a_half_open_link_is_replaced_by_the_next_dial() {
     let (a, mut inbox_a) = start(identity(2)).await;
     let (b, mut inbox_b) = start(identity(1)).await;
     let lose = Arc::new(Notify::new());
@@ -441,7 +441,7 @@ async fn a_node_that_leaves_loses_nothing_it_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_are_closed_and_delay_nobody() {
+async fn strangers_are_closed_and_delay_no_node() {
     let (a, mut inbox_a) = start(identity(1)).await;
     let mut strangers = Vec::new();
     for kind in 0..200 {

@@ -77,8 +77,8 @@ impl Worth {
         if !shortage.exists() || self.is_elsewhere(data) {
             return false;
         }
-        let folder = data.join(self.folder());
-        let files = self.candidates(&folder, urgency);
+        let directory = data.join(self.folder());
+        let files = self.candidates(&directory, urgency);
         let (least, mut count) = (if self < Self::History { files.len() / BATCH_SHARE } else { 0 }, 0);
         for file in files {
             if (shortage.exists() || count < least) && file.remove() {
@@ -88,7 +88,7 @@ impl Worth {
             }
         }
         if count > 0 {
-            self.report(&folder, count);
+            self.report(&directory, count);
         }
         count > 0
     }
@@ -102,11 +102,11 @@ impl Worth {
     }
 
     /// Returns the files in the order of their removal.
-    fn candidates(self, folder: &Path, urgency: Urgency) -> Vec<RemovableFile> {
+    fn candidates(self, directory: &Path, urgency: Urgency) -> Vec<RemovableFile> {
         let paths = match self {
-            Self::Log => named(folder, is_piece),
-            Self::History => named(folder, is_segment),
-            _ => named(folder, |name| FileId::parse(name).is_some() || name.starts_with(DRAFT_PREFIX)),
+            Self::Log => named(directory, is_piece),
+            Self::History => named(directory, is_segment),
+            _ => named(directory, |name| FileId::parse(name).is_some() || name.starts_with(DRAFT_PREFIX)),
         };
         let mut files: Vec<_> = paths.filter_map(RemovableFile::at).collect();
         if self != Self::History {
@@ -123,11 +123,11 @@ impl Worth {
         files
     }
 
-    fn report(self, folder: &Path, count: usize) {
+    fn report(self, directory: &Path, count: usize) {
         // On a small disk, logs are evicted all the time.
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         if self > Self::Log || (self == Self::Log && !HAS_WARNED.swap(true, Ordering::Relaxed)) {
-            tracing::warn!(count, "the disk is short of space, so files are removed from {}", folder.display());
+            tracing::warn!(count, "the disk is short of space, so files are removed from {}", directory.display());
         }
     }
 }

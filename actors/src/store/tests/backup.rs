@@ -164,7 +164,7 @@ fn a_reader_holds_no_more_than_a_piece() {
 }
 
 #[test]
-fn a_backup_becomes_the_folder_of_a_new_cluster() {
+fn a_backup_becomes_the_directory_of_a_new_cluster() {
     let state = state(Version::NEWEST, 3, 200_000);
     let saved = Backup::read(&file(&state)[..]).unwrap().saved;
     let parent = tempfile::tempdir().unwrap();
@@ -179,7 +179,7 @@ fn a_backup_becomes_the_folder_of_a_new_cluster() {
 }
 
 #[test]
-fn a_folder_with_anything_in_it_is_refused_and_stays_as_it_is() {
+fn a_directory_with_anything_in_it_is_refused_and_stays_as_it_is() {
     let saved = Backup::read(&file(&State::default())[..]).unwrap().saved;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();

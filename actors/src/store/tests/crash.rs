@@ -23,7 +23,7 @@ fn ms3_a_crash_at_any_step_loses_nothing_acknowledged() {
 /// that moment. Returns how often that was only the acknowledged changes, and how often also those in flight.
 pub(super) fn lose_power_at_every_step(seed: u64, count: usize) -> [u64; 2] {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(seed, store.load().unwrap());
     // The acknowledged state, and the state after the commit in flight.
     let expected = Arc::new(Mutex::new((script.model.clone(), script.model.clone())));
@@ -76,7 +76,7 @@ fn a_node_that_crashes_again_and_again_loses_nothing_acknowledged() {
 #[test]
 fn a_commit_is_one_sync_and_one_more_when_the_file_grows() {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(3, store.load().unwrap());
     for _ in 0..100 {
         let (before, len) = (platter.steps().1, platter.len());
@@ -90,7 +90,7 @@ fn a_commit_is_one_sync_and_one_more_when_the_file_grows() {
 /// flight.
 fn run(platter: &Platter, dice: &mut Dice, known: &Durable) -> (Durable, Durable) {
     let mut sure = known.clone();
-    let Ok(mut store) = DiskStore::over(platter, 0, None) else {
+    let Ok(mut store) = DiskStore::on_simulated_disk(platter, 0, None) else {
         // No other node has seen the incarnation that it would have had.
         sure.incarnation = Incarnation(sure.incarnation.0 - 1);
         return (sure.clone(), sure);
@@ -109,13 +109,13 @@ fn run(platter: &Platter, dice: &mut Dice, known: &Durable) -> (Durable, Durable
 /// Returns the content of a store that has been opened once and closed cleanly.
 fn blank() -> Vec<u8> {
     let platter = Platter::new(Vec::new());
-    drop(DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap());
+    drop(DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap());
     platter.image(Loss::All, &mut Dice(0))
 }
 
 /// Returns the data that a node finds on such a disk.
 fn recover(image: Vec<u8>) -> Durable {
-    DiskStore::over(&Platter::new(image), 0, None).unwrap().load().unwrap()
+    DiskStore::on_simulated_disk(&Platter::new(image), 0, None).unwrap().load().unwrap()
 }
 
 /// Checks that a node found the acknowledged state, or the one with all changes in flight. Returns true if it is the

@@ -17,7 +17,7 @@ fn ms2_the_first_error_is_final_and_loses_nothing_acknowledged() {
     for seed in 0..150 {
         let mut dice = Dice(seed);
         let platter = Platter::new(Vec::new());
-        let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+        let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
         let mut script = Script::new(dice.any(), store.load().unwrap());
         platter.arm(random_failure(&mut dice));
         let mut sure = script.model.clone();
@@ -61,14 +61,14 @@ fn ms3_an_error_at_any_boundary_loses_nothing_acknowledged() {
 #[test]
 fn a_disk_that_fails_while_a_log_is_opened_is_not_taken_for_a_damaged_log() {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(12, store.load().unwrap());
     for _ in 0..40 {
         store.commit(&script.commit()).unwrap();
     }
     platter.kill();
     let image = platter.image(Loss::None, &mut Dice(0));
-    let open = |platter: &Platter| DiskStore::over(platter, 0, None).and_then(|mut store| store.load());
+    let open = |platter: &Platter| DiskStore::on_simulated_disk(platter, 0, None).and_then(|mut store| store.load());
     type Harm = fn(&Platter, u64);
     let fail_writes: Harm =
         |platter, at| platter.arm(Fault::Fail { at, kind: ErrorKind::Other, lasts: at.is_multiple_of(2) });
@@ -93,7 +93,7 @@ fn a_disk_that_fails_while_a_log_is_opened_is_not_taken_for_a_damaged_log() {
 /// number of steps if there was none.
 fn fail(at: u64, kind: ErrorKind, lasts: bool) -> Result<StoreError, u64> {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(12, store.load().unwrap());
     let (before, _) = platter.steps();
     platter.arm(Fault::Fail { at: at.min(u64::MAX / 2), kind, lasts });
@@ -115,7 +115,7 @@ fn ms4_nothing_is_acknowledged_after_a_failure() {
     for seed in 0..50 {
         let mut dice = Dice(seed);
         let platter = Platter::new(Vec::new());
-        let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+        let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
         let mut script = Script::without_saves(dice.any(), store.load().unwrap());
         let mut models = vec![script.model.clone()];
         platter.arm(random_failure(&mut dice));
@@ -157,7 +157,7 @@ fn ms4_nothing_is_acknowledged_after_a_failure() {
 #[test]
 fn a_full_disk_is_called_full() {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(1, store.load().unwrap());
     platter.arm(Fault::Fail { at: 0, kind: ErrorKind::StorageFull, lasts: true });
     let error = store.commit(&script.commit()).unwrap_err();
@@ -169,7 +169,7 @@ fn a_full_disk_is_called_full() {
 fn the_handle_tells_a_full_disk_from_other_failures() {
     for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
         let platter = Platter::new(Vec::new());
-        let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+        let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
         store.load().unwrap();
         platter.arm(Fault::Fail { at: 0, kind, lasts: true });
         let (thread, events) = super::thread::start(store);
@@ -186,5 +186,5 @@ fn random_failure(dice: &mut Dice) -> Fault {
 }
 
 fn recover(image: Vec<u8>) -> Durable {
-    DiskStore::over(&Platter::new(image), 0, None).unwrap().load().unwrap()
+    DiskStore::on_simulated_disk(&Platter::new(image), 0, None).unwrap().load().unwrap()
 }

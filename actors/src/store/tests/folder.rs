@@ -29,7 +29,7 @@ fn incarnations_grow_whatever_the_clock_says() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_file_system_that_knows_no_folders_is_refused() {
+fn a_file_system_that_knows_no_directories_is_refused() {
     for path in ["/proc/nope", "/proc/nope/deeper"] {
         let error = DiskStore::open(path.as_ref(), 0, NodeId(7)).map(drop).unwrap_err();
         assert!(matches!(error, StoreError::Io { .. }), "{error}");
@@ -37,7 +37,7 @@ fn a_file_system_that_knows_no_folders_is_refused() {
 }
 
 #[test]
-fn a_folder_in_use_is_refused_by_name() {
+fn a_directory_in_use_is_refused_by_name() {
     let folder = tempfile::tempdir().unwrap();
     let store = DiskStore::open(folder.path(), 0, NodeId(7)).unwrap();
     let error = DiskStore::open(folder.path(), 0, NodeId(8)).unwrap_err();
@@ -48,7 +48,7 @@ fn a_folder_in_use_is_refused_by_name() {
 }
 
 #[test]
-fn a_path_that_is_no_folder_is_refused_by_name() {
+fn a_path_that_is_not_a_directory_is_refused_by_name() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("file");
     fs::write(&path, "here already").unwrap();
@@ -60,7 +60,7 @@ fn a_path_that_is_no_folder_is_refused_by_name() {
 }
 
 #[test]
-fn a_folder_that_takes_no_files_is_refused_by_name() {
+fn a_directory_that_takes_no_files_is_refused_by_name() {
     let error = DiskStore::open("/proc/self/fd".as_ref(), 0, NodeId(7)).unwrap_err();
     assert!(matches!(&error, StoreError::Io { .. }), "{error}");
     assert!(error.to_string().contains("/proc/self/fd"), "{error}");
@@ -79,7 +79,7 @@ fn another_programs_file_is_refused() {
 
 /// If a directory is moved, removed or replaced under a running node, the kernel still writes to the open files.
 #[test]
-fn a_store_whose_folder_is_gone_acknowledges_nothing() {
+fn a_store_whose_directory_is_gone_acknowledges_nothing() {
     type Harm = fn(&Path) -> std::io::Result<()>;
     let harms: [(&str, Harm); 5] = [
         ("tenure.redb", |folder| fs::remove_dir_all(folder)),

@@ -26,7 +26,7 @@ fn forms_never_change() {
     forms.check::<Piece>("Backup");
     forms.add("backup of nothing", &backup::file(&State::default()));
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     store.commit(&[StoreChange::Batch(batch())]).unwrap();
     for (name, at) in [("journal head", 0), ("journal record", 4096)] {
         let mut page = [0; 4096];

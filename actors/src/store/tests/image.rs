@@ -187,7 +187,7 @@ fn what_the_base_has_passed_is_removed_in_portions() {
 #[test]
 fn the_file_stays_small_under_endless_work() {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     // A snapshot of 2 MiB, and a log of at most 400 entries of 200 bytes.
     let mut peak = 0;
     for round in 1..=40 {
@@ -213,14 +213,14 @@ fn the_file_stays_small_under_endless_work() {
 #[test]
 fn a_rotten_chunk_is_reported_by_place() {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     commit(&mut store, [StoreChange::Batch(batch(1))]);
     commit(&mut store, saved(1, 3));
     drop(store);
     let mut image = platter.image(Loss::None, &mut Dice(0));
     let at = image.windows(64).position(|window| window == [2; 64]).expect("the chunk is in the file");
     image[at + 10] ^= 1;
-    let error = match DiskStore::over(&Platter::new(image), 0, None) {
+    let error = match DiskStore::on_simulated_disk(&Platter::new(image), 0, None) {
         Ok(mut store) => {
             let read = store.read(super::image::at(1), 2).unwrap_err();
             assert!(matches!(read, StoreError::Corrupt { .. }), "{read}");

@@ -68,13 +68,13 @@ fn a_torn_record_is_cut_off_and_never_comes_back() {
     let byte = image[last + 10];
     image[last + 10] = 0;
     let after = Platter::new(image);
-    let mut store = DiskStore::over(&after, 0, None).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&after, 0, None).unwrap();
     assert_eq!(store.load().unwrap().last_index(), Index(4));
     store.commit(&[StoreChange::Batch(batch(5))]).unwrap();
     // The lost part of the record appears later. A drive may have kept it.
     let mut image = after.image(Loss::All, &mut Dice(0));
     image[last + 10] = byte;
-    let found = DiskStore::over(&Platter::new(image), 0, None).unwrap().load().unwrap();
+    let found = DiskStore::on_simulated_disk(&Platter::new(image), 0, None).unwrap().load().unwrap();
     assert_eq!(found.last_index(), Index(5));
 }
 
@@ -89,7 +89,7 @@ fn rot_in_front_of_a_record_is_reported() {
     for at in [first - 30, first, first + 199] {
         let mut rotten = image.clone();
         rotten[at] ^= 2;
-        let error = DiskStore::over(&Platter::new(rotten), 0, None).unwrap_err().to_string();
+        let error = DiskStore::on_simulated_disk(&Platter::new(rotten), 0, None).unwrap_err().to_string();
         assert!(error.starts_with("test.journal is corrupt: no record at 4096, but one at "), "{error}");
     }
 }
@@ -115,7 +115,7 @@ fn a_file_that_lost_the_commit_of_its_last_start_is_reported() {
     store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
     let behind = platter.image(Loss::All, &mut Dice(0));
-    let mut store = DiskStore::over(&platter, 2, None).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 2, None).unwrap();
     store.commit(&[StoreChange::Batch(batch(2))]).unwrap();
     let error = rolled_back(&platter, &behind).unwrap_err().to_string();
     assert!(error.starts_with("test.journal is corrupt: newer than the log file: round "), "{error}");
@@ -125,18 +125,18 @@ fn a_file_that_lost_the_commit_of_its_last_start_is_reported() {
 fn the_journal_of_another_node_is_refused() {
     let [(ours, _a), (theirs, _b)] = [7, 8].map(|node| {
         let platter = Platter::new(Vec::new());
-        let store = DiskStore::over(&platter, 1, Some(NodeId(node))).unwrap();
+        let store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(node))).unwrap();
         (platter.image(Loss::All, &mut Dice(0)), store)
     });
     let mixed = [&theirs[..journal::LEN], &ours[journal::LEN..]].concat();
-    let error = DiskStore::over(&Platter::new(mixed), 0, None).unwrap_err();
+    let error = DiskStore::on_simulated_disk(&Platter::new(mixed), 0, None).unwrap_err();
     assert!(error.to_string().contains("not a journal of node 0000000000000007"), "{error}");
 }
 
 /// Returns an empty disk and its store.
 fn start() -> (Platter, DiskStore) {
     let platter = Platter::new(Vec::new());
-    let store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     (platter, store)
 }
 
@@ -150,10 +150,10 @@ fn voting(seq: u64) -> Persist {
 fn rolled_back(platter: &Platter, behind: &[u8]) -> Result<DiskStore, StoreError> {
     let now = platter.image(Loss::All, &mut Dice(0));
     let mixed = [&now[..journal::LEN], &behind[journal::LEN..]].concat();
-    DiskStore::over(&Platter::new(mixed), 0, None)
+    DiskStore::on_simulated_disk(&Platter::new(mixed), 0, None)
 }
 
 /// Returns the data that is found if the power fails now.
 fn crashed(platter: &Platter, loss: Loss) -> Result<Durable, StoreError> {
-    DiskStore::over(&Platter::new(platter.image(loss, &mut Dice(0))), 0, None)?.load()
+    DiskStore::on_simulated_disk(&Platter::new(platter.image(loss, &mut Dice(0))), 0, None)?.load()
 }

@@ -36,7 +36,7 @@ fn owner(path: &Path) -> (NodeId, ClusterId, String, String) {
 }
 
 #[test]
-fn a_recovered_folder_is_that_of_another_node_and_the_old_files_stay() {
+fn a_recovered_directory_belongs_to_another_node_and_the_old_files_stay() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path();
     survivor(path);
@@ -56,7 +56,7 @@ fn a_recovered_folder_is_that_of_another_node_and_the_old_files_stay() {
 }
 
 #[test]
-fn whoever_comes_after_a_crash_finds_the_old_files_or_the_new_ones() {
+fn the_process_after_a_crash_finds_the_old_files_or_the_new_ones() {
     // A crash can come between any of these steps: the files are exchanged one after another, with two renames each.
     for steps in 0..=10 {
         let folder = tempfile::tempdir().unwrap();
@@ -114,7 +114,7 @@ fn a_recovery_that_fails_leaves_only_the_old_files() {
 }
 
 #[test]
-fn folders_without_anything_to_recover_are_refused_and_stay_as_they_are() {
+fn directories_without_anything_to_recover_are_refused_and_stay_as_they_are() {
     let folder = tempfile::tempdir().unwrap();
     let missing = folder.path().join("missing");
     assert!(matches!(Recovery::read(&missing, 1), Err(RecoveryError::NoData(_))));

@@ -13,7 +13,7 @@ use super::image::saved;
 use super::thread::batch;
 
 #[test]
-fn a_rotten_log_costs_the_node_its_identity_and_nobody_the_file() {
+fn a_damaged_log_retires_the_identity_and_its_file_is_kept() {
     let folder = tempfile::tempdir().unwrap();
     let rotten = rot(folder.path(), [5; 64]);
     let (mut store, durable, replaced) = reopen(folder.path(), 8);

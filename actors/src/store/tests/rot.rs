@@ -31,7 +31,7 @@ fn a_flipped_bit_is_harmless_or_reported() {
 #[test]
 fn a_bit_flipped_after_a_crash_costs_the_last_commit_at_most() {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(4, store.load().unwrap());
     let mut before = script.model.clone();
     for _ in 0..80 {
@@ -82,7 +82,7 @@ fn a_file_that_lost_its_end_is_reported() {
 /// Returns a disk with a few hundred batches that was closed cleanly, and the data on it.
 fn written() -> (Vec<u8>, Durable) {
     let platter = Platter::new(Vec::new());
-    let mut store = DiskStore::over(&platter, 1, Some(NodeId(7))).unwrap();
+    let mut store = DiskStore::on_simulated_disk(&platter, 1, Some(NodeId(7))).unwrap();
     let mut script = Script::new(4, store.load().unwrap());
     for _ in 0..80 {
         store.commit(&script.commit()).unwrap();
@@ -92,7 +92,7 @@ fn written() -> (Vec<u8>, Durable) {
 }
 
 fn read(image: Vec<u8>) -> Result<Durable, StoreError> {
-    DiskStore::over(&Platter::new(image), 0, None)?.load()
+    DiskStore::on_simulated_disk(&Platter::new(image), 0, None)?.load()
 }
 
 fn page(number: u64) -> usize {

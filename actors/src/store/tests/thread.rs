@@ -62,7 +62,7 @@ fn a_panic_is_a_failure() {
 }
 
 #[test]
-fn shutdown_commits_what_is_queued_and_frees_the_folder() {
+fn shutdown_commits_what_is_queued_and_frees_the_directory() {
     let folder = tempfile::tempdir().unwrap();
     let (thread, events) = start(DiskStore::open(folder.path(), 0, NodeId(7)).unwrap());
     let handle = thread.handle();

@@ -41,8 +41,8 @@ pub(super) struct HistoryStore {
 
 impl HistoryStore {
     /// Opens the files in a directory. The directory is created with the first file.
-    pub(super) fn open(folder: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
-        let series = HistoryClass::ALL.into_iter().map(|class| Series::open(folder, class, now));
+    pub(super) fn open(directory: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
+        let series = HistoryClass::ALL.into_iter().map(|class| Series::open(directory, class, now));
         let bytes_max = settings.bytes.max(PARTS * BLOCK_BYTES);
         Ok(Self {
             series: series.collect::<io::Result<_>>()?,

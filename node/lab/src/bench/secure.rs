@@ -66,11 +66,11 @@ pub(super) async fn measure(
 
 /// Creates the file of a secret in a temporary directory.
 pub(super) fn new_secret() -> Result<(TempDir, PathBuf), Diagnostic> {
-    let folder = tempfile::tempdir()
+    let directory = tempfile::tempdir()
         .map_err(|error| Diagnostic::new(Code::Config, format!("cannot create a temporary directory: {error}")))?;
-    let file = folder.path().join("bench.secret");
+    let file = directory.path().join("bench.secret");
     secret::create(&file)?;
-    Ok((folder, file))
+    Ok((directory, file))
 }
 
 async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {

@@ -47,12 +47,12 @@ pub(super) unsafe fn close_except(kept: &[RawFd]) {
 
 /// Visits the open descriptors above stderr in ascending order. Does not allocate.
 fn for_each_open(mut visit: impl FnMut(RawFd)) {
-    let Ok(folder) = open(c"/proc/self/fd", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) else { return };
+    let Ok(directory) = open(c"/proc/self/fd", OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()) else { return };
     let mut buffer = [MaybeUninit::uninit(); 2048];
-    let mut entries = RawDir::new(&folder, &mut buffer);
+    let mut entries = RawDir::new(&directory, &mut buffer);
     while let Some(Ok(entry)) = entries.next() {
         let number = entry.file_name().to_str().ok().and_then(|name| name.parse::<RawFd>().ok());
-        number.filter(|&number| number >= FIRST && number != folder.as_raw_fd()).into_iter().for_each(&mut visit);
+        number.filter(|&number| number >= FIRST && number != directory.as_raw_fd()).into_iter().for_each(&mut visit);
     }
 }
 

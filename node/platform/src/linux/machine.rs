@@ -28,7 +28,7 @@ pub(super) fn group_limit(root: &Path, own: &str) -> Option<u64> {
             "memory" => (root.join("memory"), LIMITS_V1),
             _ => return None,
         };
-        let groups = Path::new(path).ancestors().map(|folder| root.join(folder));
+        let groups = Path::new(path).ancestors().map(|directory| root.join(directory));
         groups.flat_map(|group| limits.map(|(file, name)| number(&group.join(file), name))).flatten().min()
     });
     limits.min()
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_innermost_and_last_mount_holds_a_folder() {
+    fn the_innermost_and_last_mount_holds_a_directory() {
         let mounts = "22 1 8:1 / / rw - ext4 /dev/sda1 rw\n\
                       23 22 0:5 / /srv rw shared:3 - xfs /dev/sdb rw\n\
                       24 22 0:6 / /srv rw - nfs4 host:/srv rw\n\

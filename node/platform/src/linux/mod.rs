@@ -167,7 +167,7 @@ impl System for Linux {
 
     fn open_files(&self) -> Option<u64> {
         // Since Linux 6.2 the size of this directory is the number of its entries.
-        fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|count| *count > 0)
+        fs::metadata("/proc/self/fd").ok().map(|directory| directory.len()).filter(|count| *count > 0)
     }
 
     fn memory_limit(&self) -> Option<u64> {

@@ -65,8 +65,8 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     Some(Process { id, parent: pid(parent)?, group: pid(group)?, begun, has_ended })
 }
 
-fn numbers_in(folder: String) -> impl Iterator<Item = Pid> {
-    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(|entry| pid(entry.file_name().to_str()?))
+fn numbers_in(directory: String) -> impl Iterator<Item = Pid> {
+    fs::read_dir(directory).into_iter().flatten().flatten().filter_map(|entry| pid(entry.file_name().to_str()?))
 }
 
 fn pids(list: &str) -> Vec<Pid> {

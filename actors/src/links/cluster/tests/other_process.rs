@@ -106,7 +106,7 @@ async fn a_killed_process_is_down_and_evidence_follows() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_paused_process_makes_us_busy_and_goes_on_when_it_wakes() {
+async fn a_paused_process_makes_us_busy_and_continues_when_it_wakes() {
     let (a, mut inbox) = start(identity(1)).await;
     let other = Other::start(&a, 2, 1);
     up(&mut inbox).await;

@@ -15,13 +15,13 @@ pub(super) struct ReferenceEnsemble {
     servers: [Option<Child>; 3],
     /// For each server: the ports for clients, for followers and for elections.
     ports: Vec<ReservedPort>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl ReferenceEnsemble {
     pub(super) fn start() -> Result<Self, Diagnostic> {
-        let (ports, folder) = (reserve_ports(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
-        let mut ensemble = Self { servers: [None, None, None], ports, folder };
+        let (ports, directory) = (reserve_ports(9).map_err(failed)?, tempfile::tempdir().map_err(failed)?);
+        let mut ensemble = Self { servers: [None, None, None], ports, directory };
         for index in 0..3 {
             ensemble.configure(index).map_err(failed)?;
             ensemble.restart(index)?;
@@ -38,7 +38,7 @@ impl ReferenceEnsemble {
     pub(super) fn check(&mut self) -> Result<(), Diagnostic> {
         for (index, server) in self.servers.iter_mut().enumerate() {
             if let Some(Ok(Some(status))) = server.as_mut().map(Child::try_wait) {
-                let log = fs::read_to_string(self.folder.path().join(format!("{index}/log"))).unwrap_or_default();
+                let log = fs::read_to_string(self.directory.path().join(format!("{index}/log"))).unwrap_or_default();
                 let error = failed(io::Error::other(format!("a server ended with {status}")));
                 return Err(log.lines().rev().take(3).fold(error, Diagnostic::cause));
             }
@@ -54,22 +54,22 @@ impl ReferenceEnsemble {
     }
 
     pub(super) fn restart(&mut self, index: usize) -> Result<(), Diagnostic> {
-        self.servers[index] = Some(spawn(&self.folder.path().join(index.to_string())).map_err(failed)?);
+        self.servers[index] = Some(spawn(&self.directory.path().join(index.to_string())).map_err(failed)?);
         Ok(())
     }
 
     fn configure(&self, index: usize) -> io::Result<()> {
-        let folder = self.folder.path().join(index.to_string());
-        fs::create_dir(&folder)?;
-        fs::write(folder.join("myid"), (index + 1).to_string())?;
+        let directory = self.directory.path().join(index.to_string());
+        fs::create_dir(&directory)?;
+        fs::write(directory.join("myid"), (index + 1).to_string())?;
         let line = |(number, ports): (u8, &[ReservedPort])| {
             format!("server.{number}={}:{}\n", ports[1].address, ports[2].address.port())
         };
         let servers: String = (1..).zip(self.ports.chunks(3)).map(line).collect();
         let own = self.ports[3 * index].address;
-        let (ip, port, data) = (own.ip(), own.port(), folder.display());
+        let (ip, port, data) = (own.ip(), own.port(), directory.display());
         fs::write(
-            folder.join("zoo.cfg"),
+            directory.join("zoo.cfg"),
             format!("{SETTINGS}dataDir={data}\nclientPortAddress={ip}\nclientPort={port}\n{servers}"),
         )
     }
@@ -81,12 +81,12 @@ impl Drop for ReferenceEnsemble {
     }
 }
 
-fn spawn(folder: &Path) -> io::Result<Child> {
-    let log = File::create(folder.join("log"))?;
+fn spawn(directory: &Path) -> io::Result<Child> {
+    let log = File::create(directory.join("log"))?;
     let classes = std::env::var_os("CLASSPATH").unwrap_or_else(|| DEBIAN_JAR.into());
     let mut command = Command::new("java");
     // The heap size is the default of `zkServer.sh`.
-    command.args(["-Xmx1000m", "-cp"]).arg(classes).arg(MAIN).arg(folder.join("zoo.cfg"));
+    command.args(["-Xmx1000m", "-cp"]).arg(classes).arg(MAIN).arg(directory.join("zoo.cfg"));
     command.stdin(Stdio::null()).stderr(log.try_clone()?).stdout(log).spawn()
 }
 
