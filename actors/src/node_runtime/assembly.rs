@@ -104,11 +104,11 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
     let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
 
-    let late = Arc::new(OnceLock::new());
-    let store = StoreThread::start(store, on_store(Arc::clone(&late)))?;
+    let outbound_slot = Arc::new(OnceLock::new());
+    let store = StoreThread::start(store, on_store(Arc::clone(&outbound_slot)))?;
     let clock = settings.clock.clone();
     let outbound = Outbound::new(node, incarnation, clock.clone(), Arc::clone(&links), Some(store.handle()));
-    assert!(late.set(outbound.clone()).is_ok(), "set once");
+    assert!(outbound_slot.set(outbound.clone()).is_ok(), "set once");
     let data = match &settings.storage {
         Storage::Folder(folder) => Some(folder.as_path()),
         Storage::Memory => None,

@@ -21,7 +21,7 @@ pub(crate) struct HistoryFeed(Arc<Shared>);
 
 #[derive(Default)]
 struct Shared {
-    round: Mutex<FeedBatch>,
+    batch: Mutex<FeedBatch>,
     is_urgent: Condvar,
     completion: OnceLock<PageCompleter>,
 }
@@ -68,30 +68,30 @@ impl HistoryFeed {
 
     /// Adds news, or drops them if the queue is full. A client retries a search that gets no response.
     pub(super) fn push(&self, mut news: Vec<TaskNews>, position: ReplicaPosition) {
-        let mut round = self.0.round.lock();
-        round.position = position;
+        let mut batch = self.0.batch.lock();
+        batch.position = position;
         if news.is_empty() {
             return;
         }
-        if round.bytes > WAITING_MAX {
-            round.dropped = Some(position.mark);
-            return super::show_failing(true);
+        if batch.bytes > WAITING_MAX {
+            batch.dropped = Some(position.mark);
+            return super::set_failing_metric(true);
         }
-        news.retain(|item| round.admit(item));
+        news.retain(|item| batch.admit(item));
         if !news.is_empty() {
-            round.bytes += news.capacity() * size_of::<TaskNews>();
-            round.news.push(news);
+            batch.bytes += news.capacity() * size_of::<TaskNews>();
+            batch.news.push(news);
         }
-        if round.is_urgent() {
+        if batch.is_urgent() {
             self.0.is_urgent.notify_one();
         }
     }
 
     /// Adds an order, or drops it if too many wait or the thread ends.
     pub(super) fn order(&self, order: HistoryJob) {
-        let mut round = self.0.round.lock();
-        if !round.is_last && round.orders.len() < ORDERS_MAX {
-            round.orders.push(order);
+        let mut batch = self.0.batch.lock();
+        if !batch.is_last && batch.orders.len() < ORDERS_MAX {
+            batch.orders.push(order);
             self.0.is_urgent.notify_one();
         }
     }
@@ -111,22 +111,22 @@ impl HistoryFeed {
     }
 
     pub(super) fn position(&self) -> ReplicaPosition {
-        self.0.round.lock().position
+        self.0.batch.lock().position
     }
 
     /// Waits for urgent news, at most for [`INTERVAL`], and returns everything that is queued.
     pub(super) fn take(&self) -> FeedBatch {
-        let mut waiting = self.0.round.lock();
-        self.0.is_urgent.wait_while_for(&mut waiting, |round| !round.is_urgent(), INTERVAL);
-        let mut round = std::mem::take(&mut *waiting);
-        (waiting.position, waiting.is_last) = (round.position, round.is_last);
-        round.news.extend(round.dropped.map(|mark| vec![TaskNews::Skipped(mark, GapCause::Overload)]));
-        round
+        let mut waiting = self.0.batch.lock();
+        self.0.is_urgent.wait_while_for(&mut waiting, |batch| !batch.is_urgent(), INTERVAL);
+        let mut batch = std::mem::take(&mut *waiting);
+        (waiting.position, waiting.is_last) = (batch.position, batch.is_last);
+        batch.news.extend(batch.dropped.map(|mark| vec![TaskNews::Skipped(mark, GapCause::Overload)]));
+        batch
     }
 
     /// Makes the next batch the last one.
     pub(super) fn close(&self) {
-        self.0.round.lock().is_last = true;
+        self.0.batch.lock().is_last = true;
         self.0.is_urgent.notify_one();
     }
 }

@@ -125,6 +125,6 @@ impl Drop for HistoryThread {
     }
 }
 
-fn show_failing(is_failing: bool) {
+fn set_failing_metric(is_failing: bool) {
     metrics::gauge!("tenure_history_failing").set(if is_failing { 1.0 } else { 0.0 });
 }

@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 
 use super::feed::{FeedBatch, ReplicaPosition};
 use super::history_store::HistoryStore;
-use super::{HistoryFeed, HistorySettings, show_failing};
+use super::{HistoryFeed, HistorySettings, set_failing_metric};
 use crate::outbound::Outbound;
 
 /// The state of the thread.
@@ -29,7 +29,7 @@ pub(super) struct HistoryWriter {
 impl HistoryWriter {
     /// Creates the writer. Called on the thread of the actors.
     pub(super) fn new(directory: PathBuf, settings: HistorySettings, feed: HistoryFeed, outbound: Outbound) -> Self {
-        show_failing(false);
+        set_failing_metric(false);
         Self { directory, settings, feed, outbound, runtime: Handle::current(), store: None }
     }
 
@@ -37,9 +37,9 @@ impl HistoryWriter {
     pub(super) fn run(mut self) {
         let (mut is_last, mut is_failing) = (false, false);
         while !is_last {
-            let round = self.feed.take();
-            is_last = round.is_last;
-            let result = self.handle(round);
+            let batch = self.feed.take();
+            is_last = batch.is_last;
+            let result = self.handle(batch);
             match (&result, is_failing) {
                 (Err(error), false) => {
                     tracing::warn!(%error, "cannot write the task history in {}", self.directory.display());
@@ -48,7 +48,7 @@ impl HistoryWriter {
                 _ => {}
             }
             is_failing = result.is_err();
-            show_failing(is_failing);
+            set_failing_metric(is_failing);
         }
     }
 

@@ -147,11 +147,11 @@ fn next_action(shared: &Shared, addr: SocketAddr, dialler: u64) -> DialAction {
 /// Waits for `pause`, or until a node that claims to listen at `addr` has made a link to this one. Only an answer from
 /// that address proves the claim. A false claim shortens only one pause.
 pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, changes: &mut watch::Receiver<u64>) {
-    let is_said = || shared.table.has_link_to(addr);
-    if is_said() {
+    let is_claimed = || shared.table.has_link_to(addr);
+    if is_claimed() {
         return sleep(pause).await;
     }
-    let linked = async { while !is_said() && changes.changed().await.is_ok() {} };
+    let linked = async { while !is_claimed() && changes.changed().await.is_ok() {} };
     // A timeout means that no node has connected.
     let _ = timeout(pause, linked).await;
 }
@@ -174,7 +174,7 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
 async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, started: Instant) -> DialOutcome {
     let ours = shared.hello();
     let (mut stream, answer) = match exchange_hellos(shared, stream, &ours).await {
-        Ok(talked) => talked,
+        Ok(exchanged) => exchanged,
         Err(error) => {
             let Some(why) = hello::refusal(&error) else { return DialOutcome::Busy };
             shared.refused(addr, why);

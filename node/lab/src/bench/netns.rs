@@ -277,7 +277,7 @@ impl NetworkCluster {
         let (master, _) = self.leader_and_epoch().await?;
         let count = self.rig.own()?.len();
         let victim = if harm == NetworkFault::Follower { (master + 1) % count } else { master };
-        let lonely = SingleNodeClient::begin(self.rig.client_of(victim).await?).await?;
+        let single_node_client = SingleNodeClient::begin(self.rig.client_of(victim).await?).await?;
         let client = self.rig.client.clone();
         for _ in 0..3 {
             client.kv().put(KEY, "before").await?;
@@ -296,7 +296,7 @@ impl NetworkCluster {
         client.kv().put(KEY, "after").await?;
         let mut outcome = FaultOutcome { gap: begin.elapsed(), ..FaultOutcome::default() };
         if harm == NetworkFault::Killed {
-            lonely.end().await;
+            single_node_client.end().await;
             return Ok(outcome);
         }
         tokio::time::sleep(HOLD).await;
@@ -306,14 +306,14 @@ impl NetworkCluster {
             NetworkFault::Frozen => self.rig.own_mut()?.resume(victim),
             _ => self.network.heal()?,
         }
-        outcome.healed = Some(lonely.first_ack_after(heal).await?);
-        let acks = lonely.end().await;
+        outcome.healed = Some(single_node_client.first_ack_after(heal).await?);
+        let acks = single_node_client.end().await;
         outcome.minority_acks = acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
         self.rig.mend().await?;
         let (_, after) = self.leader_and_epoch().await?;
         outcome.healed_epochs = after - before;
         let last = acks.last().map_or(0, |ack| ack.number);
-        let found = client.kv().get(LONELY_KEY).await?;
+        let found = client.kv().get(SINGLE_NODE_KEY).await?;
         let found = found.and_then(|found| std::str::from_utf8(&found.value).ok()?.parse::<u64>().ok());
         outcome.lost_acks = usize::from(found < Some(last));
         Ok(outcome)
@@ -336,14 +336,14 @@ impl NetworkCluster {
     /// acknowledged write through the former master.
     async fn lose_quorum(&mut self, totals: &mut FaultTotals) -> Result<Duration, Diagnostic> {
         let (master, _) = self.leader_and_epoch().await?;
-        let lonely = SingleNodeClient::begin(self.rig.client_of(master).await?).await?;
+        let single_node_client = SingleNodeClient::begin(self.rig.client_of(master).await?).await?;
         self.network.allow(|_, _| false)?;
         let cut = Instant::now();
         tokio::time::sleep(HOLD).await;
         let heal = Instant::now();
         self.network.heal()?;
-        let span = lonely.first_ack_after(heal).await?;
-        let acks = lonely.end().await;
+        let span = single_node_client.first_ack_after(heal).await?;
+        let acks = single_node_client.end().await;
         totals.minority_acks += acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
         Ok(span)
     }
@@ -388,7 +388,7 @@ struct Ack {
 impl SingleNodeClient {
     /// Starts the client, and waits until it has its session.
     async fn begin(client: Client) -> Result<Self, Diagnostic> {
-        client.kv().put(LONELY_KEY, "0").await?;
+        client.kv().put(SINGLE_NODE_KEY, "0").await?;
         let client = client.timeout(REQUEST_TIMEOUT);
         let (sender, acks) = tokio::sync::watch::channel(Vec::new());
         let is_over = Arc::new(AtomicBool::new(false));
@@ -396,7 +396,7 @@ impl SingleNodeClient {
         let writer = tokio::spawn(async move {
             for number in (1..).take_while(|_| !over.load(Ordering::Relaxed)) {
                 let begin = Instant::now();
-                match client.kv().put(LONELY_KEY, number.to_string()).await {
+                match client.kv().put(SINGLE_NODE_KEY, number.to_string()).await {
                     Ok(_) => sender.send_modify(|acks| acks.push(Ack { number, begin, end: Instant::now() })),
                     Err(error) => tracing::debug!(%error, "the lonely client"),
                 }
@@ -484,7 +484,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 const KEY: &str = "bench/netns";
 
-const LONELY_KEY: &str = "bench/lonely";
+const SINGLE_NODE_KEY: &str = "bench/lonely";
 
 /// The size of a small record.
 const VALUE: &[u8] = &[b'v'; 256];

@@ -20,24 +20,24 @@ enum FleetFault {
     ThirdKilled,
 }
 
-/// Measures all phases in a cluster that has just assembled. `harm` has watched it since before its workers started.
+/// Measures all phases in a cluster that has just assembled. `baseline` has watched it since before its workers started.
 pub(super) async fn measure(
     fleet: &mut Fleet,
-    mut harm: PhaseBaseline,
+    mut baseline: PhaseBaseline,
     output: &Output,
 ) -> Result<Vec<Figure>, Diagnostic> {
-    let mut figures = Vec::from(harm.count(fleet, "fleet.start", 0).await?);
+    let mut figures = Vec::from(baseline.count(fleet, "fleet.start", 0).await?);
     output.note(BURST);
     figures.extend(burst(fleet).await?);
-    figures.extend(harm.count(fleet, BURST, 0).await?);
+    figures.extend(baseline.count(fleet, BURST, 0).await?);
     let mut tasks = Vec::new();
     for _ in fleet.workers() {
         tasks.push(fleet.rig.client.submit_raw(SLEEP, r#"{"ms":3600000}"#).await?.id());
     }
     for (name, fault) in FAULTS {
         output.note(name);
-        figures.extend(survive(fleet, &mut harm, &tasks, name, fault).await?);
-        figures.extend(harm.count(fleet, name, u64::from(fault == FleetFault::MasterKilled)).await?);
+        figures.extend(survive(fleet, &mut baseline, &tasks, name, fault).await?);
+        figures.extend(baseline.count(fleet, name, u64::from(fault == FleetFault::MasterKilled)).await?);
     }
     Ok(figures)
 }
@@ -53,7 +53,7 @@ async fn burst(fleet: &Fleet) -> Result<[Figure; 2], Diagnostic> {
 /// Causes a fault while `tasks` run, and waits until its consequences have ended.
 async fn survive(
     fleet: &mut Fleet,
-    harm: &mut PhaseBaseline,
+    baseline: &mut PhaseBaseline,
     tasks: &[TaskId],
     name: &str,
     fault: FleetFault,
@@ -82,7 +82,7 @@ async fn survive(
     // Gossip takes as long to declare a healthy node dead as a failed one. Waiting for a failed node to be reported
     // also proves that the logs show deaths.
     let wait = ConditionWait::begin();
-    while fault == FleetFault::ThirdFrozen && !harm.is_any_reported(fleet, &victims)? {
+    while fault == FleetFault::ThirdFrozen && !baseline.is_any_reported(fleet, &victims)? {
         wait.pause("no log reports a frozen node (TENURE_LOG must allow warnings)").await?;
     }
     until_assigned(fleet, tasks.len()).await?;
