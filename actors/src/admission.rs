@@ -59,8 +59,8 @@ impl Strangers {
         Self(Arc::new(Semaphore::new(1)))
     }
 
-    /// Returns the permit of a stranger, or `None` for a worker that has joined or has an unused token. Returns an error
-    /// if another stranger has the permit.
+    /// Returns the permit of a stranger, or `None` for a worker that has joined or has an unused token. Returns an
+    /// error if another stranger has the permit.
     fn stranger_permit(
         &self,
         known: Option<&WorkerList>,

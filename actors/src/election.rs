@@ -40,7 +40,8 @@ pub(crate) enum Message {
     FollowTree(TreeFeed),
     /// Reads the work that is due and the next timer, for a test cluster.
     Outlook(oneshot::Sender<Option<Outlook>>),
-    /// Moves the time of a test cluster forward by `duration`, and its date by `date`. The reply is true if that was done.
+    /// Moves the time of a test cluster forward by `duration`, and its date by `date`. The reply is true if that was
+    /// done.
     SkipTime { duration: Duration, date: Duration, reply: oneshot::Sender<bool> },
 }
 

@@ -1,8 +1,8 @@
 //! Fatal errors: the reason why a node must stop, and the monitoring of the async tasks without which it cannot work.
 //!
 //! Tokio ends a task that panics, and the process continues without it. A node that has lost its timer, its listener or
-//! its gossip in this way looks healthy and is not. So such tasks run under [`Fatal::guard`]. The reasons why nothing is
-//! restarted are in `supervisor`.
+//! its gossip in this way looks healthy and is not. So such tasks run under [`Fatal::guard`]. The reasons why nothing
+//! is restarted are in `supervisor`.
 
 use std::any::Any;
 use std::future::poll_fn;

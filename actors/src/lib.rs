@@ -2,7 +2,8 @@
 //!
 //! The state machines of `protocol` make all decisions. This crate gives them input and carries out their effects.
 //!
-//! The actors `election`, `master`, `worker`, `client` and `connector` each have a module. `supervisor` is their parent.
+//! The actors `election`, `master`, `worker`, `client` and `connector` each have a module. `supervisor` is their
+//! parent.
 //!
 //! [`NodeRuntime`] runs a node. [`Remote`] runs a client in a process without a node. Neither exposes a type of ractor.
 //!

@@ -142,6 +142,7 @@ impl Built for RemoteThreadParts {
     }
 }
 
+/// Opens the links under a random identity, starts the client actor, and begins to dial the nodes.
 async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError> {
     let node = NodeId(rand::random_range(1..=u64::MAX));
     let incarnation = Incarnation(clock::unix_ms());

@@ -4,8 +4,9 @@
 //! a restart of the whole process is known to be safe: it rebuilds everything from disk and keeps the promises that it
 //! finds there. The user or the service manager restarts the process.
 //!
-//! A supervisor has the name `tenure.KIND/NODE.NUMBER`, and a child appends its own, for example `/master`. The registry
-//! of ractor is global, and a process may run several nodes, even with the same id. `NUMBER` keeps their names apart.
+//! A supervisor has the name `tenure.KIND/NODE.NUMBER`, and a child appends its own, for example `/master`. The
+//! registry of ractor is global, and a process may run several nodes, even with the same id. `NUMBER` keeps their names
+//! apart.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

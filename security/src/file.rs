@@ -6,8 +6,8 @@
 //! # Invariants
 //!
 //! * A file that other users can read is refused.
-//! * An error names the file and the line, never a part of the line. It does not repeat a secret that was given in place
-//!   of a path.
+//! * An error names the file and the line, never a part of the line. It does not repeat a secret that was given in
+//!   place of a path.
 
 use std::fs::File;
 use std::io::{self, Read as _};

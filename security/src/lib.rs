@@ -11,7 +11,8 @@
 //! A worker can join without the secret. As a [`Newcomer`], it exchanges a [`JoinToken`] for [`IssuedCredentials`],
 //! which contain its certificate. The [`audit`] log records all processes that join and leave.
 //!
-//! Apart from the hashes in ZooKeeper's protocol, all cryptography of Tenure is in this crate. It uses the algorithms of aws-lc-rs and rustls, and has none of its own.
+//! Apart from the hashes in ZooKeeper's protocol, all cryptography of Tenure is in this crate. It uses the algorithms
+//! of aws-lc-rs and rustls, and has none of its own.
 
 pub mod audit;
 mod authority;

@@ -24,8 +24,8 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Returns the steps of a write, and their size in the log. A part that is invalid whatever the tree holds becomes a
-    /// last step that the tree refuses, because an earlier part may fail first.
+    /// Returns the steps of a write, and their size in the log. A part that is invalid whatever the tree holds becomes
+    /// a last step that the tree refuses, because an earlier part may fail first.
     ///
     /// Returns `None` as soon as the size exceeds `room` bytes. With the scheme `auth`, a step can be a thousand times
     /// as large as its part of the request.

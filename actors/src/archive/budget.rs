@@ -1,7 +1,7 @@
 //! The disk budget of the archive: the space that is left when the log is at its largest.
 //!
-//! The log is small while the archive works, and grows exactly when the archive stalls. So the space for the log must be
-//! set aside in advance, whatever its present size.
+//! The log is small while the archive works, and grows exactly when the archive stalls. So the space for the log must
+//! be set aside in advance, whatever its present size.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

@@ -205,8 +205,8 @@ impl Link {
         Ok(())
     }
 
-    /// Adds a message to the bundle, or sends it if it cannot be in one. Returns true if it is the first of a bundle, so
-    /// that the link must be flushed.
+    /// Adds a message to the bundle, or sends it if it cannot be in one. Returns true if it is the first of a bundle,
+    /// so that the link must be flushed.
     pub(super) fn gather(&self, class: MessageClass, body: Bytes) -> Result<bool, SendError> {
         if class != MessageClass::Data || body.len() > MAX_PIECE || !self.wire.takes_bundles() {
             return self.send(class, body).map(|()| false);

@@ -79,6 +79,12 @@ impl Built for ActorThreadParts {
     }
 }
 
+/// Starts a node, in these steps:
+///
+/// 1. Opens the store, and checks that this process may use its identity.
+/// 2. Opens the links, and starts the threads of the store, the task history and the archive.
+/// 3. Creates the state machines, and starts an actor for each under one supervisor.
+/// 4. Starts the async tasks that feed the actors, and sends each state machine its first input.
 pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<ActorThreadParts, StartError> {
     let (store, durable) = open_store(&settings)?;
     let worker = worker_of(&settings);
@@ -104,6 +110,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
     let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
 
+    // The store's callback needs `Outbound`, which needs a handle to the store. So the callback gets it later.
     let outbound_slot = Arc::new(OnceLock::new());
     let store = StoreThread::start(store, on_store(Arc::clone(&outbound_slot)))?;
     let clock = settings.clock.clone();

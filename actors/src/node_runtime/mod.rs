@@ -192,7 +192,8 @@ impl NodeRuntime {
         self.shutdown_after(drain, is_last, async {}, last_calls).await;
     }
 
-    /// Does the same as [`Self::shutdown`], and awaits `last_work` after the attempts, while client and links still work.
+    /// Does the same as [`Self::shutdown`], and awaits `last_work` after the attempts, while client and links still
+    /// work.
     pub async fn shutdown_after(
         self,
         drain: Duration,

@@ -124,8 +124,8 @@ impl DiskStore {
         Ok((path, node.ok()))
     }
 
-    /// Returns the node of the file in `directory`, and the voters of the newest configuration that can be read, even if
-    /// other parts are damaged. Returns `None` if they cannot be read.
+    /// Returns the node of the file in `directory`, and the voters of the newest configuration that can be read, even
+    /// if other parts are damaged. Returns `None` if they cannot be read.
     ///
     /// The journal is not read. It is ahead of the redb file only after a crash, and then a damaged redb file cannot be
     /// opened at all.

@@ -1,12 +1,12 @@
 //! The check that a file has the same content on the disk as in the page cache, and its repair.
 //!
-//! After a failed fsync, Linux keeps the unwritten pages in its cache and marks them as clean. It reports the error once,
-//! possibly to a process that is killed before it can react. The next process reads data that the disk lacks, and its own
-//! fsync succeeds. A reboot then destroys all that it has built on this data.
+//! After a failed fsync, Linux keeps the unwritten pages in its cache and marks them as clean. It reports the error
+//! once, possibly to a process that is killed before it can react. The next process reads data that the disk lacks, and
+//! its own fsync succeeds. A reboot then destroys all that it has built on this data.
 //!
-//! So the file is synced, and then read both through the cache and past it. If the two differ, a new file with the cached
-//! content replaces it. That content is safe to use: a crash could have left it, too. The old file is of no use, because
-//! ext4 may fail each read of the unwritten range from the disk until the next mount.
+//! So the file is synced, and then read both through the cache and past it. If the two differ, a new file with the
+//! cached content replaces it. That content is safe to use: a crash could have left it, too. The old file is of no use,
+//! because ext4 may fail each read of the unwritten range from the disk until the next mount.
 //!
 //! # Invariants
 //!

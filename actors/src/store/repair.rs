@@ -46,8 +46,8 @@ impl fmt::Display for Replaced {
     }
 }
 
-/// Opens the store in `directory` and reads it. If it is damaged, its files are moved away, and an empty store with a new
-/// identity from `fresh` replaces it.
+/// Opens the store in `directory` and reads it. If it is damaged, its files are moved away, and an empty store with a
+/// new identity from `fresh` replaces it.
 ///
 /// For nodes that can get their data from other nodes. `knows_voters` is true if other nodes may vote. It is used only
 /// if the damaged log does not tell which nodes vote.

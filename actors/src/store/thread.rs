@@ -7,8 +7,8 @@
 //! several times as much as a small batch. So after each chunk there is a pause in which only batches are written. A
 //! snapshot takes longer, but delays few batches. Unneeded data is removed in the same way when the queue is empty.
 //!
-//! The log before a snapshot is removed only when the snapshot is complete. So under heavy load there are no pauses, and
-//! several chunks follow each batch: a snapshot is written at least [`PACE`] times as fast as the log grows.
+//! The log before a snapshot is removed only when the snapshot is complete. So under heavy load there are no pauses,
+//! and several chunks follow each batch: a snapshot is written at least [`PACE`] times as fast as the log grows.
 //!
 //! # Invariants
 //!
@@ -244,8 +244,8 @@ impl Shared {
         }
     }
 
-    /// Waits for jobs, or until `background_due_at`, and takes all that are queued. Returns `None` when the queue is closed and
-    /// empty.
+    /// Waits for jobs, or until `background_due_at`, and takes all that are queued. Returns `None` when the queue is
+    /// closed and empty.
     fn take(&self, background_due_at: Option<Instant>) -> Option<JobQueue> {
         let mut queue = self.queue.lock();
         while queue.jobs.is_empty() && !queue.is_closed {

@@ -47,7 +47,8 @@ impl Excerpt {
         Self::new(head, bodies.iter().copied(), erased)
     }
 
-    /// Splits a segment at its damaged places. The first excerpt begins with the segment, and the last one ends with it.
+    /// Splits a segment at its damaged places. The first excerpt begins with the segment, and the last one ends with
+    /// it.
     pub(super) fn salvage(segment: Segment, records: &[u8], erased: &TaskSet) -> Vec<Self> {
         let behind_damage = |after: Mark| Segment { after, last: after, cause: GapCause::Damage, ..segment };
         let (mut head, mut bodies, mut end) = (Segment { last: segment.after, ..segment }, Vec::<&[u8]>::new(), 0);

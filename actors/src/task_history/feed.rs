@@ -29,7 +29,7 @@ struct Shared {
 /// The work that the thread takes as one batch.
 #[derive(Default)]
 pub(super) struct FeedBatch {
-    /// The lists as the replica has made them, so that no item is copied.
+    /// The news, in the lists in which the replica has passed them, so that no item is copied.
     pub(super) news: Vec<Vec<TaskNews>>,
     /// The orders, which run after the news.
     pub(super) orders: Vec<HistoryJob>,

@@ -1,7 +1,7 @@
 //! Starts clusters of processes on one machine, and injects faults into them.
 //!
-//! `tenure dev`, `tenure demo`, `tenure bench`, our process tests and `tenure::testing` all use this crate. Applications
-//! use it through `tenure::testing`.
+//! `tenure dev`, `tenure demo`, `tenure bench`, our process tests and `tenure::testing` all use this crate.
+//! Applications use it through `tenure::testing`.
 
 pub mod chaos;
 mod child;

@@ -1,4 +1,5 @@
-//! Conditions that a test injects into a node: a disk of another size, a slow log, stalled writes, and a sweep of files.
+//! Conditions that a test injects into a node: a disk of another size, a slow log, stalled writes, and a sweep of
+//! files.
 //!
 //! The program that starts a test cluster names a directory in the environment variable [`VARIABLE`] of each node. Each
 //! condition is a file in that directory, and lasts while the file exists.

@@ -68,12 +68,14 @@ impl Launch<'_> {
     }
 }
 
-/// A number that all descendants of a child inherit. It identifies them in any session, also after their parents have ended.
+/// A number that all descendants of a child inherit. It identifies them in any session, also after their parents have
+/// ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProcessMark(pub(crate) u64);
 
 impl ProcessMark {
-    /// Creates a mark from the lower 62 bits of a random number. As a limit, it is above any real one, and not infinite.
+    /// Creates a mark from the lower 62 bits of a random number. As a limit, it is above any real one, and not
+    /// infinite.
     #[must_use]
     pub fn new(number: u64) -> Self {
         Self((number % (1 << 62)) | (1 << 62))

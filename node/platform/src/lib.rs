@@ -147,7 +147,8 @@ pub trait System: Sync {
     /// Returns the memory that this process may use, in bytes.
     fn memory_limit(&self) -> Option<u64>;
 
-    /// Returns the settings that limit the tables of neighbours in a subnet, with their values. The fallback knows none.
+    /// Returns the settings that limit the tables of neighbours in a subnet, with their values. The fallback knows
+    /// none.
     fn neighbour_limits(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
     }

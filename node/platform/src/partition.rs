@@ -1,8 +1,8 @@
 //! Network partitions for tests, which need neither root nor a firewall.
 //!
-//! The program that starts a test cluster names a directory in the environment variable [`VARIABLE`] of each node. While
-//! that directory has a file with the number of a port as its name, the node cannot reach this port: its datagrams are
-//! dropped, and its connections stall in both directions, as they do behind a broken cable.
+//! The program that starts a test cluster names a directory in the environment variable [`VARIABLE`] of each node.
+//! While that directory has a file with the number of a port as its name, the node cannot reach this port: its
+//! datagrams are dropped, and its connections stall in both directions, as they do behind a broken cable.
 //!
 //! # Invariants
 //!

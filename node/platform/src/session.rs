@@ -1,8 +1,8 @@
 //! A Unix session of processes, as `setsid` creates it. Each command runs in a session of its own, so that all its
 //! processes can be found and signalled.
 //!
-//! Programs like `timeout`, and shells with job control, leave their process group. Daemons leave their session, and so do
-//! the workers of some launchers, whose parent waits for them.
+//! Programs like `timeout`, and shells with job control, leave their process group. Daemons leave their session, and so
+//! do the workers of some launchers, whose parent waits for them.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -45,8 +45,8 @@ impl ProcessSession {
 
     /// Makes this process the leader of a new session, which has no terminal. It must be alone in its process group.
     pub fn detach() {
-        // The leader of a group cannot create a session, so this process joins the group of its parent first. That fails
-        // only if the parent has ended.
+        // The leader of a group cannot create a session, so this process joins the group of its parent first. That
+        // fails only if the parent has ended.
         let _ = getpgid(Some(getppid())).and_then(|group| setpgid(Pid::from_raw(0), group));
         let _ = setsid();
     }

@@ -72,8 +72,8 @@ pub(super) struct BatchLimits {
 }
 
 impl RequestBatch {
-    /// Removes requests from the front of a queue, up to the last write that fits into one call. Returns them with their
-    /// transactions, unless there is no such write.
+    /// Removes requests from the front of a queue, up to the last write that fits into one call. Returns them with
+    /// their transactions, unless there is no such write.
     pub(super) fn gather(
         requests: &mut Requests,
         (caller, session): (&Caller, SessionId),

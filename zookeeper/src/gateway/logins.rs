@@ -11,7 +11,8 @@ use crate::sasl;
 use crate::wire::{Code, Reply, op};
 
 impl Gateway {
-    /// Adds the identity of an `auth` request. Any password is accepted: a wrong one gives an identity that no list names.
+    /// Adds the identity of an `auth` request. Any password is accepted: a wrong one gives an identity that no list
+    /// names.
     pub(super) fn authenticate(
         &self,
         connection: &mut GatewayConnection,

@@ -188,6 +188,10 @@ impl Gateway {
         true
     }
 
+    /// Executes the oldest request of a connection. Returns false if there is none, or if the connection has to wait.
+    ///
+    /// A write, or the end of the session, goes to the log. A read waits until the copy of the tree is new enough. All
+    /// else is answered on this node, as soon as the lease allows a reply.
     fn execute_next(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let (Some(&Arrival { xid, op, ticket, at, .. }), Some(session)) = (connection.next(), &connection.session)
         else {

@@ -6,8 +6,8 @@
 //! cluster does, also if this node is cut off or frozen: a session ends for its owner first (K7 in
 //! `docs/internals/rules.md`).
 //!
-//! Events are not held back, because the watches of an idle client would be late. A client that has taken one for a sign
-//! of life learns of the end from its connection, which the gateway closes before the session can expire.
+//! Events are not held back, because the watches of an idle client would be late. A client that has taken one for a
+//! sign of life learns of the end from its connection, which the gateway closes before the session can expire.
 //!
 //! The gateway renews a session only for signs of life of its client, and at most ten times per timeout.
 

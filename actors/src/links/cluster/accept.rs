@@ -91,6 +91,8 @@ async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, fir
     Ok(true)
 }
 
+/// Serves a new connection. Its first four bytes tell whether it carries a request, another protocol or a hello. For a
+/// hello, returns the stream, our hello and the peer's hello if both sides want a link.
 async fn exchange(
     shared: &Shared,
     mut stream: TcpStream,
@@ -139,6 +141,7 @@ async fn exchange(
     Ok((decision == Decision::Link).then_some((stream, ours, theirs)))
 }
 
+/// Returns a refusal if this process has a link to a later incarnation of the same node.
 fn known_as_newer(shared: &Shared, theirs: &Hello) -> Option<Refusal> {
     let newer = shared.table.link(theirs.node)?.peer.incarnation;
     (newer > theirs.incarnation).then_some(Refusal::OldIncarnation { newer })

@@ -171,6 +171,8 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
     outcome.unwrap_or(DialOutcome::Failed(LinkFault::Handshake))
 }
 
+/// Exchanges hellos on a new connection, and checks each reason to refuse the other side. If there is none, makes the
+/// connection a link, unless a newer or a working link to that node exists already.
 async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, started: Instant) -> DialOutcome {
     let ours = shared.hello();
     let (mut stream, answer) = match exchange_hellos(shared, stream, &ours).await {
@@ -198,7 +200,7 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
         shared.refused(addr, shared.refuse_double(&theirs, addr));
         return DialOutcome::INVALID;
     }
-    // Our reason describes the other side. The reason in its answer describes us, so it comes second.
+    // Our reason describes the other side. The reason in its response describes us, so it comes second.
     let why = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs)).or(answer.refusal);
     let why = why.or_else(|| other_node(shared, addr, theirs.node));
     if let Some(why) = why {

@@ -66,7 +66,8 @@ impl Handshakes {
         Self { pending: Vec::new(), capacity, of_targets: queue(), of_others: queue() }
     }
 
-    /// Adds a connection, whose task `spawn` starts. Returns true if a connection was closed because there are too many.
+    /// Adds a connection, whose task `spawn` starts. Returns true if a connection was closed because there are too
+    /// many.
     pub(super) fn add(
         &mut self,
         ip: IpAddr,

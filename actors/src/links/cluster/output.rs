@@ -1,7 +1,8 @@
-//! The [exchange](super::exchange) of live logs, from the node that runs an attempt to the node that a client has asked.
+//! The [exchange](super::exchange) of live logs, from the node that runs an attempt to the node that a client has
+//! asked.
 //!
-//! The caller sends a request, with a [`LogView`] if its magic bytes have announced one. It gets the next part as soon as
-//! there is one. Each part has a connection of its own.
+//! The caller sends a request, with a [`LogView`] if its magic bytes have announced one. It gets the next part as soon
+//! as there is one. Each part has a connection of its own.
 //!
 //! # Invariants
 //!

@@ -2,7 +2,8 @@
 //! reads and writes.
 //!
 //! ractor_cluster has no deadline and no keepalive, and its writer with all its queued data outlives the session. So it
-//! gets a reader and a writer of ours. TLS is above the guard, which therefore sees what the network does to the stream.
+//! gets a reader and a writer of ours. TLS is above the guard, which therefore sees what the network does to the
+//! stream.
 //!
 //! # Invariants
 //!
@@ -135,8 +136,8 @@ impl StreamGuard {
         Duration::from_millis(self.silent_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the position in the stream of the oldest byte that the peer's kernel has not acknowledged. Returns `None`
-    /// if there is no such byte, or if the system does not tell.
+    /// Returns the position in the stream of the oldest byte that the peer's kernel has not acknowledged. Returns
+    /// `None` if there is no such byte, or if the system does not tell.
     pub(super) fn first_unacknowledged(&self) -> Option<u64> {
         let stream = self.stream.lock().clone()?;
         let bytes = platform::system().unacknowledged(&stream).filter(|&bytes| bytes > 0)?;

@@ -39,8 +39,8 @@ enum DecoderStage {
 }
 
 impl Decoder {
-    /// Returns a decoder for a caller that only copies the file. It also checks the frames and checksums of a later data
-    /// format, and returns an empty chunk for a piece that only that format has.
+    /// Returns a decoder for a caller that only copies the file. It also checks the frames and checksums of a later
+    /// data format, and returns an empty chunk for a piece that only that format has.
     #[must_use]
     pub fn for_copy() -> Self {
         Self { accepts_later_formats: true, ..Self::default() }

@@ -1,8 +1,9 @@
 //! Backups: files that hold the state of a cluster after one log entry.
 //!
 //! A file begins with the eight bytes `tenurebk` and the data format, as in the redb file. Pieces follow: a
-//! [`Description`], the chunks of a snapshot image in their order, the files of the archive in parts, and the end with a
-//! hash of everything before it. Each piece has its length, a checksum, and its content. All numbers are little-endian and have four bytes.
+//! [`Description`], the chunks of a snapshot image in their order, the files of the archive in parts, and the end with
+//! a hash of everything before it. Each piece has its length, a checksum, and its content. All numbers are
+//! little-endian and have four bytes.
 //!
 //! | part of a piece | content |
 //! |---|---|
@@ -60,8 +61,8 @@ pub enum Piece {
     Chunk(Bytes),
     /// The last piece: the SHA-256 of all bytes before it.
     End([u8; 32]),
-    /// The next part of a file of the archive. Since format 15. Since format 16, the file may be damaged, and is empty if
-    /// it is lost.
+    /// The next part of a file of the archive. Since format 15. Since format 16, the file may be damaged, and is empty
+    /// if it is lost.
     Archive(FilePart),
 }
 

@@ -46,7 +46,7 @@ struct RemovableFile {
 }
 
 impl Worth {
-    /// Returns the name of the directory in the data directory.
+    /// Returns the name of the subdirectory of the data directory that holds the files of this worth.
     #[must_use]
     pub fn folder(self) -> &'static str {
         match self {

@@ -21,7 +21,7 @@ use crate::task_history::{Excerpt, HistoryReply, Wanted, frames};
 impl HistoryStore {
     /// Returns the gaps that are worth filling, the most valuable first.
     pub(in crate::task_history) fn wanted(&self) -> Vec<Wanted> {
-        // A full segment is one record longer than its limit, and is not split for that.
+        // Requests twice the limit, because a full segment exceeds it by one record and should not be split.
         let (bytes, mut wanted) = (2 * self.segment_max, Vec::new());
         for series in self.series.iter().rev().filter(|_| self.has_joined) {
             for gap in series.gaps().take_while(|gap| gap.last.serial > series.floor.serial) {

@@ -47,7 +47,8 @@ pub enum Fault {
     ProxyStall,
     /// The connections of all nodes through their proxies are delayed.
     ProxyDelay,
-    /// The connections of all nodes through their proxies are reset at random, often between a request and its response.
+    /// The connections of all nodes through their proxies are reset at random, often between a request and its
+    /// response.
     ProxyReset,
 }
 
@@ -91,8 +92,8 @@ pub struct Chaos {
 }
 
 impl Chaos {
-    /// Returns a schedule with all faults that lasts for at least this time. It continues until every fault has occurred,
-    /// which takes about a minute with the default profile.
+    /// Returns a schedule with all faults that lasts for at least this time. It continues until every fault has
+    /// occurred, which takes about a minute with the default profile.
     ///
     /// The seed is the number in the environment variable `TENURE_SEED`, or else random.
     ///
@@ -122,8 +123,8 @@ impl Chaos {
 
     /// Sets the shortest and the longest time that a fault lasts.
     ///
-    /// By default, most faults last for a few seconds at most, and the long ones last until the default session of a lock
-    /// has expired. Set a longer time if your application uses longer sessions.
+    /// By default, most faults last for a few seconds at most, and the long ones last until the default session of a
+    /// lock has expired. Set a longer time if your application uses longer sessions.
     pub fn fault_duration(mut self, range: RangeInclusive<Duration>) -> Self {
         self.fault_duration = Some(range);
         self

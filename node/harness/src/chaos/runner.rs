@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * A round undoes only its own fault. Nodes that the test has stopped or paused take no part, and its partitions stay.
+//! * A round undoes only its own fault. Nodes that the test has stopped or paused take no part, and its partitions
+//!   stay.
 //! * A fault enters the timeline before it begins.
 
 use std::collections::BTreeSet;
@@ -21,7 +22,8 @@ use super::schedule::{Aim, Random, Round};
 use super::{Chaos, Fault, Holder, InjectedFault, Timeline, pairs_across};
 use crate::ProxyState;
 
-/// A test cluster. Each operation is the one behind its public method of the same name, without the note in the timeline.
+/// A test cluster. Each operation is the one behind its public method of the same name, without the note in the
+/// timeline.
 #[expect(async_fn_in_trait, reason = "a schedule runs on one thread, so its futures need not be `Send`")]
 #[expect(clippy::missing_errors_doc, reason = "every error ends the schedule, and fails the test")]
 pub trait Target {
@@ -77,8 +79,8 @@ pub trait Target {
     }
 }
 
-/// Injects all rounds of a schedule, and returns when the cluster has recovered from the last one. `extra_calm` is added
-/// to the time before each fault.
+/// Injects all rounds of a schedule, and returns when the cluster has recovered from the last one. `extra_calm` is
+/// added to the time before each fault.
 ///
 /// # Errors
 ///
@@ -266,7 +268,8 @@ const AFTERMATH: Duration = Duration::from_millis(500);
 const EXPIRY_MARGIN: Duration = Duration::from_secs(4);
 const SUCCESSOR_POLL: Duration = Duration::from_millis(200);
 
-/// A slow node alternates between being frozen and running for a short burst. Linux throttles a container in the same way.
+/// A slow node alternates between being frozen and running for a short burst. Linux throttles a container in the same
+/// way.
 const THROTTLED: RangeInclusive<Duration> = Duration::from_millis(50)..=Duration::from_millis(300);
 const BURST: Duration = Duration::from_millis(10);
 

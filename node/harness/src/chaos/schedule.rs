@@ -9,8 +9,8 @@
 //!
 //! # Invariants
 //!
-//! * The rounds depend only on the seed, the settings and the nodes. The runner may then [aim](Round::aim_at) a round at
-//!   another node.
+//! * The rounds depend only on the seed, the settings and the nodes. The runner may then [aim](Round::aim_at) a round
+//!   at another node.
 //! * A schedule does not end before its first deck of faults is used up.
 
 use std::fmt;

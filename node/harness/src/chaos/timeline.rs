@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 
 use super::{Fault, Round};
 
-/// The faults that the schedules of a test cluster have injected. It is cheap to clone, and a workload can read it while a
-/// schedule runs.
+/// The faults that the schedules of a test cluster have injected. It is cheap to clone, and a workload can read it
+/// while a schedule runs.
 #[derive(Clone)]
 pub struct Timeline(Arc<Shared>);
 

@@ -27,8 +27,8 @@ use crate::processes::POLL;
 /// The supervisor's knowledge of one node and its program.
 #[derive(Debug, Default)]
 pub(super) struct Supervision {
-    /// The end of the program's excuse. It is cleared only when the program is seen running after that time, because the
-    /// time of an exit is not known.
+    /// The end of the program's excuse. It is cleared only when the program is seen running after that time, because
+    /// the time of an exit is not known.
     excused_until: Option<Instant>,
     /// The time at which the program is restarted after an excused exit.
     restart_at: Option<Instant>,
@@ -57,7 +57,8 @@ impl Testbed {
         self.panic.take().or(exit)
     }
 
-    /// Restarts the programs that have exited because of a fault. Any other exit is noted, and fails the next operation.
+    /// Restarts the programs that have exited because of a fault. Any other exit is noted, and fails the next
+    /// operation.
     pub fn supervise_unattended(&mut self) {
         self.update_excuses();
         for index in 0..self.supervised.len() {
@@ -115,7 +116,8 @@ impl Testbed {
         self.panic.take().map_or(Ok(()), |panic| Err(Diagnostic::new(Code::Fatal, panic)))
     }
 
-    /// Sends SIGTERM to the programs of these nodes, and waits until they have ended. Fails if one hangs, panics or fails.
+    /// Sends SIGTERM to the programs of these nodes, and waits until they have ended. Fails if one hangs, panics or
+    /// fails.
     pub(super) async fn shut_down_programs(&mut self, nodes: &[usize]) -> Result<(), Diagnostic> {
         let mut nodes = nodes.to_vec();
         nodes.retain(|&index| self.program(index).is_some_and(|child| child.ended().is_none()));
@@ -294,7 +296,8 @@ const PANIC_STATUS: i32 = 101;
 /// The pause before a program is restarted, which keeps one that cannot start during a fault from spinning.
 const PROGRAM_RESTART_AFTER: Duration = Duration::from_secs(1);
 
-/// The pause before a plain node is restarted: long enough to see in another terminal that the cluster works without it.
+/// The pause before a plain node is restarted: long enough to see in another terminal that the cluster works without
+/// it.
 const NODE_RESTART_AFTER: Duration = Duration::from_secs(2);
 
 const NODE_RESTART_WINDOW: Duration = Duration::from_secs(60);

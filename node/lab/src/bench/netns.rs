@@ -272,6 +272,8 @@ impl NetworkCluster {
         Ok(Self { rig: Rig::on(network.clone(), nodes).await?, network })
     }
 
+    /// Injects one fault, and measures the time until the next write. After a freeze or a cut, it then ends the fault,
+    /// and checks the writes of a client that has used only the victim meanwhile.
     async fn harm(&mut self, harm: NetworkFault) -> Result<FaultOutcome, Diagnostic> {
         self.rig.mend().await?;
         let (master, _) = self.leader_and_epoch().await?;

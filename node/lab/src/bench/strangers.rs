@@ -1,8 +1,8 @@
 //! Benchmark of a cluster with a secret while its nodes reject traffic from strangers, which are processes without that
 //! secret.
 //!
-//! The nodes get 50,000 datagrams per second: random ones, repeated ones, and ones with a changed bit. In each round they
-//! also get 1,000 connections that never finish a handshake.
+//! The nodes get 50,000 datagrams per second: random ones, repeated ones, and ones with a changed bit. In each round
+//! they also get 1,000 connections that never finish a handshake.
 //!
 //! | figure | meaning |
 //! |---|---|

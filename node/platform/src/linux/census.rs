@@ -42,8 +42,8 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
 }
 
 /// Returns a session and then its inner sessions, each with its [`members`]. A session is **inner** while one of its
-/// processes has the mark, or is the child of an earlier member. Parents count, too, because a program can lose its mark.
-/// A member may be a worker that gives its own commands other marks, and these count like the first.
+/// processes has the mark, or is the child of an earlier member. Parents count, too, because a program can lose its
+/// mark. A member may be a worker that gives its own commands other marks, and these count like the first.
 pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, Vec<Pid>)> {
     let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
     let mut marks = BTreeSet::from_iter(mark);
@@ -103,7 +103,8 @@ impl Starts {
         starts.truncate(STARTS_MAX);
     }
 
-    /// Returns all ids since the start of a session. Returns `None` if they are unknown or many, or may have wrapped around.
+    /// Returns all ids since the start of a session. Returns `None` if they are unknown or many, or may have wrapped
+    /// around.
     fn candidates(&self, session: Pid, last_id: fn() -> Option<i32>) -> Option<Vec<Pid>> {
         let (_, begun) = *self.0.lock().iter().find(|(id, _)| *id == session)?;
         let (first, last) = (session.as_raw(), last_id()?);

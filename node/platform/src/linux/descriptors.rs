@@ -11,7 +11,8 @@ use std::sync::LazyLock;
 use nix::libc;
 use rustix::fs::{Mode, OFlags, RawDir, open};
 
-/// Returns the descriptors above stderr that programs inherit, as after `3>file`, in ascending order. They are listed once.
+/// Returns the descriptors above stderr that programs inherit, as after `3>file`, in ascending order. They are listed
+/// once.
 pub(super) fn inherited() -> &'static [RawFd] {
     static INHERITED: LazyLock<Vec<RawFd>> = LazyLock::new(|| {
         let mut inherited = Vec::new();

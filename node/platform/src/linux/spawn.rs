@@ -187,8 +187,8 @@ impl Strings {
     }
 }
 
-/// Returns the files that may be a command's program, as paths with a slash. The C library would search the `PATH` of the
-/// parent.
+/// Returns the files that may be a command's program, as paths with a slash. The C library would search the `PATH` of
+/// the parent.
 fn candidates(command: &Command) -> Vec<PathBuf> {
     if command.program.as_bytes().contains(&b'/') {
         return vec![command.program.clone().into()];

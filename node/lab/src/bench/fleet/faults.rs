@@ -20,7 +20,8 @@ enum FleetFault {
     ThirdKilled,
 }
 
-/// Measures all phases in a cluster that has just assembled. `baseline` has watched it since before its workers started.
+/// Measures all phases in a cluster that has just assembled. `baseline` has watched it since before its workers
+/// started.
 pub(super) async fn measure(
     fleet: &mut Fleet,
     mut baseline: PhaseBaseline,
