@@ -2,8 +2,8 @@
 //!
 //! Clocks change twice a year in many time zones. These changes are handled as in Debian's `cron(8)`:
 //!
-//! * An expression whose minute or hour begins with `*` follows the real time. It has no dates in an hour that is
-//!   skipped, and has them again in an hour that is repeated.
+//! * An expression whose minute or hour begins with `*` follows the real time. It has no matches in an hour that is
+//!   skipped, and matches again in an hour that is repeated.
 //! * Any other expression counts once for each of its times. A repeated time counts at its first occurrence. Skipped
 //!   times count right after the change, one second apart, because a schedule has each date only once.
 
@@ -25,7 +25,8 @@ pub struct Cron {
     months: u64,
     /// Sunday is zero.
     weekdays: u64,
-    /// True if a day matches that has the right number or the right weekday. This is so if both are restricted.
+    /// True if a day matches when either its number or its weekday matches. This is the case if both fields are
+    /// restricted.
     is_either_day: bool,
     /// True if the minute or the hour begins with `*`.
     follows_real_time: bool,

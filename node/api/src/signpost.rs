@@ -1,6 +1,9 @@
 //! The signpost of a node whose HTTP port is protected. It tells commands on the same machine where the node's Unix
 //! socket is, and if the port speaks HTTPS.
 //!
+//! Suppose that root runs `tenure status` on the machine of a node that requires HTTPS and tokens. The command has no
+//! credentials, but it reads the signpost, and connects to the Unix socket instead.
+//!
 //! The signpost is a socket in the kernel's abstract namespace, named after the port. So a command finds it without any
 //! setting, also from outside the sandbox of a service. If several nodes use one port at different addresses, only the
 //! first has a signpost. Only Linux has such sockets.

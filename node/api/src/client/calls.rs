@@ -81,7 +81,7 @@ impl Cluster {
         actor: (&str, &str),
         mut message: NewMessage,
     ) -> Result<A, Diagnostic> {
-        // A key must outlast the repetitions of this request. A random one is of no use after them.
+        // A key must outlast the retries of this request. A random one is of no use after them.
         let needed = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
         let wanted = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
         message.keep_ms = wanted.max(Some(needed));

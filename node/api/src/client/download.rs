@@ -30,12 +30,12 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// See [`Cluster::send`]. The request is sent to one node, after a short request has found one that can answer.
+    /// See [`Cluster::send`]. The request is sent to one node, after a short request has found one that can respond.
     pub async fn open(&self, path: &str) -> Result<Download, Diagnostic> {
         let probe = if self.is_stale { status::STATUS.path(()) } else { status::MASTER.path(()) };
         let node = self.send(Request::get(probe)).await?.node;
         let timeout = self.timeout;
-        // The node gives up first, because its error says more than a missing answer.
+        // The node gives up first, because its error says more than a missing response.
         let share = timeout - MARGIN_MAX.min(timeout / 4);
         let way = self.local_way(&node).await;
         let request = Request::get(path);

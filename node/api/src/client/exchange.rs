@@ -1,4 +1,5 @@
-//! One request to one node: its credentials, its share of the time, and the meaning of a failure.
+//! One request to one node: its credentials, its time limit, and the meaning of a failure. The *share* of a node is the
+//! part of the request's time for which that node may search for the master, before the client tries another node.
 
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
@@ -124,8 +125,8 @@ impl Cluster {
 
     /// Sends a request to a node at the address `at`, and reads the response.
     async fn exchange(&self, node: &str, at: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
-        // The node gives up on the cluster before this client gives up on the node, because the node's error says
-        // more than a missing answer. A repeatable request does not stay with one node for long, as that node may be
+        // The node gives up on the cluster before this client gives up on the node, because the node's error says more
+        // than a missing response. A repeatable request does not stay with one node for long, as that node may be
         // frozen.
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
         let share = if request.is_repeatable { (left / 2).min(self.share_max) } else { left - margin };
@@ -204,7 +205,7 @@ impl Cluster {
         }
     }
 
-    /// Returns true if the node at this address answers a short request.
+    /// Returns true if the node at this address responds to a short request.
     async fn is_alive(&self, at: &str) -> bool {
         let Ok(probe) = self.message(&Request::get(monitoring::LIVE.path(())), at, SHARE_MAX) else { return false };
         self.transfer(probe).await.is_ok_and(|(head, _)| head.status.is_success())

@@ -40,6 +40,8 @@ impl Cluster {
         sent.map_err(|error| identity.explain(error))
     }
 
+    /// Tries the nodes in rounds, beginning with the preferred one, and pauses after each round. It ends with the first
+    /// success, with an error that a retry cannot fix or may not follow, or when the time has run out.
     async fn send_in_turn(
         &self,
         request: Request,
@@ -85,7 +87,7 @@ impl Cluster {
                         answered = Some(diagnostic);
                     }
                     Err(NodeFailure::Unreached(why)) => {
-                        // Only in the first round, so that a line that breaks again and again ends the request.
+                        // Only in the first round, so that a connection that breaks again and again ends the request.
                         if round == 0 && !self.is_strict {
                             begin += why.gained;
                         }
@@ -95,7 +97,7 @@ impl Cluster {
                         self.preferred.store((place + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
                         self.is_preferred_up.store(false, Ordering::Relaxed);
                         let is_final = why.sent && !is_repeatable;
-                        // The last try may have had little time, and an earlier answer then says more.
+                        // The last try may have had little time, and an earlier response then says more.
                         let outage =
                             answered.as_ref().filter(|it| is_final && why.is_late && it.code == Code::NoQuorum);
                         let outage = outage.map(|it| with_total_wait(it.clone(), begin.elapsed()).maybe_applied(true));
@@ -124,7 +126,7 @@ impl Cluster {
             // A last round without enough time would give a less useful error than this round.
             if is_over || begin.elapsed() + ROUND_MIN >= self.timeout {
                 let Some(mut why) = answered else { return Err(self.unreachable(&unreached)) };
-                // The last error may be that of the read before a try.
+                // The last error may be from the read that precedes a try.
                 why.maybe_applied |= is_plain_write && is_slow && *maybe_applied;
                 return Err(with_total_wait(why, begin.elapsed()));
             }
@@ -167,7 +169,7 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// The error that the node answered, or that the node was not reached.
+    /// The error that the node returned, or that the node was not reached.
     pub async fn send_to<A>(&self, node: &str, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
         let request = request.answering();
         self.ask(node, &request, self.timeout).await.map(Reply::answering).map_err(|failure| match failure {
@@ -179,7 +181,7 @@ impl Cluster {
         })
     }
 
-    /// Returns the error for a request that the last node received but did not answer.
+    /// Returns the error for a request that the last node received but did not respond to.
     fn unanswered(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
         let what = match unreached.last() {
             Some((_, why)) if why.is_late => "no answer in time",

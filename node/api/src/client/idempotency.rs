@@ -85,7 +85,8 @@ impl Cluster {
         Err(failure)
     }
 
-    /// Repeats a write whose last try may only have needed more time. A node that reaches the master gets all of it.
+    /// Repeats a write whose last try may only have needed more time. A node that reaches the master gets all the
+    /// remaining time.
     pub(super) async fn ask_patiently(
         &self,
         node: &str,

@@ -35,7 +35,7 @@ impl LocalNodes {
         Self { is_default, known: Mutex::default() }
     }
 
-    /// Returns the address at which a client with these credentials reaches `node`, if it is another one.
+    /// Returns the address at which a client with these credentials reaches `node`, if that differs from `node`.
     pub(super) async fn way_to(&self, node: &str, credentials: &Credentials) -> Option<String> {
         let dialled = loopback(node)?;
         let known = self.known.lock().get(node).cloned();

@@ -4,7 +4,7 @@
 //!
 //! * A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with an
 //!   idempotency key.
-//! * A node counts as not reached if a proxy answers in its place (see `proxies`). Redirects are not followed.
+//! * A node counts as not reached if a proxy responds in its place (see `proxies`). Redirects are not followed.
 //! * A transfer that makes progress uses up no timeout (see `progress`), except the timeout of [`Cluster::within`].
 //! * If every node refuses the connection, the request fails immediately (but see [`Cluster::patient`]). The error
 //!   names every address that was tried, with the reason.
@@ -59,9 +59,9 @@ use crate::trace_context::Span;
 #[derive(Clone, Debug)]
 pub struct Cluster {
     nodes: Arc<[String]>,
-    /// The index of the node that is asked first: usually the one that answered last.
+    /// The index of the node that is asked first: usually the one that responded last.
     preferred: Arc<AtomicUsize>,
-    /// True if that node has answered the last request.
+    /// True if that node has responded to the last request.
     is_preferred_up: Arc<AtomicBool>,
     revisions: Arc<RecentRevisions>,
     http: Client<NodeConnector, Full<Bytes>>,
@@ -213,21 +213,22 @@ impl Cluster {
         self
     }
 
-    /// Does the same for nodes that may be starting. A wrong setting, such as a refused certificate, fails immediately.
+    /// Keeps trying until the timeout, like [`Cluster::patient`], for nodes that may be starting. A wrong setting, such
+    /// as a refused certificate, fails immediately.
     #[must_use]
     pub fn awaiting_start(mut self) -> Self {
         self.gives_up_at = |why| why.remedy.is_some();
         self
     }
 
-    /// Calls `note` with a message when no node has answered for 3 s, once until a node answers again.
+    /// Calls `note` with a message when no node has responded for 3 s, once until a node responds again.
     #[must_use]
     pub fn noting(mut self, note: impl Fn(String) + Send + Sync + 'static) -> Self {
         self.silence = Some(Silence::new(note));
         self
     }
 
-    /// Also asks these addresses, if its own ones do not answer.
+    /// Also asks these addresses, if its own ones do not respond.
     #[must_use]
     pub fn also(mut self, others: impl IntoIterator<Item = String>) -> Self {
         let mut nodes = self.nodes.to_vec();

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * An exchange gains at most one second for each KiB.
+//! * An exchange extends its time limit by at most one second for each KiB.
 //! * Signs of life count for at most [`BUFFERED_MAX`] after the last byte.
 
 use std::time::{Duration, Instant};

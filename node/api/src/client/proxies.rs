@@ -20,7 +20,7 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
     let kind = text(head, header::CONTENT_TYPE).unwrap_or_default();
     match head.status.as_u16() {
         _ if coding(head).is_some() => false,
-        // Only for this route, a node itself answers 503 with plain text.
+        // Only for this route, a node itself responds with 503 with plain text.
         503 if path == monitoring::READY.route.path && has("[-]") => true,
         400.. => has("\"about:blank#"),
         300..=303 | 305.. => false,
@@ -53,7 +53,7 @@ pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> NodeFailure {
         }
         // The request is too large, so it says nothing about this address.
         413 | 414 | 431 => NodeFailure::Final(refused(Code::Internal)),
-        // A proxy may also answer like this after it has passed the request on, and lost the node.
+        // A proxy may also respond like this after it has passed the request on, and lost the node.
         _ => NodeFailure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),
     }
 }
@@ -79,7 +79,7 @@ fn text(head: &Parts, name: header::HeaderName) -> Option<&str> {
     head.headers.get(name)?.to_str().ok()
 }
 
-/// The hint for an address at which another server answers.
+/// The hint for an address at which another server responds.
 pub(super) const REMEDY: &str =
     "use the HTTP address of a node, or of a proxy that passes requests on; write https://HOST:PORT for HTTPS";
 

@@ -19,7 +19,7 @@ pub struct Reply<A = RawResponse> {
     pub headers: HeaderMap,
     /// The body.
     pub body: Bytes,
-    /// The address of the node that answered.
+    /// The address of the node that responded.
     pub node: String,
     /// The uptime of this machine before the request was sent to that node.
     asked: Duration,

@@ -17,14 +17,14 @@ impl Silence {
         Self { note: Arc::new(note), is_noted: Arc::default() }
     }
 
-    /// Notes that no node has answered for the time `lasting`. `left` is the time for which the client continues.
+    /// Notes that no node has responded for the time `lasting`. `left` is the time for which the client continues.
     pub(super) fn lasts(&self, lasting: Duration, why: &str, left: Duration) {
         if lasting >= SILENCE && !self.is_noted.swap(true, Ordering::Relaxed) {
             (self.note)(format!("no node answers: {why}; trying for another {left:.0?}"));
         }
     }
 
-    /// Notes that a node has answered.
+    /// Notes that a node has responded.
     pub(super) fn end(&self) {
         self.is_noted.store(false, Ordering::Relaxed);
     }

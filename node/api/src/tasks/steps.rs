@@ -502,7 +502,7 @@ impl Step {
             ..Self::default()
         };
         match &record.outcome {
-            // A record without its value has an empty one, and the true size.
+            // A record that was read without its value has an empty value, but the true size.
             Some(StepOutcome::Value(value)) if value.len() as u64 == record.value_bytes => {
                 (step.output, step.output_encoding) = encoded(value);
             }
