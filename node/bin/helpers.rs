@@ -1,7 +1,7 @@
 //! The hidden verbs with which this binary serves another of its processes.
 //!
-//! They start beside a node or its first command, and must not delay it. So they do without the whole command line,
-//! which takes milliseconds to build.
+//! They start beside a node or its first command, and must not delay it. So they do not build the whole command line,
+//! which takes milliseconds.
 
 use std::process::ExitCode;
 

@@ -1,6 +1,7 @@
 //! The binary `tenure`: parses the arguments, runs the verb and turns its result into an exit code.
 //!
-//! This crate has the commands that run a node or open its data folder. The others are in `tenure-cli` and `tenure-lab`.
+//! This crate has the commands that run a node or open its data directory. The others are in `tenure-cli` and
+//! `tenure-lab`.
 //!
 //! # Invariants
 //!

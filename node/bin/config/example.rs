@@ -28,7 +28,7 @@ fn default(flag: &Arg) -> String {
     match value {
         Some(number) if number.parse::<i64>().is_ok() => number,
         None if matches!(flag.get_action(), ArgAction::Append) => "[]".to_owned(),
-        // The texts of JSON are also texts of TOML.
+        // A JSON string is also a valid TOML string.
         value => Value::from(value.or_else(name).unwrap_or_default()).to_string(),
     }
 }

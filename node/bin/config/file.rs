@@ -5,8 +5,8 @@
 //! * The flags alone define the keys, their types and their limits. The parser of a flag also checks the value of its
 //!   key.
 //! * Every error names the file, and the line and column of the mistake.
-//! * A relative path is relative to the folder of the file. So the data folder does not depend on the place from which
-//!   the node is started. `~` is the home folder.
+//! * A relative path is relative to the directory of the file. So the data directory does not depend on the place from
+//!   which the node is started. `~` is the home directory.
 
 use std::error::Error as _;
 use std::ffi::{OsStr, OsString};
@@ -134,7 +134,7 @@ impl ConfigParser<'_> {
         Ok(entry(values, arguments))
     }
 
-    /// Returns a value as it is written after the flag. One text may hold several entries of a list.
+    /// Returns a value as it is written after the flag. One string may hold several entries of a list.
     fn texts(&self, flag: &Arg, value: &Spanned<DeValue<'_>>) -> Result<Vec<OsString>, Diagnostic> {
         let text = match value.get_ref() {
             DeValue::String(text) => text.to_string(),
@@ -149,7 +149,7 @@ impl ConfigParser<'_> {
         if let Some(delimiter) = flag.get_value_delimiter() {
             return Ok(words::list(&text).split(delimiter).map(OsString::from).collect());
         }
-        // An empty path is a mistake, which the flag reports. It does not mean the folder. `-` is standard input.
+        // An empty path is a mistake, which the flag reports. It does not mean the directory. `-` is standard input.
         let is_local = !text.is_empty() && text != "-" && !text.contains("://");
         let Some(folder) = self.path.parent().filter(|_| words::is_path(flag) && is_local) else {
             return Ok(vec![text.into()]);
@@ -207,8 +207,8 @@ impl ConfigParser<'_> {
     }
 }
 
-/// Returns the reason why a text is no address, if the flag takes one. The flags themselves leave this to the start of the
-/// node, which does not know the line.
+/// Returns the reason why a string is not an address, if the flag takes one. The flags themselves leave this to the
+/// start of the node, which does not know the line.
 fn not_address(flag: &Arg, text: &OsStr) -> Option<String> {
     let names = flag.get_value_names()?;
     if !names.iter().any(|name| name.starts_with("ADDR")) {

@@ -55,7 +55,7 @@ pub(crate) struct EffectiveSettings {
 #[derive(Debug, Serialize)]
 struct PrintedSetting {
     key: String,
-    /// A text, a list of texts, or a boolean. Null if there is no value.
+    /// A string, a list of strings, or a boolean. Null if there is no value.
     value: Value,
     #[serde(flatten)]
     source: SettingSource,
@@ -69,7 +69,7 @@ pub(crate) fn run(verb: Verb, settings: EffectiveSettings, output: &Output) -> R
     Ok(Exit::OK)
 }
 
-/// Prints the settings, also those that the node would refuse: their sources show where the mistake is.
+/// Prints the settings, including settings that the node would refuse: their sources show where the mistake is.
 fn show(flags: StartArgs, mut settings: EffectiveSettings, output: &Output) -> Result<(), Diagnostic> {
     if flags.config.is_none() {
         output.note("no configuration file is in use; to use one, set --config or TENURE_CONFIG");
@@ -99,7 +99,7 @@ impl EffectiveSettings {
         let path: Option<&PathBuf> = given.get_one("config");
         let file = path.map(|path| ConfigFile::read(path, &node)).transpose()?;
         let mut settings = Self::new(&node, given, file);
-        // The doctor is a client, too.
+        // `tenure doctor` is also a client, so the flags for clients are no mistake there.
         if matches.as_ref().is_ok_and(|matches| matches.subcommand_name() != Some(DOCTOR)) {
             let is_given = |flag: &&Arg| given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
             let flags = command.get_arguments().filter(|flag| flag.is_global_set()).filter(is_given);
@@ -213,7 +213,7 @@ fn flags_of_node(matches: &ArgMatches) -> Option<&ArgMatches> {
 }
 
 /// Returns the values of a flag from the command line, the environment or the default, as they were written. A path is
-/// the one that it stands for.
+/// returned in its parsed form.
 fn values(flag: &Arg, given: &ArgMatches) -> Vec<OsString> {
     let id = flag.get_id().as_str();
     if is_switch(flag) {

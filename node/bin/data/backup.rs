@@ -109,7 +109,7 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
         while let Some(piece) = decoder.next_piece().map_err(|error| broken(&download.node, &error))? {
             match piece {
                 Piece::Description(found) => description = Some(*found),
-                // The form of the description is fixed, and has no such count.
+                // The description has a fixed format without a count of actors, so they are counted here.
                 Piece::Chunk(chunk) => actors += actors_in_chunk(&chunk),
                 Piece::Archive(part) => drop(archive.add(&part).map_err(|why| broken_by(&download.node, why))?),
                 Piece::End(_) => {}

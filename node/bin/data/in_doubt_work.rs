@@ -1,4 +1,7 @@
-//! The report on the work that a restored or recovered cluster does not start by itself.
+//! The report on work in doubt: work that the lost cluster may have done already.
+//!
+//! Suppose that an at-most-once task was waiting when a backup was saved. The old cluster may have run it afterwards,
+//! so the restored cluster does not start it automatically. `restore` and `recover` tell the operator about such work.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +10,11 @@ use cli::shell::output::Output;
 use protocol::state::{InDoubt, State};
 use serde::Serialize;
 
-/// The work that may have gone on in the lost cluster.
+/// The work that may have continued in the lost cluster.
 #[derive(Clone, Serialize)]
 pub(crate) struct InDoubtWork {
     at_most_once: AtMostOnce,
-    /// The numbers of unfinished tasks with steps, by kind. `None` if no task can come to further steps.
+    /// The numbers of unfinished tasks with steps, by kind. `None` if no task can reach further steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     workflows: Option<BTreeMap<String, u64>>,
 }

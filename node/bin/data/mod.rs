@@ -1,4 +1,4 @@
-//! Commands that read or write the data folder of a node.
+//! Commands that read or write the data directory of a node.
 
 pub(crate) mod backup;
 mod in_doubt_work;

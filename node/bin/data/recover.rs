@@ -1,7 +1,8 @@
-//! `tenure node recover`: makes a new cluster from one node's data folder, when a majority of the voters is lost for good.
+//! `tenure node recover`: makes a new cluster from one node's data directory, when a majority of the voters is lost
+//! permanently.
 //!
 //! It works on files alone and asks no node. So it cannot know that the other voters are lost: it names them, and the
-//! operator decides. It also cannot know which of several folders holds the most: it shows the last entry, and the
+//! operator decides. It also cannot know which of several directories holds the most: it shows the last entry, and the
 //! operator compares.
 
 use std::io::IsTerminal as _;
@@ -92,7 +93,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-/// The content of a data folder, as it is shown to the operator.
+/// The content of a data directory, as it is shown to the operator.
 struct DataSummary<'a> {
     remembered: &'a Remembered,
     folder: String,
@@ -115,7 +116,7 @@ struct Voter {
     link: Option<String>,
 }
 
-/// The content of a data folder, for programs.
+/// The content of a data directory, for programs.
 #[derive(Serialize)]
 struct RecoveryReport<'a> {
     folder: &'a str,
@@ -151,12 +152,12 @@ struct Damaged<'a> {
     missing_from: u64,
 }
 
-/// The new cluster that was made from a data folder.
+/// The new cluster that was made from a data directory.
 #[derive(Serialize)]
 struct Recovered<'a> {
     cluster_id: String,
     node: String,
-    /// The folder with the old files.
+    /// The directory with the old files.
     #[serde(serialize_with = "as_readable")]
     old_files: &'a Path,
 }
@@ -190,7 +191,7 @@ impl<'a> DataSummary<'a> {
         }
     }
 
-    /// Returns the error for a folder that was recovered already, and was not used since.
+    /// Returns the error for a directory that was recovered already, and was not used since.
     fn unused(&self) -> Diagnostic {
         let why = format!("{} was recovered already, and no node has used it since", self.folder);
         let start = format!("start it: `tenure node --cluster {} --data {}`", self.name, self.folder);
@@ -311,7 +312,8 @@ fn as_text<S: Serializer>(node: &NodeId, serializer: S) -> Result<S::Ok, S::Erro
     serializer.collect_str(node)
 }
 
-/// Writes a path that may not be UTF-8. The derived form of a path fails then, after the recovery is done.
+/// Writes a path that may not be UTF-8. The derived serialisation would fail for such a path, after the recovery is
+/// already done.
 fn as_readable<S: Serializer>(path: &&Path, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_str(&path.display())
 }
@@ -337,7 +339,7 @@ fn agrees(output: &Output) -> Result<bool, Diagnostic> {
         .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read the answer: {error}")))
 }
 
-/// Returns the error for a folder that cannot be recovered, with a hint.
+/// Returns the error for a directory that cannot be recovered, with a hint.
 fn refusal(error: &RecoveryError, args: &Args) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     let folder = args.data.display();
@@ -354,7 +356,7 @@ fn refusal(error: &RecoveryError, args: &Args) -> Diagnostic {
     }
 }
 
-/// Returns the error for a folder that could not be changed, with a hint.
+/// Returns the error for a directory that could not be changed, with a hint.
 fn failure(error: &StoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {

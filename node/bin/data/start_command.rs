@@ -1,4 +1,4 @@
-//! The command that `node recover` and `backup restore` suggest for the folder that they have written.
+//! The command that `node recover` and `backup restore` suggest for the directory that they have written.
 
 use std::path::Path;
 
@@ -18,7 +18,7 @@ pub(crate) fn note_next_steps(cluster: &str, data: &Path, voters: u8, output: &O
     }
 }
 
-/// Returns the command that starts a node of a new cluster with this data folder, and the flags that it needs besides.
+/// Returns the command that starts a node of a new cluster with this data directory, and the other flags that it needs.
 fn starting(cluster: &str, data: &Path) -> String {
     // The name comes from a file, which anyone may have written.
     let word = |text: &str| quoted(&cell(Some(text), None));

@@ -1,4 +1,5 @@
-//! The check of the wall clock, from which a restored or recovered cluster takes its first numbers.
+//! The check of the wall clock, from which a restored or recovered cluster derives its first revisions and fencing
+//! tokens.
 
 use cli::shell::output::Output;
 use jiff::Timestamp;

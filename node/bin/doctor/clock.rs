@@ -1,14 +1,14 @@
-//! The differences between the clocks of the nodes, measured with the header `Date` of their HTTP answers.
+//! The differences between the clocks of the nodes, measured with the header `Date` of their HTTP responses.
 //!
-//! The header has whole seconds, and the answer takes some time. So each difference is known only within a range, and
+//! The header has whole seconds, and the response takes some time. So each difference is known only within a range, and
 //! two clocks count as different only if their ranges are far apart.
 
 use cli::cluster::node_facts::seconds;
 
 use super::finding::{Finding, FindingLevel};
 
-/// The time by which a clock is ahead of the clock of this machine, in milliseconds. It is negative for a clock that is
-/// behind.
+/// The range of the time by which a clock is ahead of this machine's clock, in milliseconds. It is negative for a clock
+/// that is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Ahead {
     least: i64,
@@ -19,8 +19,8 @@ impl Ahead {
     /// The clock of this machine.
     pub(super) const NONE: Self = Self { least: 0, most: 0 };
 
-    /// Compares the `date` of an answer with the clock of this machine, which showed `sent` before the request and
-    /// `received` after the answer, in milliseconds since 1970.
+    /// Compares the `date` of a response with the clock of this machine, which showed `sent` before the request and
+    /// `received` after the response, in milliseconds since 1970.
     pub(super) fn new(date: &str, sent: u64, received: u64) -> Option<Self> {
         let shown = seconds(date)? * 1000;
         let (sent, received) = (i64::try_from(sent).ok()?, i64::try_from(received).ok()?);
@@ -46,7 +46,7 @@ pub(super) fn judge(clocks: &[(String, Ahead)]) -> Option<Finding> {
     Some(finding.remedy("synchronise them, for example with `timedatectl set-ntp true` on each machine"))
 }
 
-/// A difference that certainly is no error of the measurement. It makes log files of two nodes hard to compare.
+/// A difference that is certainly not a measurement error. It makes log files of two nodes hard to compare.
 const APART_MAX_MS: i64 = 1_000;
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::finding::{Finding, FindingLevel, list, size};
 use super::limits;
 use super::nodes::{NodeResponses, NodeSurvey};
 
-/// The answers of a cluster.
+/// The responses of a cluster.
 #[derive(Debug)]
 pub(super) struct ClusterResponses {
     members: Vec<Member>,
@@ -23,7 +23,7 @@ pub(super) struct ClusterResponses {
     roster: Option<RosterStatus>,
     /// `None` without a master.
     pub(super) quota: Option<Quota>,
-    /// Empty if the node does not tell them.
+    /// Empty if the node does not report them.
     problems: Vec<ClusterProblem>,
     nodes: NodeSurvey,
 }
@@ -33,7 +33,7 @@ impl ClusterResponses {
     ///
     /// # Errors
     ///
-    /// If no node answers.
+    /// If no node responds.
     pub(super) async fn ask(client: &Cluster) -> Result<Self, Diagnostic> {
         let answer = client.fetch(status::MEMBERS.at(())).await?;
         let (roster, quota, problems, nodes) = tokio::join!(
@@ -52,7 +52,7 @@ impl ClusterResponses {
         status.map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
     }
 
-    /// Judges the answers. With `is_here`, the clock and the limits of this machine are compared with the cluster.
+    /// Judges the responses. With `is_here`, the clock and the limits of this machine are compared with the cluster.
     pub(super) fn judge(self, is_here: bool, profile: &Profile) -> Vec<Finding> {
         let Self { members, roster, quota, problems, nodes: NodeSurvey { answers, missing } } = self;
         let mut findings = missing;
@@ -98,7 +98,7 @@ fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
         return vec![Finding::new(FindingLevel::Ok, "ready", "nodes that are ready", answers.len().to_string())];
     }
     let judged = problems.into_iter().map(|((check, why), Problem { nodes, hint })| {
-        // A node without its seat works, but may have to replace a voter.
+        // A node that does not have its final role yet works, but may have to replace a voter.
         let level = if check == "seat" { FindingLevel::Warning } else { FindingLevel::Fault };
         let finding = Finding::new(level, "ready", list(&nodes), why).should_be("ready");
         finding.remedy(hint.unwrap_or("see the log of the node"))
@@ -106,7 +106,7 @@ fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
     judged.collect()
 }
 
-/// Judges the number of voters, and each voter that does not answer.
+/// Judges the number of voters, and each voter that does not respond.
 fn judge_voters(roster: &RosterStatus, problems: &[ClusterProblem]) -> Vec<Finding> {
     let voters = roster.voters.len();
     let more = if usize::from(roster.target) > voters {
@@ -199,12 +199,12 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
     found
 }
 
-/// Returns the names of the members that fulfil `is_meant`.
+/// Returns the names of the members for which `matches` returns true.
 fn labels(members: &[Member], is_meant: impl Fn(&Member) -> bool) -> Vec<&str> {
     members.iter().filter(|member| is_meant(member)).map(|member| member.label.as_str()).collect()
 }
 
-/// Judges the releases of the nodes, and the version of the cluster if a node has told it.
+/// Judges the releases of the nodes, and the version of the cluster if a node has reported it.
 fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
     let mut releases: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in members {
@@ -275,7 +275,7 @@ fn judge_problem(problem: ClusterProblem) -> Option<Finding> {
     Some(Finding::new(level, check, subject, message).remedy(hint))
 }
 
-/// Judges the time since the last election, if the nodes tell it. The first election of a cluster does not count.
+/// Judges the time since the last election, if the nodes report it. The first election of a cluster does not count.
 fn judge_election(answers: &[NodeResponses]) -> Option<Finding> {
     let epoch = answers.iter().map(|answer| answer.status.epoch).max().filter(|epoch| *epoch > FIRST_EPOCH)?;
     // A node that has just started has just entered the epoch, although the election was earlier.

@@ -1,4 +1,4 @@
-//! The data folder: its owner, its mode, and the format of the data in it.
+//! The data directory: its owner, its mode, and the format of the data in it.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -9,30 +9,30 @@ use nix::unistd::geteuid;
 
 use super::finding::{Finding, FindingLevel};
 
-/// The state of a data folder.
+/// The state of a data directory.
 #[derive(Debug)]
 pub(super) struct DirectoryState {
     path: PathBuf,
-    /// `None` if the folder does not exist yet.
+    /// `None` if the directory does not exist yet.
     owner: io::Result<Option<DirectoryOwner>>,
     contents: Result<StoredLog, StoreError>,
 }
 
-/// The owner and the mode of a folder.
+/// The owner and the mode of a directory.
 #[derive(Clone, Copy, Debug)]
 struct DirectoryOwner {
     /// The user of the node.
     user: u32,
     mode: u32,
     is_folder: bool,
-    /// True if the folder belongs to root, and its group may write. This is how a container gets a volume.
+    /// True if the directory belongs to root, and its group may write. This is how a container gets a volume.
     is_volume: bool,
-    /// The owner of a file in the folder, if it is another user.
+    /// The owner of a file in the directory, if it is another user.
     stranger: Option<u32>,
 }
 
 impl DirectoryOwner {
-    /// The first argument has the owner and the mode of the folder. `files` has the owners of the files in it, and
+    /// The first argument has the owner and the mode of the directory. `files` has the owners of the files in it, and
     /// `caller` is the user who runs this command.
     fn new((user, mode): (u32, u32), is_folder: bool, files: &[u32], caller: u32) -> Self {
         let is_volume = user == 0 && mode & 0o020 != 0;
@@ -43,17 +43,17 @@ impl DirectoryOwner {
 }
 
 impl DirectoryState {
-    /// Reads the state of the folder, and changes nothing.
+    /// Reads the state of the directory, and changes nothing.
     pub(super) fn read(path: &Path) -> Self {
         Self { path: path.to_owned(), owner: owner(path), contents: inspect(path) }
     }
 
-    /// Returns false if the folder certainly does not exist.
+    /// Returns false if the directory certainly does not exist.
     pub(super) fn exists(&self) -> bool {
         !matches!(self.owner, Ok(None))
     }
 
-    /// Judges the state. `is_running` is true if a node listens at the address of this folder's node.
+    /// Judges the state. `is_running` is true if a node listens at the address of this directory's node.
     pub(super) fn judge(&self, is_running: bool) -> Vec<Finding> {
         let path = self.path.display().to_string();
         let mut findings = match &self.owner {
@@ -102,7 +102,7 @@ fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
         None => (FindingLevel::Ok, format!("user {own}"), own, String::new()),
     };
     let owned = Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
-    // The node needs the rights of the group in a volume, and other users seldom reach one.
+    // The node needs the group's permissions in a volume, and other users seldom reach one.
     let (others, worst, wanted) =
         if owner.is_volume { (0o007, FindingLevel::Note, "770") } else { (OTHERS, FindingLevel::Warning, "700") };
     let level = if mode & others == 0 { FindingLevel::Ok } else { worst };
@@ -134,13 +134,13 @@ fn judge_contents(path: &str, contents: &Result<StoredLog, StoreError>, is_runni
     Finding::new(level, "data", format!("data in {path}"), value).remedy(remedy)
 }
 
-/// The bits of a mode that let other users read or change a folder. Members of the group may read it.
+/// The bits of a mode that let other users read or change a directory. Members of the group may read it.
 const OTHERS: u32 = 0o027;
 
-/// The folder of root that a file system has at its top.
+/// The directory of root that a file system has at its top.
 const LOST_AND_FOUND: &str = "lost+found";
 
-/// Number of files in the folder whose owner is read.
+/// Number of files in the directory whose owner is read.
 const FILES_MAX: usize = 1000;
 
 #[cfg(test)]

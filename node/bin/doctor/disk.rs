@@ -1,4 +1,4 @@
-//! The disk under the data folder: the time of small writes, the free space, and the kind of file system.
+//! The disk under the data directory: the time of small writes, the free space, and the kind of file system.
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -14,9 +14,10 @@ use super::finding::{Finding, FindingLevel, size};
 /// The measured values of a disk.
 #[derive(Debug)]
 pub(super) struct DiskMeasurements {
-    /// The data folder, or the folder above it in which a node would create it.
+    /// The data directory, or the directory above it in which a node would create it.
     folder: PathBuf,
-    /// The durations of the writes. `None` if the data folder does not exist, because nothing is written outside of it.
+    /// The durations of the writes. `None` if the data directory does not exist, because nothing is written outside of
+    /// it.
     writes: Option<io::Result<Vec<Duration>>>,
     space: io::Result<FileSystemSpace>,
     /// The name of the file system, if it is known.
@@ -28,7 +29,7 @@ pub(super) struct DiskMeasurements {
 struct FileSystemSpace {
     /// The bytes that this user may still write.
     free: u64,
-    /// The bytes that the data folder has taken already.
+    /// The bytes that the data directory has taken already.
     taken: u64,
     /// The number of files that can exist. It is zero if there is no limit.
     files: u64,
@@ -36,7 +37,7 @@ struct FileSystemSpace {
 }
 
 impl DiskMeasurements {
-    /// Measures the disk. Writes to a temporary file in the data folder, and removes it.
+    /// Measures the disk. Writes to a temporary file in the data directory, and removes it.
     pub(super) fn measure(data: &Path) -> Self {
         let folder = existing(data);
         let place = folder.canonicalize().unwrap_or_else(|_| folder.clone());
@@ -71,7 +72,7 @@ impl DiskMeasurements {
     }
 }
 
-/// Returns the finding for a folder in which no file can be written.
+/// Returns the finding for a directory in which no file can be written.
 fn refused(folder: &str, error: &io::Error) -> Finding {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -84,7 +85,7 @@ fn refused(folder: &str, error: &io::Error) -> Finding {
     finding.should_be("possible").remedy(remedy)
 }
 
-/// Returns the data folder, or the nearest folder above it that exists.
+/// Returns the data directory, or the nearest directory above it that exists.
 fn existing(data: &Path) -> PathBuf {
     let path = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
     path.ancestors().find(|folder| folder.is_dir()).unwrap_or(&path).to_owned()
@@ -209,7 +210,7 @@ const WRITES_MAX: Duration = Duration::from_secs(3);
 /// The slowest median that is good enough. SSDs need less than 2 ms.
 const MEDIAN_MAX: Duration = Duration::from_millis(10);
 
-/// The data folder can hold this many copies of the data: the last snapshot, the one before it, and the next one.
+/// The data directory can hold this many copies of the data: the last snapshot, the one before it, and the next one.
 const COPIES: u64 = 3;
 
 /// Free space that a node needs in any case, for its log.
@@ -218,7 +219,7 @@ const FREE_MIN: u64 = 64 * 1024 * 1024;
 /// Free inodes that a node needs. It has few files, but its tasks may create some.
 const FILES_MIN: u64 = 100;
 
-/// Number of files in the data folder whose size is read.
+/// Number of files in the data directory whose size is read.
 const ENTRIES_MAX: usize = 1000;
 
 /// Names of file systems on other machines.

@@ -1,4 +1,4 @@
-//! The limits of this machine: open files, memory, and neighbours.
+//! The limits of this machine: open files, memory, and the neighbour (ARP) table.
 
 use sdk::os::open_files;
 
@@ -14,7 +14,7 @@ pub(super) fn check(quota: u64) -> Vec<Finding> {
     std::iter::once(files).chain(memory).chain(platform::is_portable().then(not_linux)).collect()
 }
 
-/// Names the tables of neighbours that are too small for a cluster with so many nodes.
+/// Names the tables of neighbours that are too small for a cluster with this many nodes.
 pub(super) fn check_neighbours(nodes: u64) -> Vec<Finding> {
     let limits = platform::system().neighbour_limits();
     limits.into_iter().filter_map(|(setting, limit)| judge_neighbours(setting, limit, nodes)).collect()
@@ -65,8 +65,8 @@ const FILES_FULL: u64 = 22_528;
 /// The usual limit of a process. With fewer files, few clients can wait at a node.
 const FILES_MIN: u64 = 1_024;
 
-/// Memory that a full quota takes under load, in quarters of it: four for the data, and one each for the log since the
-/// last snapshot, for the allocator's rounding of sizes, and for freed memory that it has not returned yet.
+/// Memory that a full quota takes under load, in quarters of the quota: four for the data, and one each for the log
+/// since the last snapshot, for the allocator's rounding of sizes, and for freed memory that it has not returned yet.
 const MEMORY_QUARTERS: u64 = 7;
 
 /// Memory that a node needs in addition to the data: 64 MiB for stored replies, and the same for everything else.

@@ -4,8 +4,9 @@
 //!
 //! # Invariants
 //!
-//! * The checks run side by side, and each has a time limit. One that hangs does not delay the report of the others.
-//! * Nothing stays changed. The address of a node is bound for a moment, and a temporary file is written in its folder.
+//! * The checks run concurrently, and each has a time limit. One that hangs does not delay the report of the others.
+//! * Nothing stays changed. The address of a node is bound for a moment, and a temporary file is written in its
+//!   directory.
 //! * Only addresses that the user or the cluster names are asked.
 
 mod certificates;
@@ -72,7 +73,7 @@ impl Args {
 
 pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
     let limit = frame.timeout.unwrap_or(LIMIT);
-    // A check asks up to three questions, one after the other.
+    // A check sends up to three requests, one after the other.
     let client = frame.cluster()?.timeout(limit / 3);
     let is_here = !frame.names_nodes() || args.names_machine(sources);
     let machine =
@@ -100,13 +101,14 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
     Ok(if report.has_faults() { Exit::FAILED } else { Exit::OK })
 }
 
-/// Returns true if the user has named nodes or saved them in a context, so that one should answer.
+/// Returns true if the user has named nodes or saved them in a context, so that one should respond.
 fn is_expected(frame: &Frame) -> bool {
     let has_context = || matches!(contexts::find(frame.credentials.context.as_deref()), Ok(Some(_)));
     frame.names_nodes() || std::env::var_os("TENURE_NODES").is_some_and(|nodes| !nodes.is_empty()) || has_context()
 }
 
-/// Returns the finding about a cluster that does not answer. Before the first start, there is none.
+/// Returns the finding about a cluster that does not respond. Before the first start, it is normal that no cluster
+/// responds.
 fn unreached(error: &Diagnostic, client: &Cluster, is_expected: bool) -> Finding {
     let level = match error.code {
         _ if is_expected => FindingLevel::Fault,
@@ -126,7 +128,7 @@ struct MachineMeasurements {
     /// True if the user has named the cluster.
     has_cluster: bool,
     is_ephemeral: bool,
-    /// True if the data folder was named or exists.
+    /// True if the data directory was named or exists.
     has_folder: bool,
     folder: Option<DirectoryState>,
     disk: Option<DiskMeasurements>,
@@ -187,7 +189,7 @@ impl MachineMeasurements {
         findings.extend(self.ports.map_or_else(|| late("listen-tcp", "addresses", names), |ports| ports.findings));
         findings.extend(self.peers.unwrap_or_else(|| late("join", "addresses in --join", names)));
         findings.extend(self.certificates.unwrap_or_else(|| late("secret", "secret and certificates", hangs)));
-        // The folder of a node that runs already may be anywhere.
+        // The directory of a node that runs already may be anywhere.
         if !self.is_ephemeral && (self.has_folder || !has_node) {
             let folder = self.folder.map(|folder| folder.judge(has_node));
             let disk = self.disk.map(|disk| disk.judge(quota, profile));

@@ -20,16 +20,16 @@ use super::clock::Ahead;
 use super::disk::slow_writes;
 use super::finding::{Finding, FindingLevel, list};
 
-/// The answers of the nodes.
+/// The responses of the nodes.
 #[derive(Debug, Default)]
 pub(super) struct NodeSurvey {
-    /// One for each node that answered.
+    /// One for each node that responded.
     pub(super) answers: Vec<NodeResponses>,
-    /// The findings about nodes that did not answer.
+    /// The findings about nodes that did not respond.
     pub(super) missing: Vec<Finding>,
 }
 
-/// The answers of one node.
+/// The responses of one node.
 #[derive(Debug)]
 pub(super) struct NodeResponses {
     pub(super) status: Status,
@@ -57,7 +57,8 @@ impl NodeSurvey {
                 // Several addresses may lead to the same node.
                 Ok(answer) if answers.iter().any(|other| other.status.node == answer.status.node) => {}
                 Ok(answer) => answers.push(answer),
-                // The node speaks HTTPS, and this command has no authority. It has come in by the socket of its own node.
+                // The node speaks HTTPS, and this command has no CA certificate. The command has reached the cluster
+                // through the Unix socket of its own node.
                 Err(error) if error.code == Code::Usage => {}
                 Err(error) => errors.push((address, error)),
             }
@@ -82,7 +83,7 @@ impl NodeSurvey {
 }
 
 impl NodeResponses {
-    /// Creates an answer without metrics of the disk.
+    /// Creates a response without metrics of the disk.
     #[cfg(test)]
     pub(super) fn new(status: Status, epoch_age_s: Option<i64>) -> Self {
         Self { status, clock: None, writes: None, epoch_age_s }
@@ -110,7 +111,7 @@ fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
 }
 
 async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnostic> {
-    // This answer takes the node the least time, so it is the best one for the clock.
+    // This response takes the node the least time, so it is the best one for the clock.
     let sent = actors::unix_ms();
     let reply = client.send_to(address, monitoring::OVERVIEW.at(())).await?;
     let received = actors::unix_ms();
@@ -126,7 +127,7 @@ async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnosti
     Ok(NodeResponses { status, clock, writes, epoch_age_s: epoch_age_s(&metrics) })
 }
 
-/// Judges the nodes that did not answer. In a large cluster they share a finding, with the error of the first.
+/// Judges the nodes that did not respond. In a large cluster they share a finding, with the error of the first.
 fn judge_failed(failed: &[(&str, &Diagnostic)], nodes: usize) -> Vec<Finding> {
     match failed.first() {
         Some((_, error)) if nodes > SMALL_MAX => {
@@ -192,7 +193,7 @@ const ASKED_MAX: usize = 64;
 /// The metric with the durations of all commits of a node.
 const COMMITS: &str = "tenure_store_commit_seconds_bucket{le=\"";
 
-/// Number of commits from which on slow ones are no accident.
+/// The number of commits from which the percentiles are meaningful.
 const COMMITS_MIN: u64 = 1_000;
 
 /// Tenure's own histograms have fifteen buckets.

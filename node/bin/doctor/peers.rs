@@ -1,4 +1,4 @@
-//! The addresses of the join list: their names, and the programs that answer there.
+//! The addresses of the join list: their names, and the programs that respond there.
 
 use std::io;
 use std::net::SocketAddr;
@@ -65,8 +65,8 @@ async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> PeerProgra
 
 /// Returns the kind of program that accepts connections at an address. `client` has the time limit.
 ///
-/// A node answers plain HTTP on both of its ports, also if it encrypts. The request has no token, because any program may
-/// listen there.
+/// A node responds to plain HTTP on both of its ports, even if it encrypts. The request has no token, because any
+/// program may listen there.
 pub(super) async fn identify(address: &str, client: &Cluster) -> PeerProgram {
     let client = Cluster::new([address.to_owned()]).timeout(client.call_timeout());
     match client.send_to(address, monitoring::OVERVIEW.at(())).await {

@@ -33,7 +33,7 @@ enum PortStatus {
     Refused(io::ErrorKind, String),
 }
 
-/// Checks the addresses of `--listen` and `--http`. `client` has the time limit for questions to other programs.
+/// Checks the addresses of `--listen` and `--http`. `client` has the time limit for requests to other programs.
 pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
     let (link, gossip) = match resolved(listen).await {
         Ok(address) => (bound(TcpListener::bind(address)), Some(bound(UdpSocket::bind(address)))),
@@ -43,7 +43,7 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
         Ok(address) => bound(TcpListener::bind(address)),
         Err(error) => refused(&error),
     };
-    // Each question may take as long as `client` waits.
+    // Each request may take as long as `client` waits.
     let (answering, has_node, serves_http) = tokio::join!(
         async { if web == PortStatus::Taken { node(http, client).await } else { None } },
         async { link == PortStatus::Taken && identify(listen, client).await == PeerProgram::Node },
@@ -101,7 +101,7 @@ fn refused(error: &io::Error) -> PortStatus {
     PortStatus::Refused(error.kind(), error.to_string())
 }
 
-/// A node that answers over HTTP.
+/// A node that responds over HTTP.
 struct Answering {
     name: String,
     cluster: String,
@@ -174,7 +174,7 @@ mod tests {
 
     #[tokio::test]
     async fn another_program_is_told_from_a_free_port() {
-        // This program closes each connection without an answer.
+        // This program closes each connection without a response.
         let other = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let taken = other.local_addr().unwrap().to_string();
         let served = tokio::spawn(async move { while other.accept().await.is_ok() {} });

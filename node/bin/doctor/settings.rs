@@ -1,4 +1,4 @@
-//! The settings of a node, as the code of its start judges them.
+//! The settings of a node, checked by the same code as at its start.
 
 use api::diagnostic::{Code, Diagnostic};
 
@@ -7,7 +7,7 @@ use super::finding::{Finding, FindingLevel};
 /// Judges the refusal or the warnings of a node. `others` are the findings of the other checks.
 ///
 /// `may_have_other_name` is true if a node runs here and the user has not named its cluster. Then the name in the data
-/// folder is no fault.
+/// directory is no fault.
 pub(super) fn judge(
     rehearsal: Result<Vec<Diagnostic>, Diagnostic>,
     may_have_other_name: bool,

@@ -117,7 +117,7 @@ fn tip_for_list(verb: &Command, words: &[String]) -> Option<String> {
     wants_list.then(|| format!("to list the names in use, run 'tenure right ls {kind}'"))
 }
 
-/// Adds a hint to the answer of a node that is too old for a command.
+/// Adds a hint to the response of a node that is too old for a command.
 pub(crate) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
     if compat::is_unknown_parameter(&error) {
         return error.hint("upgrade the node, which runs an earlier release without this flag; see `tenure node ls`");

@@ -3,8 +3,8 @@
 //! # Invariants
 //!
 //! * Only the owner can read a file that this process creates.
-//! * A slow disk does not delay the node. A thread writes the lines, and the node does not wait for it. Lines that
-//!   find no room in its queue are counted. SIGHUP and the end of the node wait for the file only briefly.
+//! * A slow disk does not delay the node. A thread writes the lines, and the node does not wait for it. Lines that do
+//!   not fit into its queue are counted. SIGHUP and the end of the node wait for the file only briefly.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};

@@ -13,7 +13,8 @@ use super::StartArgs;
 use crate::sources::Sources;
 
 impl StartArgs {
-    /// Returns true if the node stores nothing on disk. A data folder from a source that takes precedence prevents that.
+    /// Returns true if the node stores nothing on disk. A data directory from a source that takes precedence prevents
+    /// that.
     pub(crate) fn is_ephemeral(&self, sources: &Sources) -> bool {
         self.ephemeral && sources.of("ephemeral").rank() >= sources.of("data").rank()
     }
@@ -78,7 +79,7 @@ impl StartArgs {
         Ok(())
     }
 
-    /// Refuses a part of the three files that a certificate needs.
+    /// Refuses settings that name only some of the three files that a certificate needs.
     fn check_certificate(&self, sources: &Sources) -> Result<(), Diagnostic> {
         let files = [("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key), ("tls-ca", &self.tls_ca)];
         let first = |is_given: bool| files.iter().find(|(_, file)| file.is_some() == is_given).map(|(key, _)| *key);

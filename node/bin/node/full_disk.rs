@@ -1,7 +1,8 @@
-//! A node whose disk is full, and which is the only voter.
+//! The behaviour of a node whose disk is full while it is the only voter.
 //!
-//! Any other node ends then, and the rest of its cluster goes on. This one has the only data, and its data is the newest
-//! that there is. So it serves reads until there is room, and then starts again, because a failed store stays failed.
+//! Any other node exits when its disk is full, and the rest of its cluster continues. The only voter has the only copy
+//! of the data, so its data is always current. It therefore serves reads until there is free space, and then restarts,
+//! because a failed store stays failed.
 
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
@@ -17,8 +18,8 @@ pub(crate) async fn leaves_reads(node: &Node) -> bool {
     node.is_disk_full() && node.status().await.is_some_and(|status| status.voters == [node.id()])
 }
 
-/// Serves reads until the disk of this folder has room, and then replaces this process by a new one. Returns only if
-/// that fails.
+/// Serves reads until the disk of this directory has free space, and then replaces this process by a new one. Returns
+/// only if that fails.
 pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
     node.serve_only_reads();
     tracing::error!("{why}; this node serves only reads, until there is free space on its disk");
@@ -35,14 +36,14 @@ pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
     tracing::error!(%error, "this node cannot start again");
 }
 
-/// Returns an error unless the folder has room for its largest file once more, or for [`ROOM`]. The number of free bytes
-/// would not show a quota or a lack of inodes.
+/// Returns an error unless the directory has space for another copy of its largest file, or for [`ROOM`] bytes. The
+/// number of free bytes would not show a quota or a lack of inodes.
 fn try_to_write(folder: &Path) -> io::Result<()> {
     let sizes = fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
     let size = sizes.max().unwrap_or(ROOM).min(ROOM);
     let mut file = tempfile::tempfile_in(folder)?;
     platform::system().allocate(&file, size)?;
-    // On a full thin volume, the file system has room, and only a real write fails.
+    // On a full thin volume, the file system reports free space, and only a real write fails.
     io::copy(&mut io::repeat(1).take(size.min(WRITTEN)), &mut file)?;
     file.sync_all()
 }
@@ -50,8 +51,8 @@ fn try_to_write(folder: &Path) -> io::Result<()> {
 /// The bytes that are written as a test. They are few, because a thin volume may never get their space back.
 const WRITTEN: u64 = 4 << 20;
 
-/// The room that is enough for data of any size, in bytes.
+/// The free space that is enough for data of any size, in bytes.
 const ROOM: u64 = 64 << 20;
 
-/// Interval between two looks at the disk.
+/// Interval between two checks of the disk.
 const LOOK: Duration = Duration::from_secs(1);

@@ -111,7 +111,7 @@ mod tests {
     fn a_stalled_reader_blocks_no_caller_and_learns_how_many_lines_it_has_missed() {
         let ((mut reader, writer), (reports, reported)) = (io::pipe().unwrap(), channel());
         let queue = LineQueue::start(writer, move |dropped| reports.send(dropped).unwrap()).unwrap();
-        // The pipe has no room for even one line.
+        // The pipe has no space for even one line.
         (0..10).for_each(|number| queue.push(vec![number; BYTES_MAX / 4]));
         assert!(!queue.flush(Duration::from_millis(10)));
         let mut text = vec![0; BYTES_MAX];

@@ -134,7 +134,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// The writer of the subscriber, which writes each line at once.
+/// The writer of the subscriber, which writes each line in a single call.
 struct LineWriter(LogFormat);
 
 impl io::Write for LineWriter {

@@ -1,10 +1,11 @@
 //! The allocator of the binary, and a thread that returns freed memory to the system.
 //!
-//! mimalloc returns memory only while the program allocates or frees. A node that held much and then rests could stay
-//! large. So a thread asks the allocator to return what it does not use. It does so rarely if that has no effect.
+//! mimalloc returns memory only while the program allocates or frees. A node that has used much memory and is then idle
+//! could stay large. So a thread asks the allocator to return what it does not use. It does so rarely if that has no
+//! effect.
 //!
-//! mimalloc saves processor time, and makes an idle node 2 MiB larger. That becomes about 20 MiB if transparent huge
-//! pages are set to `always`, or if the build lacks `.cargo/config.toml`.
+//! mimalloc saves CPU time, and makes an idle node 2 MiB larger. That becomes about 20 MiB if transparent huge pages
+//! are set to `always`, or if the build lacks `.cargo/config.toml`.
 
 use std::time::Duration;
 
@@ -44,10 +45,11 @@ fn resident() -> u64 {
 /// The smallest piece of memory that is returned. The default is 2 MiB, and few pieces of that size become wholly free.
 const PIECE_KIB: u8 = 64;
 
-/// The resident memory from which on the allocator is asked, in bytes. A node at rest has less.
+/// The resident memory from which the allocator is asked, in bytes. A node at rest has less.
 const WORTHWHILE: u64 = 48 * 1024 * 1024;
 
-/// The part of the memory that must come back, so that the next request follows soon.
+/// If a request to the allocator returns more than the resident memory divided by this number, the next request follows
+/// soon.
 const USEFUL_PART: u64 = 16;
 
 /// The shortest and the longest pause between two requests.

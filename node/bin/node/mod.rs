@@ -257,7 +257,7 @@ impl StartArgs {
         Ok(warnings)
     }
 
-    /// Returns a warning if the store should be a folder, and is none.
+    /// Returns a warning if the store should be a directory, and that directory does not exist.
     fn missing_store(&self) -> Option<Diagnostic> {
         let place = self.store.as_ref().filter(|place| !place.to_string_lossy().contains("://"))?;
         let folder = api::paths::expand_home(place).ok().filter(|folder| !folder.is_dir())?;
@@ -306,7 +306,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     let notifier = Notifier::from_env();
     // A service manager sends SIGHUP to all of its nodes, also to those that have nothing to read again.
     let reads_again = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
-    // From here on, a signal does not end the process by itself.
+    // From here on, a signal no longer ends the process automatically.
     let mut signals = ShutdownSignals::new(reads_again)?;
     // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
     let mut hangups = if reads_again { signal(SignalKind::hangup()).ok() } else { None };
@@ -343,7 +343,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     let exit = match exit {
         Ok(_) => Exit::OK,
         Err(why) => {
-            // The data that the node has promised to keep may be in doubt. It stops at once and sends nothing.
+            // The data that the node has promised to keep may be in doubt. It stops immediately and sends nothing.
             let status = node.status().await;
             let is_lost = status.is_some_and(|status| status.cluster == ClusterId::NONE && status.role != Role::Halted);
             log::print_error(&frame.output, obituary(&why, is_lost));
@@ -363,7 +363,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     Ok(exit)
 }
 
-/// Returns the error for a node that has stopped by itself.
+/// Returns the error for a node that has stopped because of a fatal error.
 fn obituary(why: &str, is_lost: bool) -> Diagnostic {
     if is_lost {
         return Diagnostic::new(Code::WrongCluster, format!("the node stopped before it joined a cluster: {why}"))
@@ -417,7 +417,7 @@ async fn read_again(node: &Node, hangups: &mut Option<Signal>, has_secret: bool,
     }
 }
 
-/// Describes the node in one line, for the service manager. Returns `None` if the node's actors do not answer.
+/// Describes the node in one line, for the service manager. Returns `None` if the node's actors do not respond.
 async fn describe(node: &Node) -> Option<String> {
     let status = node.status().await?;
     Some(match status.leader.filter(|_| status.master_fresh) {
@@ -529,7 +529,7 @@ impl ShutdownSignals {
         let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
         // Without a terminal, as under systemd, SIGHUP cannot mean that it was closed.
         let hangup = if reads_again && !has_terminal() {
-            // This leaves a handler behind, so the signal does not end the process by itself.
+            // This leaves a handler behind, so the signal does not end the process automatically.
             drop(listen(SignalKind::hangup())?);
             None
         } else {
@@ -538,7 +538,7 @@ impl ShutdownSignals {
         Ok(Self { interrupt, terminate, hangup, needs_closed_terminal: reads_again })
     }
 
-    /// Waits for a signal, and returns the exit code of a process that ends at once because of it.
+    /// Waits for a signal, and returns the exit code of a process that ends immediately because of it.
     async fn next(&mut self) -> Exit {
         tokio::select! {
             _ = self.interrupt.recv() => Exit::INTERRUPTED,

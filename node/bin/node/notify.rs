@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! * Each report of a started node follows an answer of its actors. So a node that hangs is restarted.
+//! * Each report of a started node follows a response of its actors. So a node that hangs is restarted.
 //! * Without `NOTIFY_SOCKET` in the environment, the node sends nothing.
 
 use std::ffi::{OsStr, OsString};
@@ -57,7 +57,7 @@ impl Notifier {
     }
 
     /// Reports the states of a started node. Never returns. `ready` resolves when the node is ready. `state` returns a
-    /// description of the node in one line, or `None` if its actors do not answer.
+    /// description of the node in one line, or `None` if its actors do not respond.
     pub(crate) async fn started(&self, ready: impl Future<Output = ()>, state: impl AsyncFn() -> Option<String>) {
         let report = extension(EXTENSION);
         tokio::select! {
@@ -121,7 +121,7 @@ const PAUSE: Duration = Duration::from_secs(10);
 /// Additional time that each report during the start asks for. It covers some reports that come late.
 const EXTENSION: Duration = Duration::from_secs(60);
 
-/// Interval between two questions to actors that do not answer.
+/// Interval between two queries to actors that do not respond.
 const RETRY: Duration = Duration::from_millis(10);
 
 /// Limit for the time in which a node leaves the cluster after its tasks have ended. See [`tenure::Node::shutdown`]:

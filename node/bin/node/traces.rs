@@ -11,7 +11,7 @@ pub(crate) struct SpanExport {
 
 #[cfg(feature = "otel")]
 impl SpanExport {
-    /// Begins the export, if a collector is named. `name` is that of the node.
+    /// Begins the export, if a collector is named. `name` is the name of the node.
     pub(crate) fn start(name: Option<String>) -> Result<Self, Diagnostic> {
         use api::diagnostic::Code;
         use opentelemetry::KeyValue;
@@ -100,7 +100,7 @@ fn protocol(variable: impl Fn(&str) -> Option<String>) -> opentelemetry_otlp::Pr
     opentelemetry_otlp::Protocol::HttpBinary
 }
 
-/// Returns the attributes in a text such as `team=a%20b,zone=1`. The library would leave the escapes in them.
+/// Returns the attributes in a string such as `team=a%20b,zone=1`. The library would leave the escapes in them.
 #[cfg(feature = "otel")]
 fn attributes(text: &str) -> impl Iterator<Item = opentelemetry::KeyValue> {
     let plain = |text: &str| String::from_utf8_lossy(&api::endpoint::unescaped_path(text.trim())).into_owned();
@@ -108,7 +108,7 @@ fn attributes(text: &str) -> impl Iterator<Item = opentelemetry::KeyValue> {
     pairs.map(move |(name, value)| opentelemetry::KeyValue::new(plain(name), plain(value)))
 }
 
-/// Returns a setting of the exporter: that for traces, or else that for all signals.
+/// Returns a setting of the exporter: the setting for traces, or else the setting for all signals.
 fn of_traces(variable: impl Fn(&str) -> Option<String>, setting: &str) -> Option<String> {
     variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{setting}"))
         .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{setting}")))

@@ -1,4 +1,4 @@
-//! The flags of a node for the clients of ZooKeeper.
+//! The flags of a node for the ZooKeeper clients.
 
 use std::path::PathBuf;
 use std::time::Duration;

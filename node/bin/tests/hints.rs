@@ -1,4 +1,4 @@
-//! A test of all texts in the sources: a flag that a hint, an error or a note names is one that its command has.
+//! A test of all strings in the sources: a flag that a hint, an error or a note names is one that its command has.
 //!
 //! A flag in `tenure VERB …` belongs to that verb. Any other belongs to the commands that can print the text, which
 //! follow from its file.
@@ -11,8 +11,8 @@ use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
 use crate::Cli;
 
-/// The commands that print the texts of a file or a folder. The first entry that fits counts, and each of its commands
-/// must have the flag. Other files may name only the flags of all commands.
+/// The commands that print the strings of a file or a directory. The first entry that fits counts, and each of its
+/// commands must have the flag. Other files may name only the flags of all commands.
 const PRINTERS: &[(&str, &[&str])] = &[
     ("node/cli/src/tasks/hooks.rs", &["schedule add", "schedule import"]),
     ("node/cli/src/tasks/schedule/mod.rs", &["schedule add", "schedule import"]),
@@ -87,7 +87,7 @@ fn every_text_names_only_flags_that_its_command_has() {
     assert!(checked > 100 && wrong.is_empty(), "{checked} were checked\n{}", wrong.join("\n"));
 }
 
-/// Returns the files with code in a folder, without tests.
+/// Returns the files with code in a directory, without tests.
 pub(super) fn sources(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).expect("it is there").map(|entry| entry.expect("it is readable").path());
     let is_test = |path: &PathBuf| path.file_stem().is_some_and(|name| name == "tests");
@@ -99,7 +99,7 @@ pub(super) fn sources(folder: &Path) -> Vec<PathBuf> {
         .collect()
 }
 
-/// Returns the texts of several words in some code, without attributes, comments and tests.
+/// Returns the strings of several words in some code, without attributes, comments and tests.
 fn texts(code: TokenStream) -> Vec<String> {
     let (mut found, mut last) = (Vec::new(), String::new());
     for token in code {
@@ -120,7 +120,7 @@ fn texts(code: TokenStream) -> Vec<String> {
     found
 }
 
-/// Returns the flags in a text, each with the words between `tenure` and the first flag, if it is a part of such a
+/// Returns the flags in a string, each with the words between `tenure` and the first flag, if it is a part of such a
 /// command. Flags in the quoted commands of other programs are left out.
 fn named_flags(text: &str) -> Vec<(Option<String>, String)> {
     let mut found = Vec::new();

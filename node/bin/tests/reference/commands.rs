@@ -28,7 +28,7 @@ fn entry(command: &Command) -> [String; 2] {
     [link(&code(command.get_name()), name(command)), inline(&text(command.get_about()))]
 }
 
-/// Adds the section of a command, and those of its subcommands.
+/// Adds the section of a command, and the sections of its subcommands.
 fn add_command(page: &mut Markdown, command: &Command, settings: &[Arg]) {
     page.heading(name(command).split(' ').count().min(3), name(command));
     add_help(page, &text(command.get_long_about().or(command.get_about())));

@@ -84,7 +84,7 @@ fn parameter(parameter: &Value) -> [String; 4] {
     [code(text(&parameter["name"])), format!("{place}{required}"), kind, description(parameter)]
 }
 
-/// Describes the body of a request or an answer.
+/// Describes the body of a request or a response.
 fn message(title: &str, message: &Value) -> String {
     let forms = entries(&message["content"]).map(|(media, content)| match media {
         "application/json" => type_name(&content["schema"], http_types::PAGE),

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 
-/// A text that grows block by block. Empty paragraphs and tables are left out.
+/// A string that grows block by block. Empty paragraphs and tables are left out.
 #[derive(Default)]
 pub(super) struct Markdown(Vec<String>);
 

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use super::hints::sources;
 
-/// Compares the generated parts of a page with these names and texts, or rewrites them.
+/// Compares the generated parts of a page with these names and strings, or rewrites them.
 fn check(page: &str, parts: &[(&str, String)]) {
     let old = read(page);
     assert_eq!(old.matches(BEGIN).count(), parts.len(), "each generated part of {page} has a generator");
@@ -67,5 +67,5 @@ fn root() -> &'static Path {
 const BEGIN: &str = "<!-- generated: ";
 const END: &str = "<!-- end -->";
 
-/// The folders with code that may read a variable or record a metric.
+/// The directories with code that may read a variable or record a metric.
 const CRATES: [&str; 5] = ["node", "actors/src", "membership/src", "security/src", "zookeeper/src"];
