@@ -1,25 +1,25 @@
-//! The HTTP interface of a node. Requests and answers are JSON, and errors are problem documents (RFC 9457).
+//! The HTTP interface of a node. Requests and responses are JSON, and errors are problem documents (RFC 9457).
 //!
 //! The crate `api` declares the endpoints, and a node serves their description at `/openapi.json`.
 //!
-//! Every `GET` of cluster data accepts `?stale`: the asked node then answers from its own state, even without a quorum.
-//! Such an answer is marked (`stale`, `X-Stale`).
+//! Every `GET` of cluster data accepts `?stale`: the node then responds from its own state, even without a quorum. Such
+//! a response is marked (`stale`, `X-Stale`).
 //!
 //! A request can set its time limit with `X-Timeout-Ms`, which `HttpState::client` reads (in `explain`). Any node
-//! answers. It forwards the requests that need the master.
+//! accepts requests, and forwards the requests that need the master.
 //!
-//! Where a client needs a token, it sends `Authorization: Bearer TOKEN`. Without a valid one, the answer is 401. If the
-//! token does not allow a request, the answer is 403 and names the role that does. Streams and waits end with their
-//! token. `/livez`, `/readyz`, `/openapi.json` and the files of the page need no token.
+//! Where a client needs a token, it sends `Authorization: Bearer TOKEN`. Without a valid one, the response is 401. If
+//! the token does not allow a request, the response is 403 and names the role that does. Streams and waits end with
+//! their token. `/livez`, `/readyz`, `/openapi.json` and the files of the web UI need no token.
 //!
 //! Each file of handlers begins with a function `routes`, which adds them to their endpoints: see `server::routes`.
 //!
 //! # Invariants
 //!
 //! * A client beyond loopback uses HTTPS and has a token, unless the node is `insecure`: see `protection` and `access`.
-//! * A node that needs no token answers only requests that name a loopback host and do not come from another web site,
+//! * A node that needs no token serves only requests that name a loopback host and do not come from another web site,
 //!   unless it is `insecure`.
-//! * Every body, every wait and the number of streams are limited. One stream more gets the error `busy`.
+//! * Every body, every wait and the number of streams are limited. A stream beyond the limit gets the error `busy`.
 //! * The connections of a node are also limited, and so is the time for the head of a request: see `listening` and
 //!   `newcomers`.
 //! * An error says if the request may have been executed. After 503, 409 and 412 it was certainly not. With
@@ -69,7 +69,7 @@ use crate::start_errors;
 #[derive(Clone)]
 pub(crate) struct HttpState {
     shared: Arc<Shared>,
-    /// True if no other machine can read the answers: they are encrypted, or stay on this machine.
+    /// True if no other machine can read the responses: they are encrypted, or stay on this machine.
     is_private: bool,
 }
 
@@ -169,7 +169,7 @@ impl HttpServer {
         self.address
     }
 
-    /// Ends all waits, lets running answers finish, and stops the server.
+    /// Ends all waits, lets responses in progress finish, and stops the server.
     pub(crate) async fn stop(mut self) {
         self.stopping.cancel();
         let _ = (&mut self.task).await;
@@ -182,7 +182,8 @@ impl Drop for HttpServer {
     }
 }
 
-/// Returns the answers of a listener. If `is_guarded`, it answers only requests for a loopback host.
+/// Returns the function that handles the requests of a listener. If `is_guarded`, it serves only requests for a
+/// loopback host.
 fn router(state: HttpState, admission: ClientAdmission, is_guarded: bool) -> App {
     let mut routes = Routes::default();
     for add in [

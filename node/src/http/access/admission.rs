@@ -1,14 +1,15 @@
-//! Access of HTTP clients: their tokens, and the decision about each request that they make.
+//! Access control for HTTP clients: the check of their tokens, and the decision about each request that they make.
 //!
-//! 1. [`admit`] looks the token of an HTTP request up, and remembers it while a handler answers the request.
+//! 1. [`admit`] looks up the token of an HTTP request, and keeps it in a task-local variable while the handler runs.
 //! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that the token allows.
 //!
 //! # Invariants
 //!
-//! * A handler has no client of the cluster without limits, except for parts of the node's own status, and for the progress
-//!   of tasks that the request may read. It passes such parts through [`visible`] or [`covers`].
-//! * [`HttpState::inspect`] has no limits either. It serves only keys and tasks that also pass the limited client, and dates.
-//! * A request and its answer end with their token: see `revocation`.
+//! * A handler uses no unrestricted client, except for parts of the node's own status, and for the progress of tasks
+//!   that the request may read. It filters such data through [`visible`] or [`covers`].
+//! * [`HttpState::inspect`] is unrestricted, too. It serves only dates, and keys and tasks that the request also reads
+//!   through its limited client.
+//! * A request and its response end when their token is revoked or expires: see `revocation`.
 
 use std::sync::Arc;
 
@@ -37,13 +38,13 @@ use crate::http::server::stale;
 pub(crate) enum ClientAdmission {
     /// Every client may do everything.
     Open,
-    /// Each request needs a token, or a proof that the client has the secret. Endpoints that are declared as
-    /// public, or as a part of the page, need none.
+    /// Each request needs a token, or a proof that the client has the secret. Endpoints that are declared as public, or
+    /// as a part of the web UI, need none.
     Tokens(Arc<KnownTokens>),
 }
 
 tokio::task_local! {
-    /// The permission of the HTTP request that the current task answers.
+    /// The permission of the HTTP request that the current task handles.
     static PERMISSION: Permission;
 }
 
@@ -55,7 +56,8 @@ enum Permission {
     Token(Arc<TokenHolder>),
 }
 
-/// Passes a request on, or refuses it. The steps for tokens are boxed, so that requests without one stay small.
+/// Passes a request on, or refuses it. The steps for tokens are boxed, so that the futures of requests without a token
+/// stay small.
 pub(crate) async fn admit(
     state: &HttpState,
     admission: &ClientAdmission,
@@ -157,7 +159,8 @@ pub(crate) fn allow_write(operation: &Operation) -> Result<(), Error> {
     judged(access::AccessRequest::Write(operation))
 }
 
-/// Returns an error if the current request may not remove the waiting tasks of this kind, or of all its kinds.
+/// Returns an error if the current request may not remove the waiting tasks of this kind, or, without a kind, of all
+/// kinds that its token covers.
 pub(crate) fn allow_purging(kind: Option<&str>) -> Result<(), Error> {
     let filter = TaskFilter { kind: Some(kind.map_or_else(name_prefix, str::to_owned)), ..TaskFilter::default() };
     let purge = Purge { filter, after: TaskId(0), before: None, reason: String::new() };
@@ -169,7 +172,7 @@ pub(crate) fn allow_effects(effects: &[TaskEffect]) -> Result<(), Error> {
     judge_effects(&own()?, effects).map_err(denied)
 }
 
-/// Returns an error if this session is not one of the current request. `client` is a client without limits.
+/// Returns an error if this session does not belong to the current request's token. `client` is an unrestricted client.
 pub(crate) async fn allow_session(client: Client, session: SessionId) -> Result<(), Error> {
     match holder() {
         Some(holder) if !holder.access.prefix.is_empty() => {
@@ -204,7 +207,7 @@ pub(crate) fn revocation() -> impl Future<Output = ()> + Send + 'static {
     }
 }
 
-/// Returns an answer of a client without limits, as the current request may see it.
+/// Filters a response that an unrestricted client has received, so that only what the current request may see remains.
 pub(crate) fn visible(answer: Answer) -> Result<Answer, Error> {
     Ok(own()?.visible(answer))
 }
@@ -238,8 +241,8 @@ pub(crate) fn own() -> Result<Access, Error> {
     }
 }
 
-/// Returns the label for a new session. It begins with the prefix of the token, because other sessions are not the
-/// client's own.
+/// Returns the label for a new session. It begins with the prefix of the token, because only sessions with that prefix
+/// count as the client's own.
 pub(crate) fn session_label(label: String) -> String {
     let prefix = name_prefix();
     if label.starts_with(&prefix) { label } else { prefix + &label }

@@ -1,15 +1,16 @@
 //! Protection against requests from other web sites.
 //!
-//! A web page can make a browser send requests to a port of this machine. But the page cannot forge the headers `Host`
+//! A web page can make a browser send requests to a port of this machine. But that page cannot forge the headers `Host`
 //! and `Origin`, so a foreign name in either of them is refused. The check of `Host` also stops an attacker whose own
 //! host name resolves to this machine.
 //!
-//! Browsers request images and scripts without `Origin`. For these, the header `Sec-Fetch-Site` shows if the page
-//! belongs to another site. A link that a user follows is allowed, because the page with the link cannot read the
-//! answer.
+//! Browsers request images and scripts without `Origin`. For these, the header `Sec-Fetch-Site` shows if the requesting
+//! page belongs to another site. A link that a user follows is allowed, because the site with the link cannot read the
+//! response.
 //!
-//! Behind a proxy, the node's own page has an origin that the node does not know. So its files need no such check, and
-//! its requests have the header `X-Same-Origin`. A browser lets another site send that only after the node has agreed.
+//! Behind a proxy, the node's own web UI has an origin that the node does not know. So its files need no such check,
+//! and its requests have the header `X-Same-Origin`. A browser lets another site send that header only after the node
+//! has agreed.
 
 use api::address::is_local;
 use api::cluster::monitoring;

@@ -1,9 +1,12 @@
-//! The holders of valid tokens: a node looks a token up for each request, and watches it while it is in use.
+//! The holders of valid tokens: a node looks up the token of each request, and keeps checking it while it is in use.
+//!
+//! Suppose that a dashboard keeps a stream of events open, and an operator revokes its token. The [`TokenHolder`] of
+//! that token repeats the look-up in the background, learns of the revocation, and ends the stream.
 //!
 //! # Invariants
 //!
 //! * A node with a quorum notices the end of a token that is in use within [`FRESH`], even if no client sends anything.
-//! * All requests with one token share a [`TokenHolder`]. So its 10,000 streams cause no more look-ups than one.
+//! * All requests with one token share a [`TokenHolder`]. So 10,000 streams cause no more look-ups than a single one.
 //! * A node without a quorum accepts the tokens that it has looked up within the last [`REMEMBERED`], so that requests
 //!   outlast an election.
 //! * It accepts any other token that is valid in its own data, but only for stale reads. The node may have missed the
@@ -36,7 +39,7 @@ use crate::cluster::node_access::NodeAccess;
 pub(crate) struct KnownTokens {
     node: Arc<dyn NodeAccess>,
     keyring: Option<Arc<Keyring>>,
-    /// The valid tokens that this node has looked up, each with the end of [`REMEMBERED`].
+    /// The valid tokens that this node has looked up, each with the time at which [`REMEMBERED`] expires for it.
     found: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
     /// The holders of the tokens that are in use.
     holders: Mutex<HashMap<(TokenHash, TokenSource), Weak<TokenHolder>>>,
@@ -76,7 +79,8 @@ enum TokenVerdict {
     Valid { token: ValidToken, source: TokenSource, confirmed: Instant },
     /// The cluster says that the token is not valid.
     Invalid,
-    /// The cluster has not answered, with this error, and the token is not valid in the node's own data.
+    /// The cluster has not responded, and the token is not valid in the node's own data. The field is the error of the
+    /// request to the cluster.
     Absent(Error),
 }
 
@@ -104,12 +108,13 @@ impl KnownTokens {
         Self { node, keyring, found, holders, refusals: Refusals::default() }
     }
 
-    /// Returns true if a client that sends this text has the secret of the cluster.
+    /// Returns true if a client that sends this string has the secret of the cluster.
     pub(crate) fn is_proof_of_secret(&self, sent: &str) -> bool {
         self.keyring.as_ref().is_some_and(|keyring| keyring.accepts(sent))
     }
 
-    /// Returns the refusal of a client that sends a proof of the secret which is not accepted. `None` for any other text.
+    /// Returns the refusal of a client that sends a proof of the secret which is not accepted. `None` for any other
+    /// string.
     pub(crate) fn refusal_of_proof(&self, sent: &str) -> Option<Diagnostic> {
         let why = self.keyring.as_ref()?.objection(sent)?;
         Some(
@@ -117,7 +122,8 @@ impl KnownTokens {
         )
     }
 
-    /// Returns the holder of a token, or the refusal of the token. The outer error is one of the cluster.
+    /// Returns the holder of a token, or the refusal of the token. The outer error means that the cluster could not be
+    /// asked.
     pub(crate) async fn holder(
         self: &Arc<Self>,
         sent: &str,
@@ -127,7 +133,7 @@ impl KnownTokens {
         let from = newcomers::address().map(|address| newcomers::network(address.ip()));
         match self.refusals.look_up(&hash, from, Instant::now()) {
             TokenStatus::Invalid => return Ok(Err(unauthorized(INVALID))),
-            // The limit does not concern clients that this node knows.
+            // The limit does not apply to tokens that this node has found valid before.
             TokenStatus::TooMany if !self.found.lock().contains_key(&hash) => return Ok(Err(too_many())),
             TokenStatus::TooMany | TokenStatus::Nothing => {}
         }
@@ -172,7 +178,7 @@ impl KnownTokens {
         holder
     }
 
-    /// Asks the cluster about the token with this hash, and the node's own data if the cluster does not answer.
+    /// Asks the cluster about the token with this hash, and the node's own data if the cluster does not respond.
     async fn look_up(&self, hash: TokenHash, purpose: RequestPurpose) -> Result<TokenVerdict, Error> {
         let begun = Instant::now();
         let skips_cluster = purpose == RequestPurpose::StaleRead && !self.has_master().await;
@@ -208,7 +214,7 @@ impl KnownTokens {
         self.node.status().await.is_some_and(|status| status.master_fresh)
     }
 
-    /// Records the answer of the cluster to a question that was asked at the time `begun`.
+    /// Records the cluster's response to a look-up that began at `begun`.
     fn remember(&self, hash: TokenHash, answer: Option<(ValidToken, Duration)>, begun: Instant) -> TokenVerdict {
         let mut found = self.found.lock();
         let Some((token, left)) = answer else {
@@ -222,11 +228,11 @@ impl KnownTokens {
         TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: begun }
     }
 
-    /// Returns the last answer of the cluster, if that still counts.
+    /// Returns the result of the last successful look-up, if it is not older than [`REMEMBERED`].
     fn remembered(&self, hash: TokenHash) -> Option<TokenVerdict> {
         let now = Instant::now();
         let (token, until) = self.found.lock().get(&hash).filter(|(_, until)| *until > now)?.clone();
-        // Another look-up would probably fail, too, and delay each part of an answer by its time limit.
+        // Another look-up would probably fail, too, and delay each part of a response by its time limit.
         Some(TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: (now + FRESH).min(until) })
     }
 
@@ -265,7 +271,8 @@ impl TokenHolder {
         self.end().map_or(Ok(()), Err)
     }
 
-    /// Returns an error if only the node's own data vouches for the token. Anything but a stale read needs more.
+    /// Returns an error if only the node's own data vouches for the token. Every request except a stale read needs the
+    /// cluster's confirmation.
     pub(crate) async fn confirm_by_cluster(&self) -> Result<(), Error> {
         match self.source {
             TokenSource::Cluster => Ok(()),
@@ -331,7 +338,7 @@ pub(crate) fn unauthorized(why: &str) -> Diagnostic {
     )
 }
 
-/// Returns the refusal of a token that only the cluster could accept.
+/// Returns the refusal of a token that the node's own data lacks, while the cluster cannot be asked.
 fn absent() -> Diagnostic {
     Diagnostic::new(Code::NoQuorum, "this node reaches no quorum, and the token is not valid in its own data")
         .hint("the token is unknown, revoked or expired, or newer than this node's data; try another node or token")

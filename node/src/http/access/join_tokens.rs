@@ -1,6 +1,6 @@
 //! The route `/v1/join-tokens`: creates tokens with which workers join without the secret of the cluster.
 //!
-//! The answer contains the token. So a server that other machines reach without encryption gives none.
+//! The response contains the token. So a server that other machines reach without encryption issues none.
 
 use std::time::Duration;
 
@@ -35,7 +35,8 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJ
             .hint("use the role `worker`"));
     }
     let ttl = Duration::from_millis(ttl_ms);
-    // The hash makes no difference, and a client that may not have a token must not make this node issue one.
+    // Only the permission is checked here, so the hash is a placeholder. A client that may not have a token must not
+    // make this node issue one.
     admission::allow_write(&Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([0; 32]), ttl }))?;
     state.may_answer_with_a("join token")?;
     let foreigners = state.node.foreigners();
@@ -60,5 +61,5 @@ async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJ
 /// The role of a node that has joined with a token.
 const WORKER: &str = "worker";
 
-/// Maximum number of members that a token names. One that answers is enough.
+/// Maximum number of members that a token names. One that responds is enough.
 const ADDRESSES_MAX: usize = 7;

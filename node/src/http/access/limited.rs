@@ -1,5 +1,9 @@
-//! The backend of a client with a token. It passes only allowed requests to the cluster, and returns only the names that
-//! the client may see. `protocol::access` decides both.
+//! The backend of a client with a token. It passes only allowed requests to the cluster, and returns only the names
+//! that the client may see. `protocol::access` decides both.
+//!
+//! Suppose that a token is restricted to the prefix `photos/`, and its client cancels `t42`. That request names no task
+//! type, so this backend first reads the task's type, and passes the request on only if the type begins with `photos/`.
+//! [`Unnamed`] stands for such an object, whose name must be looked up.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -25,7 +29,7 @@ use super::holder::TokenHolder;
 
 /// A backend that passes only allowed requests to the cluster.
 pub(crate) struct Limited {
-    /// The client without limits.
+    /// The unrestricted client.
     client: Client,
     /// `None` if the request needed no token. It may then do nothing.
     holder: Option<Arc<TokenHolder>>,
@@ -41,7 +45,8 @@ impl Limited {
         self.check_with(object, Consistency::Linearizable, timeout).await
     }
 
-    /// Does the same for a read. A stale read needs no quorum to find that the object is missing.
+    /// Like [`Self::check`], for a read with this consistency. A stale read needs no quorum to find that the object is
+    /// missing.
     async fn check_with(&self, object: Unnamed, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
         let (access, client) = (&self.holder()?.access, self.client.clone().timeout(timeout));
         // The name of an object never changes, so the one in an old state is correct.
@@ -60,7 +65,7 @@ impl Limited {
             holder.confirm_by_cluster().await?;
         }
         let awaits_grant = matches!(query, Query::AwaitClaim { .. });
-        // The answer shows a missing task as such. If the task is recorded meanwhile, the answer is filtered.
+        // For these queries, a missing task is no error. If the task is recorded meanwhile, the response is filtered.
         let may_be_missing = matches!(query, Query::Details(..) | Query::Describe { .. });
         let (mut reading, unnamed) = CheckedRead::begin(&holder.access, query).map_err(denied)?;
         for object in unnamed {
@@ -77,15 +82,16 @@ impl Limited {
             }
         };
         if awaits_grant {
-            // A handler must not keep a right that was granted after the revocation.
+            // A handler must not keep a lock or another primitive that was granted after the revocation.
             holder.confirm_now().await?;
         }
         Ok(answer)
     }
 
-    /// Executes any work but a read.
+    /// Executes any call that is not a read. It checks the token's permissions, looks up the names of the tasks,
+    /// sessions, schedules and jobs that the call refers to, records the submitter, and passes the call on.
     async fn change(&self, mut work: CallWork, timeout: Duration) -> Result<Answer, Error> {
-        // A request that ends with its token withdraws its waiting claim.
+        // A request whose token has ended must still be able to withdraw its waiting claim.
         let is_release = matches!(work, CallWork::Write(Operation::Right(RightOperation::Release { .. })));
         let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
         holder.confirm_by_cluster().await?;
@@ -119,7 +125,7 @@ impl Limited {
         if let CallWork::Write(Operation::Job(job, action)) = &mut work
             && depends_on_job(&holder.access, action)
         {
-            // The id keeps the request from a later job with this name.
+            // The id keeps the request from affecting a later job with the same name.
             job.id = Some(Box::pin(self.check_job(job.clone(), action, timeout)).await?);
         }
         if let CallWork::Write(operation) = &mut work
@@ -132,7 +138,7 @@ impl Limited {
         Ok(holder.access.visible(answer))
     }
 
-    /// Returns those of these tasks that have a record or are in the history, or an error if one has another prefix.
+    /// Returns the given tasks that have a record or are in the history, or an error if one has another prefix.
     async fn erasable(&self, tasks: &[TaskId], timeout: Duration) -> Result<Vec<TaskId>, Error> {
         let (access, client) = (&self.holder()?.access, self.client.clone().timeout(timeout));
         let mut kinds = details::kinds(&client, tasks).await?;
@@ -144,7 +150,7 @@ impl Limited {
         Ok(kinds.into_keys().collect())
     }
 
-    /// Returns an error unless the token allows to submit the task of this schedule.
+    /// Returns an error unless the token allows submitting the task of this schedule.
     async fn check_schedule(&self, name: &str, timeout: Duration) -> Result<(), Error> {
         let found = sdk::tasks::schedules::named(&self.client.clone().timeout(timeout), name).await?;
         let access = &self.holder()?.access;
@@ -153,7 +159,7 @@ impl Limited {
         visible.iter().try_for_each(|found| judge_schedule(access, &found.schedule)).map_err(denied)
     }
 
-    /// Returns the id of a job, or an error unless the token allows to do this to what it holds.
+    /// Returns the id of a job, or an error unless the token allows this action on the job's tasks.
     async fn check_job(&self, job: JobRef, action: &JobAction, timeout: Duration) -> Result<JobId, Error> {
         let client = self.client.clone().timeout(timeout);
         let found: JobView = client.read(Query::Jobs(JobQuery::Job(job))).await?.try_into()?;

@@ -1,13 +1,13 @@
 //! Newcomers: connections whose clients have not shown a valid token yet.
 //!
-//! Everyone who reaches an HTTPS server can open connections. So newcomers may not take the connections of the clients
-//! that have a token.
+//! Everyone who reaches an HTTPS server can open connections. So newcomers must be kept from using up the connections
+//! that clients with a token need.
 //!
 //! # Invariants
 //!
 //! * The first request of an HTTPS connection arrives within [`FIRST_MAX`] after its handshake. Otherwise the
 //!   connection is closed.
-//! * The answer to a request without a valid token closes the connection of a newcomer.
+//! * The response to a request without a valid token closes the connection of a newcomer.
 //! * Newcomers from one address take at most a quarter of the HTTPS connections. Further ones get reserved connections.
 
 use std::collections::HashMap;
@@ -22,7 +22,7 @@ use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 tokio::task_local! {
-    /// The connection of the request that the current task answers.
+    /// The connection of the request that the current task handles.
     static CURRENT: Arc<ClientConnection>;
 }
 
@@ -35,11 +35,11 @@ pub(crate) struct ClientConnection {
     from: SocketAddr,
     /// Cancelled when the head of the first request has arrived.
     has_asked: CancellationToken,
-    /// The place among the newcomers, until the client shows a valid token.
+    /// The permit that counts this connection as a newcomer, until the client shows a valid token.
     place: Mutex<Option<NewcomerPermit>>,
 }
 
-/// The place of one newcomer. It becomes free when this is dropped.
+/// Counts one newcomer of a network until it is dropped.
 struct NewcomerPermit {
     newcomers: Newcomers,
     network: IpAddr,
@@ -102,7 +102,7 @@ pub(crate) fn address() -> Option<SocketAddr> {
     CURRENT.try_with(|connection| connection.from).ok()
 }
 
-/// Lets the server close the connection after this answer, if it is the connection of a newcomer.
+/// Lets the server close the connection after this response, if it is the connection of a newcomer.
 pub(crate) fn closing(mut response: Response) -> Response {
     if CURRENT.try_with(|connection| connection.place.lock().is_some()).unwrap_or(false) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

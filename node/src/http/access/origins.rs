@@ -1,14 +1,14 @@
-//! Requests from the pages of other nodes (cross-origin resource sharing).
+//! Requests from the web UI of other nodes (cross-origin resource sharing, CORS).
 //!
-//! When the node of a page at `/ui` has died, the page continues at another node. A browser allows this only if that
-//! node accepts the origin of the page, which is the HTTP address of the dead node.
+//! When the node that served the web UI at `/ui` has died, the web UI continues at another node. A browser allows this
+//! only if that node accepts the web UI's origin, which is the HTTP address of the dead node.
 //!
 //! # Invariants
 //!
 //! * Only the exact HTTP addresses of nodes in this cluster are accepted. `guard` has refused other web sites before.
-//! * Where clients need no token, pages of other programs on this machine change nothing. A browser sends a simple
-//!   `POST` without asking first, so such a request is refused.
-//! * An accepted page still needs a token where other clients need one. Browsers never add one by themselves.
+//! * Where clients need no token, web pages of other programs on this machine must not change anything. A browser sends
+//!   a simple `POST` without a preflight request, so such a request is refused.
+//! * An accepted origin still needs a token where other clients need one. Browsers never add one automatically.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -25,7 +25,7 @@ use crate::cluster::node_access::{NodeAccess, Presence};
 use crate::http::HttpState;
 use crate::http::server::entrance::NextLayer;
 
-/// Answers the question of a browser if a page may send a request, and marks answers for the pages of other nodes.
+/// Responds to a browser's preflight request, and adds the CORS headers to responses for the web UI of other nodes.
 pub(crate) async fn share(
     state: &HttpState,
     is_guarded: bool,
@@ -45,7 +45,7 @@ pub(crate) async fn share(
     };
     let is_question =
         request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
-    // The question has no token.
+    // A preflight request has no token.
     let mut response =
         if is_question { newcomers::closing(StatusCode::NO_CONTENT.into_response()) } else { next.run(request).await };
     let headers = response.headers_mut();
@@ -60,7 +60,7 @@ pub(crate) async fn share(
     response
 }
 
-/// Returns the HTTP addresses of the nodes in this cluster, also of those that have died. Addresses on loopback are
+/// Returns the HTTP addresses of the nodes in this cluster, including nodes that have died. Addresses on loopback are
 /// included only if the request with these headers was sent to one, because for a browser elsewhere they are the wrong
 /// machine.
 pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iterator<Item = SocketAddr> + use<> {
@@ -68,7 +68,8 @@ pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iter
     let is_local = host.is_some_and(|host| address::is_local(host.host()));
     let foreigners = node.foreigners();
     let mut members = node.members();
-    // The policy of the page names only the first ones, and `remember` in `api.js` prefers the same.
+    // The content security policy of the web UI names only the first addresses, and `remember` in `api.js` prefers the
+    // same ones.
     members.order_by_key(|member| (member.part == Part::Outside, member.presence != Presence::Alive));
     let ours = members.into_iter().filter(move |member| !foreigners.contains_key(&member.node));
     let addresses = ours.filter_map(|member| member.http?.parse::<SocketAddr>().ok());
@@ -102,10 +103,10 @@ fn is_one_of(origin: &str, nodes: &[SocketAddr]) -> bool {
     nodes.iter().any(|node| node.port() == port && is_host(node))
 }
 
-/// The headers that the page sends.
+/// The headers that the web UI sends.
 const SENT: &str = "accept, authorization, content-type, if-match, if-none-match, last-event-id, x-timeout-ms";
 
-/// The headers that the page reads.
+/// The headers that the web UI reads.
 const READ: &str = "etag, x-attempt, x-last, x-offset, x-removed, x-revision";
 
 #[cfg(test)]

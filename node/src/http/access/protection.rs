@@ -56,12 +56,12 @@ pub(crate) struct HostNames {
 pub(crate) struct Protection {
     pub(crate) https: Option<Arc<HttpsServer>>,
     pub(crate) admission: ClientAdmission,
-    /// True if only requests for a loopback host are answered.
+    /// True if only requests for a loopback host are served.
     pub(crate) is_guarded: bool,
 }
 
 impl HttpSettings {
-    /// Returns settings without additions.
+    /// Returns settings that add neither HTTPS nor tokens.
     pub(crate) fn new(listener: TcpListener) -> Self {
         let (socket, default_socket, hosts) = (None, default_socket(None), HostNames::default());
         Self { listener, socket, default_socket, hosts, is_https: false, needs_token: false, is_insecure: false }
@@ -83,7 +83,8 @@ impl HttpSettings {
         self.socket.as_deref().or(self.is_protected().then_some(self.default_socket.as_path()))
     }
 
-    /// Returns the address at which commands on this machine reach the server, as `tenure` takes it.
+    /// Returns the address at which commands on this machine reach the server, in the format that `tenure --node`
+    /// accepts.
     pub(crate) fn reached_at(&self) -> Option<OsString> {
         let Some(socket) = self.socket_path() else { return Some(self.listener.local_addr().ok()?.to_string().into()) };
         let mut address = OsString::from(UNIX);
@@ -119,7 +120,7 @@ impl HttpSettings {
 }
 
 impl HttpState {
-    /// Returns an error if other machines could read the answer. `secret` names the content that they must not see.
+    /// Returns an error if other machines could read the response. `secret` names the content that they must not see.
     pub(crate) fn may_answer_with_a(&self, secret: &str) -> Result<(), Diagnostic> {
         if self.is_private {
             return Ok(());
@@ -130,7 +131,7 @@ impl HttpState {
     }
 }
 
-/// Returns a path for the Unix socket of a node: in its data folder if that is possible, or else among the temporary
+/// Returns a path for the Unix socket of a node: in its data directory if that is possible, or else among the temporary
 /// files.
 pub(crate) fn default_socket(data: Option<&Path>) -> PathBuf {
     // The path becomes an entry of `TENURE_NODES`, which is a list.

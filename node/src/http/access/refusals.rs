@@ -1,6 +1,6 @@
-//! Refused tokens: a short memory for them, and a limit for their number.
+//! Refused tokens: a short-lived cache of them, and a limit on their rate.
 //!
-//! A node asks the cluster about every token that it does not know, and each question costs a round trip to a majority.
+//! A node asks the cluster about every token that it does not know, and each look-up costs a round trip to a majority.
 //! So clients with invalid tokens could keep the cluster busy.
 //!
 //! # Invariants
@@ -21,7 +21,7 @@ pub(crate) struct Refusals(Mutex<RecentRefusals>);
 
 #[derive(Default)]
 struct RecentRefusals {
-    /// The refused tokens, each with the end of [`REMEMBERED`].
+    /// The refused tokens, each with the time at which it is forgotten.
     tokens: HashMap<TokenHash, Instant>,
     /// The beginning of the present second.
     since: Option<Instant>,
@@ -30,7 +30,7 @@ struct RecentRefusals {
     counts: HashMap<Option<IpAddr>, usize>,
 }
 
-/// The answer to a token, as far as the node knows it.
+/// The status of a token, as far as the node knows it without asking the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenStatus {
     /// The cluster must be asked.
@@ -42,7 +42,7 @@ pub(crate) enum TokenStatus {
 }
 
 impl Refusals {
-    /// Returns the answer to a token that a client from this network sends.
+    /// Returns the status of a token that a client from this network sends.
     pub(crate) fn look_up(&self, token: &TokenHash, from: Option<IpAddr>, now: Instant) -> TokenStatus {
         let mut recent = self.0.lock();
         if recent.tokens.get(token).is_some_and(|until| now < *until) {
@@ -62,7 +62,7 @@ impl Refusals {
         }
         recent.tokens.insert(token, now + REMEMBERED);
         recent.begin_second(now);
-        // Many look-ups can be in progress at once, so the number may exceed the limit.
+        // Many look-ups can be in progress concurrently, so the number may exceed the limit.
         if recent.counts.len() < REFUSALS_MAX {
             *recent.counts.entry(from).or_insert(0) += 1;
         }

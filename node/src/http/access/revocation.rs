@@ -1,12 +1,12 @@
-//! The end of requests and streams whose token is revoked or expires. This surrounds all routes.
+//! Ends requests and streams whose token is revoked or expires. This wraps all routes.
 //!
 //! # Invariants
 //!
-//! * A handler that waits is dropped when the node learns that its token has ended. The answer is 401.
-//! * The answer to a read that has waited, and each part of a stream, leaves only after a look-up of the token that
-//!   began when it was ready. So a client gets nothing that happened after the revocation.
+//! * A handler that waits is dropped when the node learns that its token has ended. The response is 401.
+//! * The response to a read that has waited, and each part of a stream, is sent only after a look-up of the token that
+//!   began when the data was ready. So a client gets nothing that happened after the revocation.
 //! * A stream of events ends with the event `problem`. Any other stream breaks its connection, so that the client does
-//!   not take it for complete.
+//!   not mistake it for a complete one.
 
 use std::io;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use sdk::error::Error;
 
 use super::holder::{TokenHolder, unauthorized};
 
-/// Returns the answer of a handler, as far as the token is valid.
+/// Returns the response of a handler, or an error if the token has ended.
 pub(crate) async fn while_valid(
     holder: Arc<TokenHolder>,
     is_read: bool,
@@ -47,7 +47,7 @@ pub(crate) async fn while_valid(
     }
 }
 
-/// Returns an answer whose stream ends with the token.
+/// Returns a response whose stream ends with the token.
 fn ending_with(holder: Arc<TokenHolder>, response: Response) -> Response {
     let has_events = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
     response.map(|body| {

@@ -1,6 +1,7 @@
 //! The routes under `/v1/tokens`, which need the role `admin`, and `/v1/access`, which every client may read.
 //!
-//! The answer to a creation contains the token. So a server that other machines reach without encryption creates none.
+//! The response to a creation contains the token. So a server that other machines reach without encryption creates
+//! none.
 
 use std::time::Duration;
 

@@ -1,11 +1,13 @@
 //! The routes that send messages to durable actors.
 //!
-//! A kind with neither hosts nor stored data is nearly always misspelt, so its message is refused at once. A message
-//! waits for a host only if its kind has stored data, or while the master is so new that the hosts may still be joining.
+//! An actor type with neither hosts nor stored data is nearly always misspelt, so a message for it is refused
+//! immediately. A message waits for a host only if its type has stored data, or while the master is so new that the
+//! hosts may still be joining.
 //!
 //! # Invariants
 //!
-//! * A failed turn is an answer, as a failed task is. An error means that the client has not learnt the end of a turn.
+//! * A failed turn is reported in an ordinary response, like a failed task. An error means that the client has not
+//!   learnt how the turn ended.
 
 use std::time::{Duration, Instant};
 
@@ -54,7 +56,7 @@ async fn send(
     Ok(CustomResponse::new(SentMessage { schema: Schema, id: id.to_string() }).status(StatusCode::ACCEPTED))
 }
 
-/// Checks a request, and returns its message with the rest of its time.
+/// Checks a request, and returns its message as a call with the request's remaining time limit.
 async fn prepare<R>(
     state: &HttpState,
     headers: &HeaderMap,
@@ -110,5 +112,5 @@ async fn is_known(client: &Client, kind: &SetId) -> Result<bool, Error> {
 /// The time after the election of a master within which running nodes have offered their kinds.
 const HOSTS_JOIN: Duration = Duration::from_secs(5);
 
-/// Interval between two looks for a kind during that time.
+/// Interval between two checks for an actor type during that time.
 const LOOK_EVERY: Duration = Duration::from_millis(25);

@@ -1,7 +1,8 @@
 //! The route `/v1/backup`: the whole state of the cluster after one log entry, as a file.
 //!
-//! A replica freezes its state, and this node reads it chunk by chunk. If this node does not hold the log, that is the
-//! master. The frozen state is read only as fast as the client takes the file. The files of the archive follow it.
+//! A replica freezes its state, and this node reads it chunk by chunk. If this node does not hold the log, the replica
+//! is the master's. The frozen state is read only as fast as the client takes the file. The files of the archive follow
+//! it.
 //!
 //! # Invariants
 //!
@@ -73,7 +74,7 @@ async fn freeze(client: &Client) -> Result<FrozenState, Error> {
     Ok(client.read(Query::Freeze { number: rand::random() }).await?.try_into()?)
 }
 
-/// Returns a number above those of all bundles that the frozen state has.
+/// Returns a number above the numbers of all bundles that the frozen state has.
 async fn count_bundles(client: &Client) -> Result<u64, Error> {
     Ok(ArchiveStats::try_from(client.read(Query::Archive).await?)?.next_bundle)
 }
@@ -92,7 +93,7 @@ struct BackupStream {
     pause: Duration,
     last_sent: Instant,
     encoder: Encoder,
-    /// The permit for a long answer.
+    /// The permit for a long response.
     _place: StreamPermit,
 }
 

@@ -1,12 +1,12 @@
 //! The route `/v1/events`: what has happened in the cluster, as server-sent events or in pages.
 //!
-//! Every event has its place in the log as its id. So a client that reconnects continues at any node.
+//! Every event has its position in the log as its id. So a client that reconnects continues at any node.
 //!
 //! # Invariants
 //!
-//! * A client whose token has a prefix sees the events of its own tasks, schedules and kinds, and those of the whole
-//!   cluster.
-//! * Missing events are reported before those that follow them.
+//! * A client whose token has a prefix sees the events of its own tasks, schedules and kinds, and the events that
+//!   concern the whole cluster.
+//! * Missing events are reported before the events that follow them.
 
 use std::time::{Duration, SystemTime};
 
@@ -57,8 +57,8 @@ async fn list(
     Ok(CustomResponse::other(place.respond(stream::unfold(teller, ClusterEventStream::next).flat_map(stream::iter))))
 }
 
-/// Returns the event after which to begin. A browser that reconnects sends it in a header, together with its first
-/// address.
+/// Returns the event after which to begin. A browser that reconnects sends it in a header, while the URL stays the same
+/// as in its first request.
 fn begin(query: &EventsQuery, headers: &HeaderMap) -> Result<EventId, Diagnostic> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
     let after = last.or(query.after.as_deref()).filter(|text| !text.is_empty());
@@ -148,7 +148,7 @@ fn line(event: &events::ClusterEvent, members: &[Member]) -> ClusterEvent {
     }
 }
 
-/// Time of one wait for the next event. A report of the progress follows.
+/// The longest wait for the next event. After it, the stream reports its progress.
 const TURN: Duration = Duration::from_secs(20);
 
 /// Pause before a failed query is repeated.

@@ -1,4 +1,7 @@
 //! The route `/v1/nodes/{node}/hand-over`, and the check that the removal of a node loses no files.
+//!
+//! Suppose that n3 has the only copy of a command's output. Before n3 is removed, it *hands over* such files, so that
+//! another place has them. Its *backlog* is the files that remain.
 
 use std::time::{Duration, Instant};
 
@@ -62,7 +65,8 @@ impl HttpState {
         answer.unwrap_or_else(|_| Err(format!("{} does not answer", self.node.name_of(node))))
     }
 
-    /// Does the same for a client that may remove the node. The last alarm of a node stands for a missing answer.
+    /// Like [`Self::ask_to_hand_over`], after checking that the client may remove the node. If the node does not
+    /// respond, its last alarm supplies the number of files.
     async fn backlog(&self, node: NodeId, round: u32) -> Answer<Backlog> {
         admission::allow_write(&Operation::Roster(RosterChange::Remove(node)))?;
         Ok(self.ask_to_hand_over(node, round).await.unwrap_or_else(|why| {
@@ -73,5 +77,5 @@ impl HttpState {
     }
 }
 
-/// Time for which a request waits for a hand-over, or for one answer of its node.
+/// Time for which a request waits for a hand-over, or for one response of its node.
 const WAIT: Duration = Duration::from_secs(3);

@@ -1,7 +1,7 @@
 //! The route `/v1/masters`: the masters that this node has seen since its start.
 //!
-//! The node records only what it sees itself, so it needs no quorum for this, and the gaps between two masters are those
-//! that its clients have noticed.
+//! The node records only what it sees itself, so it needs no quorum for this, and the gaps between two masters are the
+//! gaps that its clients have noticed.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -112,7 +112,7 @@ impl MasterHistory {
 /// Maximum number of recorded terms.
 const TERMS_MAX: usize = 200;
 
-/// Interval between two looks, and so the precision of all times.
+/// Interval between two checks, and so the precision of all times.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
 #[cfg(test)]

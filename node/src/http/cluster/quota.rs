@@ -1,4 +1,5 @@
-//! The routes under `/v1/quota`: the memory that all data or that of a prefix may take, and how much of it is taken.
+//! The routes under `/v1/quota`: the memory that all data, or the data of one prefix, may take, and how much of it is
+//! taken.
 
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};

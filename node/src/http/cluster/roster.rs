@@ -1,8 +1,11 @@
 //! The routes for the voters (`/v1/roster`, `/v1/nodes/{node}/{verb}`), for the transfer of the leadership, and for
 //! creating a cluster.
 //!
-//! A change of a node's role is recorded and answered at once. `GET /v1/roster` shows its progress. Obvious mistakes
-//! are refused before they are recorded: an unknown node, the only voter, or a change that would leave no majority.
+//! The *roster* is the replicated settings that determine which nodes vote, and a `Seat` describes one node in it.
+//!
+//! A change of a node's role is recorded, and the node responds immediately. `GET /v1/roster` shows the progress.
+//! Obvious mistakes are refused before they are recorded: an unknown node, the only voter, or a change that would leave
+//! no majority.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -85,7 +88,7 @@ async fn record(
         .map_err(Error::from)?;
     let by = admission::client_name();
     audit::record(&audit::AuditEvent::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
-    // The answer still names a removed node. Gossip is told before the queries, which may fail.
+    // The response still names a removed node. Gossip is told before the queries, which may fail.
     let members = state.node.members();
     if matches!(change, RosterChange::Remove(_)) {
         state.node.forget_member(node);
@@ -125,7 +128,8 @@ async fn transfer(state: HttpState, headers: HeaderMap, (): (), body: Body<Trans
         .hint("choose another node, or try again"))
 }
 
-/// Creates the cluster without addresses that cannot answer. Only the node that waits to create the cluster obeys.
+/// Creates the cluster without addresses that cannot respond. Only the node that waits to create the cluster acts on
+/// this request.
 async fn found(state: HttpState, _: HeaderMap, (): (), body: Body<Without>) -> Answer<Founded> {
     admission::allow(NodeRequest::Found)?;
     let Without { without } = task::parsed(body::counted(body, &shapes::FOUNDING)?)?;
@@ -161,7 +165,8 @@ impl HttpState {
         Ok(self.answer(client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes)).await?.unwrap_or_default())
     }
 
-    /// Refuses a node that never votes. The state does so, too, but without its name, and only from version 8 on.
+    /// Refuses a node that never votes. The state does so, too, but its error lacks the node's name, and it checks this
+    /// only from version 8 on.
     async fn check_may_vote(&self, node: NodeId, headers: &HeaderMap) -> Result<(), Diagnostic> {
         let answer = self.answer(self.client(headers).read(Query::Nodes)).await?;
         let sessions = Vec::<WorkerView>::try_from(answer).map_err(Error::from)?;
@@ -247,7 +252,7 @@ impl HttpState {
     }
 }
 
-/// The purpose of a verb. It decides between several nodes with the same name.
+/// The purpose for which a node is looked up. It decides between several nodes with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aim {
     /// The node gets a new role, so it must be alive.
@@ -311,10 +316,10 @@ fn chosen(namesakes: &[Namesake], aim: Aim) -> Option<NodeId> {
     match aim {
         Aim::Living => only(&|namesake| namesake.is_here),
         // If one of two nodes is a dead voter and the other a living node without a vote, only the dead one can lose
-        // its vote. Its seat then goes to the living node.
+        // its vote. Its vote then goes to the living node.
         Aim::Vote if namesakes.iter().any(|namesake| namesake.votes) => only(&|namesake| namesake.votes),
         Aim::Vote => only(&|namesake| namesake.is_here),
-        // A living node is never removed by a shared name. The operator may mean the dead one, whose seat the living
+        // A living node is never removed by a shared name. The operator may mean the dead one, whose vote the living
         // one has taken.
         Aim::Place => {
             let is_dead_voter = |namesake: &Namesake| namesake.votes && !namesake.is_here;
@@ -425,10 +430,10 @@ mod tests {
         };
         assert_eq!(all(&[node(1, false, false)]), [Some(1); 3], "there is no other");
         assert_eq!(all(&[node(1, true, false), node(2, false, true)]), [Some(2), Some(1), Some(1)]);
-        // The command is repeated. The living node may have taken the seat, and must stay.
+        // The command is repeated. The living node may have taken the vote, and must stay.
         assert_eq!(all(&[removed(1), node(2, true, true)]), [Some(2), Some(2), Some(1)]);
         assert_eq!(all(&[removed(1), node(2, false, true)]), [Some(2), Some(2), Some(1)]);
-        // The dead node may have just lost its seat to the living one.
+        // The dead node may have just lost its vote to the living one.
         assert_eq!(all(&[node(1, false, false), node(2, true, true)]), [Some(2), Some(2), None]);
         assert_eq!(all(&[node(1, true, false), node(2, true, true)]), [Some(2), None, None]);
         assert_eq!(all(&[node(1, true, true), node(2, true, true)]), [None; 3]);

@@ -165,7 +165,7 @@ async fn archive(state: &HttpState) -> Option<ArchiveStats> {
     client.read_if_known::<ArchiveStats>(Query::Archive).await.ok().flatten()
 }
 
-/// Returns the number of cancelled tasks. It is zero if a node of the first release answers, because that release
+/// Returns the number of cancelled tasks. It is zero if a node of the first release responds, because that release
 /// counts them as failed.
 async fn cancelled(state: &HttpState) -> u64 {
     match state.node.client().timeout(TIMEOUT).read_stale(Query::Cancelled).await {
@@ -267,7 +267,7 @@ fn watch_members(state: &HttpState, client: Client) -> Answer {
     })))
 }
 
-/// Returns a node that gossip sees, with its session if it has one.
+/// Returns a node that gossip lists, with its session if it has one.
 fn seen(member: Member, session: Option<&WorkerView>, status: &replica::Status) -> types::Member {
     types::Member {
         node: member.node.to_string(),
@@ -287,7 +287,7 @@ fn disk(alarms: &Alarms) -> Option<types::MemberDisk> {
     Some(types::MemberDisk::new(disk.percent, disk.total_mib.saturating_mul(1 << 20), alarms.disk_percent.is_some()))
 }
 
-/// Returns a node that gossip does not see.
+/// Returns a node that gossip does not list.
 fn unseen(view: &WorkerView, status: &replica::Status) -> types::Member {
     types::Member {
         role: Some(part(view.node, None, status)),
@@ -296,7 +296,7 @@ fn unseen(view: &WorkerView, status: &replica::Status) -> types::Member {
     }
 }
 
-/// Returns a node's part in the cluster.
+/// Returns a node's role in the cluster.
 fn part(node: NodeId, said: Option<Part>, status: &replica::Status) -> types::Part {
     if status.leader == Some(node) && status.master_fresh {
         types::Part::Master
@@ -321,8 +321,8 @@ pub(crate) fn not_running() -> Diagnostic {
         .hint("send the request to another node")
 }
 
-/// Time limit for the roster. The master asks the voters before it answers.
+/// Time limit for the roster. The master asks the voters before it responds.
 const ROSTER_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Time limit for optional parts of an answer.
+/// Time limit for optional parts of a response.
 pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);

@@ -25,5 +25,5 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: CountersQuery
     Ok(Counters { schema: Schema, counters: found.into_iter().map(row).collect(), next })
 }
 
-/// Maximum number of counters in one answer.
+/// Maximum number of counters in one response.
 const LIST_MAX: u32 = 1_000;

@@ -1,4 +1,4 @@
-//! Coordination: sessions, and the locks and other rights that they hold.
+//! Coordination: sessions, and the locks and other primitives that they hold.
 
 mod counters;
 mod refusals;

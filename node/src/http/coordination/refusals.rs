@@ -1,8 +1,9 @@
-//! Errors about a right, with its name and its holder. The cluster's refusal has only a fence.
+//! Errors about a lock or another primitive (a `right` in identifiers), with its name and its holder. The cluster's own
+//! refusal contains only a fencing token.
 //!
 //! # Invariants
 //!
-//! * The holder is read with the permissions of the request, so an error shows no more than a `GET` of the right.
+//! * The holder is read with the permissions of the request, so an error shows no more than a `GET` of the primitive.
 //! * An error keeps its code, also if the holder cannot be read.
 
 use std::time::Duration;
@@ -17,7 +18,7 @@ use sdk::error::Error;
 
 use crate::http::HttpState;
 
-/// Returns the result of a call about a right, like [`HttpState::answer`].
+/// Returns the result of a call about a primitive, like [`HttpState::answer`].
 pub(super) async fn explained<T>(
     state: &HttpState,
     client: &Client,
@@ -58,7 +59,8 @@ fn name(right: &RightId) -> String {
     format!("the {} `{}`", right.kind, right.name.escape_debug())
 }
 
-/// Describes the holder with this fence. Returns `None` if it has released the right since, or cannot be read in time.
+/// Describes the holder with this fencing token. Returns `None` if it has released the primitive since, or cannot be
+/// read in time.
 async fn holder(client: &Client, right: &RightId, fence: Fence) -> Option<String> {
     let before = Fence(fence.0.checked_sub(1)?);
     let view = page(&client.clone().timeout(TIMEOUT), right, before).await.ok()?;

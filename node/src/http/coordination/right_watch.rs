@@ -1,10 +1,12 @@
-//! Watches of rights. All streams of a right share one reader, so a change costs one query per node.
+//! Watches of locks and other primitives (`right` in identifiers). All streams of one primitive share a reader, so a
+//! change costs one query per node.
 //!
-//! 1. The first stream of a right starts its reader. The reader waits for changes, and encodes each event once.
-//! 2. A new stream registers with the reader. The reader then reads the right, and the stream begins with that state.
+//! 1. The first stream of a primitive starts its reader. The reader waits for changes, and encodes each event once.
+//! 2. A new stream registers with the reader. The reader then reads the primitive, and the stream begins with that
+//!    state.
 //! 3. The reader ends with its last stream.
 //!
-//! `?watch` sends the whole right after each change. `?watch=changes` sends it once, and then only the differences.
+//! `?watch` sends the whole primitive after each change. `?watch=changes` sends it once, and then only the differences.
 //!
 //! # Invariants
 //!
@@ -43,8 +45,8 @@ use crate::http::server::routes::Answer;
 use crate::http::server::stale;
 use crate::http::server::streams::{KEEP_ALIVE, UNBUFFERED, until_outage};
 
-/// Sends the state of the right now and after each change, as events whose ids are revisions. The stream ends after a
-/// problem.
+/// Sends the state of the primitive now and after each change, as events whose ids are revisions. The stream ends after
+/// a problem.
 pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: EventFormat) -> Answer {
     let place = state.streams.take()?;
     let events = state.right_readers.follow(state.client(headers), right, stale::is_asked(headers), form);
@@ -62,14 +64,14 @@ pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, fo
 /// The form of the events after the first one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EventFormat {
-    /// The whole right: `?watch`.
+    /// The whole primitive: `?watch`.
     Whole,
     /// The differences from the last event: `?watch=changes`.
     Changes,
 }
 
 impl EventFormat {
-    /// Returns the form that a request asks for, or `None` if the request is no watch.
+    /// Returns the form that a request asks for, or `None` if the request is not a watch.
     pub(crate) fn asked(query: &RightQuery) -> Result<Option<Self>, Diagnostic> {
         match query.watched() {
             None => Ok(None),
@@ -85,7 +87,7 @@ impl EventFormat {
 #[derive(Clone, Default)]
 pub(crate) struct Readers(Arc<Mutex<HashMap<WatchedPrimitive, WeakUnboundedSender<NewStream>>>>);
 
-/// A watched right, with the settings of its queries. Only streams with equal settings share a reader.
+/// A watched primitive, with the settings of its queries. Only streams with equal settings share a reader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct WatchedPrimitive {
     right: RightId,
@@ -124,7 +126,7 @@ impl Readers {
         })
     }
 
-    /// Returns the reader of a right. Starts it if there is none.
+    /// Returns the reader of a primitive. Starts it if there is none.
     fn reader(&self, watched: WatchedPrimitive, client: Client) -> UnboundedSender<NewStream> {
         let mut readers = self.0.lock();
         if let Some(reader) = readers.get(&watched).and_then(WeakUnboundedSender::upgrade) {
@@ -139,11 +141,11 @@ impl Readers {
     }
 }
 
-/// One stream of a right.
+/// One stream of a primitive.
 struct PrimitiveStream {
     form: EventFormat,
     first: oneshot::Receiver<watch::Receiver<LatestEvents>>,
-    /// The states of the right. `None` until the reader has answered.
+    /// The states of the primitive. `None` until the reader has responded.
     shown: Option<watch::Receiver<LatestEvents>>,
     /// The revision of the last event.
     sent: Option<u64>,
@@ -169,11 +171,11 @@ impl PrimitiveStream {
     }
 }
 
-/// The newest state of a right, as events.
+/// The newest state of a primitive, as events.
 #[derive(Debug, Default)]
 struct LatestEvents {
     revision: u64,
-    /// The whole right, or the problem that ends the streams.
+    /// The whole primitive, or the problem that ends the streams.
     whole: Bytes,
     /// The differences from the state before, with the revision of that state.
     changes: Option<(u64, Bytes)>,
@@ -185,16 +187,16 @@ impl LatestEvents {
     }
 }
 
-/// Reads a right for all of its streams.
+/// Reads a primitive for all of its streams.
 struct PrimitiveReader {
     client: Client,
     right: RightId,
     shown: watch::Sender<LatestEvents>,
-    /// The right as it was shown last. `None` until it is read.
+    /// The last state that was published. `None` until it is read.
     known: Option<Right>,
     /// The query for the next change.
     change: BoxFuture<'static, Result<RightView, Diagnostic>>,
-    /// The size of the last event in all streams together, in bytes, as if each of them got the whole right.
+    /// The size of the last event in all streams together, in bytes, as if each of them got the whole primitive.
     load: usize,
 }
 
@@ -239,9 +241,9 @@ impl PrimitiveReader {
 
     /// Returns the states for new streams, beginning with `view`, which was read for them.
     fn confirm(&mut self, view: RightView) -> watch::Receiver<LatestEvents> {
-        // If the right has not changed, the pending query goes on. Its answer has a greater revision, so it is newer
-        // than `view`. Revision zero is an exception, because a right has it whenever it is not in use. The pending
-        // answer could then be older than `view`, so a new query replaces the pending one.
+        // If the primitive has not changed, the pending query continues. Its response has a greater revision, so it is
+        // newer than `view`. Revision zero is an exception, because a primitive has it whenever it is not in use. The
+        // pending response could then be older than `view`, so a new query replaces the pending one.
         let is_known = self.known.as_ref().is_some_and(|known| known.revision == view.revision.0);
         if !is_known {
             self.show(view);
@@ -251,7 +253,7 @@ impl PrimitiveReader {
         self.shown.subscribe()
     }
 
-    /// Shows a new state to all streams, and begins to wait for the next one.
+    /// Publishes a new state to all streams, and begins to wait for the next one.
     fn show(&mut self, view: RightView) {
         self.await_change(view.revision);
         let right = right_answer(&self.right, view);
@@ -285,7 +287,7 @@ impl PrimitiveReader {
     }
 }
 
-/// Returns an error if the right has more holders than one event can show.
+/// Returns an error if the primitive has more holders than one event can show.
 fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
     match view {
         Ok(view) if view.has_more => {
@@ -300,7 +302,7 @@ fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
     }
 }
 
-/// Returns the differences between two states of a right.
+/// Returns the differences between two states of a primitive.
 fn changes<'a>(known: &'a Right, right: &'a Right) -> RightChanges<&'a Holder> {
     let mut left: BTreeMap<u64, &Holder> = known.holders.iter().map(|holder| (holder.fence, holder)).collect_tree();
     let (mut joined, mut updated) = (Vec::new(), Vec::new());
@@ -332,8 +334,8 @@ fn event(name: &str, id: Option<u64>, document: &impl Serialize) -> Bytes {
     format!("event: {name}\ndata: {json}\n{id}\n").into()
 }
 
-/// Maximum rate at which the events of one right are sent, in bytes per millisecond. Loopback connections take about
-/// ten times as much, so a group that changes all the time leaves the thread free for other requests.
+/// Maximum rate at which the events of one primitive are sent, in bytes per millisecond. Loopback connections take
+/// about ten times as much, so a group that changes all the time leaves the thread free for other requests.
 const BYTES_PER_MS: usize = 256 * 1024;
 
 /// Maximum pause after an event.

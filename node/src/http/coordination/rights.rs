@@ -1,13 +1,13 @@
-//! The routes for rights and counters: `/v1/locks`, `/v1/elections`, `/v1/semaphores`, `/v1/groups`, `/v1/barriers`,
-//! `/v1/once`, `/v1/queues` and `/v1/counters`.
+//! The routes for coordination primitives (`right` in identifiers) and counters: `/v1/locks`, `/v1/elections`,
+//! `/v1/semaphores`, `/v1/groups`, `/v1/barriers`, `/v1/once`, `/v1/queues` and `/v1/counters`.
 //!
-//! A claim belongs to a session of `/v1/sessions`, which the client must renew. The client may use its rights for
-//! `valid_for_ms` after it *sent* the last renewal that was answered, and no longer.
+//! A claim belongs to a session of `/v1/sessions`, which the client must renew. The client may use its primitives for
+//! `valid_for_ms` after it *sent* the last renewal that succeeded, and no longer.
 //!
 //! # Invariants
 //!
-//! * One answer or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a right has more
-//!   holders, its stream ends with a problem.
+//! * One response or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a primitive has
+//!   more holders, its stream ends with a problem.
 
 use std::time::Duration;
 
@@ -78,7 +78,8 @@ async fn claim(
         claim_once(&state, (&client, &headers), key, request).await?
     } else if new.stay {
         let (handle, fence) = explained(&state, &client, &right, ClaimHandle::enter(&client, request).await).await?;
-        // A waiting claim is answered at once. A granted one needs another query for the round or the item.
+        // The response for a waiting claim is sent immediately. A granted one needs another query for the round or the
+        // item.
         let grant = if fence.is_some() { handle.granted().await.ok() } else { None };
         (handle.keep(), grant.map_or(ClaimState::Waiting, ClaimState::Held))
     } else {
@@ -93,7 +94,8 @@ async fn claim(
 }
 
 /// Makes a claim with an idempotency key. Another node may have reported the same claim as granted, so this node never
-/// releases it, even if the request is dropped. It withdraws the claim only if that still waits at the time limit.
+/// releases it, even if the request is dropped. It withdraws the claim only if the claim is still waiting at the time
+/// limit.
 async fn claim_once(
     state: &HttpState,
     (client, headers): (&Client, &HeaderMap),
@@ -108,7 +110,7 @@ async fn claim_once(
     }
     let Claimed { claim, fence } = explained(state, client, &right, result).await?.try_into().map_err(Error::from)?;
     let said = match (fence, timeout) {
-        // The answer does not contain the item of a queue or the round of a barrier.
+        // The response does not contain the item of a queue or the round of a barrier.
         (Some(fence), _) if !matches!(right.kind, RightKind::Queue | RightKind::Barrier) => {
             return Ok((claim, ClaimState::Held(Grant { fence, round: fence, item: None })));
         }
@@ -143,17 +145,18 @@ async fn not_granted<T>(state: &HttpState, client: &Client, right: &RightId) -> 
     explained(state, client, right, Err(Error::Held { fence })).await
 }
 
-/// Waits for a grant, unless this node loses its contact with the master. The claim may then still be in the line.
+/// Waits for a grant, unless this node loses its contact with the master. The claim may then still be in the queue.
 async fn until_outage<T>(state: &HttpState, headers: &HeaderMap, grant: impl Future<Output = T>) -> Answer<T> {
     state.await_change(headers, grant.map(Ok)).await.map_err(|error| error.maybe_applied(true))
 }
 
-/// Lists all rights that are in use, or those of one kind.
+/// Lists all primitives that are in use, or the primitives of one kind.
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) -> Answer<Rights> {
     let wrong = |why: String| Diagnostic::new(Code::Usage, why);
     let kind = query.kind.as_deref().map(str::parse::<RightKind>).transpose().map_err(wrong)?;
     let after = query.after.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(wrong)?;
-    // No name is empty, so this position is before the first right of the kind. All earlier rights have other kinds.
+    // No name is empty, so this position is before the first primitive of the kind. All earlier primitives have other
+    // kinds.
     let after = after.max(kind.map(|kind| RightId::new(kind, "")));
     let limit = query.limit.unwrap_or(PAGE);
     let rights = state.answer(state.client(&headers).rights(after, limit)).await?;
@@ -197,7 +200,7 @@ async fn show(
     Ok(CustomResponse::new(answer))
 }
 
-/// Returns the first claims that wait for a right.
+/// Returns the first claims that wait for a primitive.
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
     let said = state.answer(client.read_if_known(Question::Waiters(right))).await?;
     let claims: Vec<(ClaimId, SessionId)> = said.unwrap_or_default();
@@ -232,7 +235,7 @@ async fn follow(
     let said = if wait.is_zero() { None } else { waits.await.ok() };
     let said = match said {
         Some(said) => said?,
-        // Without an answer, the claim may wait, or the cluster may have no quorum. This query finds out.
+        // Without a response, the claim may wait, or the cluster may have no quorum. This query finds out.
         None => state.answer(client.read(Question::Claim { right: right.clone(), claim })).await?,
     };
     Ok(claim_answer(&right, claim, said.try_into().map_err(Error::from)?))
@@ -333,7 +336,7 @@ fn counter(name: String, answer: Said) -> Answer<Counter> {
     Ok(Counter { schema: Schema, counter: name, value, revision: revision.0 })
 }
 
-/// Returns a right in the form of the answers.
+/// Converts a primitive for a response.
 pub(crate) fn right_answer(right: &RightId, view: RightView) -> Right {
     let (outcome, outcome_encoding) = view.settled.map(|outcome| encoded(&outcome)).unwrap_or_default();
     Right {
@@ -407,7 +410,7 @@ fn claim_id(text: &str) -> Result<ClaimId, Diagnostic> {
     number(text, 'c').map(ClaimId)
 }
 
-/// Default number of rights in one answer.
+/// Default number of primitives in one response.
 const PAGE: u32 = 1_000;
 
 /// The longest wait that a request can ask for.

@@ -138,7 +138,7 @@ pub(crate) fn parse(text: &str) -> Result<SessionId, Diagnostic> {
 /// Label of a session without a label.
 const UNLABELLED: &str = "http";
 
-/// Default number of sessions in one answer.
+/// Default number of sessions in one response.
 const PAGE: u32 = 1_000;
 
 /// The resolution of cluster time.

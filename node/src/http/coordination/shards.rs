@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * Every change of a member can be repeated. So a session that is no member gets an empty membership, not an error.
+//! * Every change of a member can be repeated. So a session that is not a member gets an empty membership, not an
+//!   error.
 
 use api::coordination::shards::{self, ShardsQuery};
 use api::endpoint::{Body, Name};
@@ -75,7 +76,7 @@ async fn release(
     change(state, headers, path, ShardAction::Release(fences.into_iter().map(Fence).collect())).await
 }
 
-/// Changes a member, and answers with its shards after that.
+/// Changes a member, and responds with its shards after that.
 async fn change(
     state: HttpState,
     headers: HeaderMap,
@@ -124,7 +125,7 @@ impl AddressedMember {
         }
     }
 
-    /// Returns the membership: at once, or as soon as it has another revision than `known`.
+    /// Returns the membership: immediately, or as soon as it has another revision than `known`.
     async fn read(&self, known: Option<Revision>) -> Result<ShardMembership, Error> {
         let (set, session) = (self.set.clone(), self.session);
         let query = Query::Shards(ShardQuery::Holding { set, session, known: known.unwrap_or_default() });

@@ -1,6 +1,9 @@
-//! `GET /v1/folders`: one level of the keys, with the number of keys in each folder.
+//! `GET /v1/folders`: one level of the keys, like a directory listing.
 //!
-//! The node counts the names in the pages of the ordinary list. So no write pays for an index of folders, no single
+//! With the keys `a/x`, `a/y` and `b`, the top level has the directory `a/` with two keys, and the key `b`. The API
+//! calls such a directory a `folder`.
+//!
+//! The node counts the names in the pages of the ordinary list. So no write pays for an index of directories, no single
 //! query delays the replica, and a client counts exactly the keys that it may list.
 
 use std::time::{Duration, Instant};
@@ -23,12 +26,12 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: FoldersQuery) -> Answer<Level> {
     let client = state.client(&headers);
-    // The answer must be there before the client gives up.
+    // The response must arrive before the client gives up.
     let timeout = client.call_timeout() / 2;
     state.answer(KeyWalk::from(query).run(client, timeout)).await
 }
 
-/// A walk through the keys of a level and of its folders.
+/// A walk through the keys of a level and of its directories.
 struct KeyWalk {
     prefix: String,
     /// The last entry of the previous page.
@@ -71,7 +74,7 @@ impl KeyWalk {
         }
     }
 
-    /// Returns the name behind which the list begins. It is behind nearly all keys of the previous entry.
+    /// Returns the name after which the list begins. It sorts after nearly all keys of the previous entry.
     fn first_position(&self) -> String {
         let end = self.folder_of(&self.after).map(|folder| format!("{folder}{}", char::MAX));
         end.filter(|end| end.len() <= MAX_PATH).unwrap_or_else(|| self.after.clone())
@@ -87,14 +90,14 @@ impl KeyWalk {
         }
     }
 
-    /// Returns the folder of this level that contains the key, if there is one.
+    /// Returns the directory of this level that contains the key, if there is one.
     fn folder_of<'a>(&self, key: &'a str) -> Option<&'a str> {
         let slash = key.strip_prefix(&self.prefix)?.find('/')?;
         Some(&key[..=self.prefix.len() + slash])
     }
 
-    /// Ends the page at this key. A folder that is counted in part is left for the next page, unless it has had all
-    /// the time of this one.
+    /// Ends the page at this key. A directory that was counted only in part is left for the next page, unless it is the
+    /// only entry of this page.
     fn interrupted_at(mut self, key: String) -> Level {
         let Some(folder) = self.folder_of(&key) else { return self.level(Some(key)) };
         let [only] = &mut self.entries[..] else { return self.without_last() };
@@ -113,5 +116,5 @@ impl KeyWalk {
     }
 }
 
-/// The greatest number of entries in an answer, and of keys in a page of the list.
+/// The greatest number of entries in a response, and of keys in a page of the list.
 const PAGE: u32 = 1_000;

@@ -57,8 +57,8 @@ impl IdempotencyKey {
     }
 }
 
-/// Executes a write, at most once for its key if it has one. The inner result is that of the write itself, which the
-/// caller explains.
+/// Executes a write, at most once for its key if it has one. The inner result is the outcome of the write itself, which
+/// the caller explains.
 pub(crate) async fn execute(
     client: &Client,
     key: Option<IdempotencyKey>,

@@ -5,7 +5,8 @@
 
 use std::time::Instant;
 
-/// Revisions, each with a time at which the node had reached it. Both grow. Older ones are further apart.
+/// Revisions, each with a time at which the node had reached it. Both values increase. When the list is full, every
+/// second entry of its older half is dropped.
 #[derive(Default)]
 pub(crate) struct RevisionTimes(Vec<(u64, Instant)>);
 

@@ -8,7 +8,7 @@ pub struct Metric {
     pub name: &'static str,
     /// The type, as Prometheus spells it.
     pub kind: &'static str,
-    /// The names of the labels, without those of buckets and quantiles.
+    /// The names of the labels, without the labels of buckets and quantiles.
     pub labels: &'static [&'static str],
     /// The meaning, on one line.
     pub help: &'static str,

@@ -80,7 +80,7 @@ impl MetricsPage {
         self.sample(&format!("{name}_count"), &[], durations.count);
     }
 
-    /// Returns the whole page.
+    /// Returns the whole text.
     pub(crate) fn finish(self) -> String {
         self.text + &self.recorded
     }

@@ -1,4 +1,4 @@
-//! The health checks. `/livez` succeeds if the control plane answers, and `/readyz` if the node is ready.
+//! The health checks. `/livez` succeeds if the control plane responds, and `/readyz` if the node is ready.
 //! `readiness.rs` contains the conditions.
 
 use std::time::Duration;
@@ -52,5 +52,5 @@ fn render(checks: &[ReadinessCheck], is_verbose: bool) -> Response {
     (status, text).into_response()
 }
 
-/// The longest wait for the version of a new cluster. Probes usually give up after one second.
+/// The longest wait for a new cluster to raise its version. Probes usually give up after one second.
 const RISE_MAX: Duration = Duration::from_millis(300);

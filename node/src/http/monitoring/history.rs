@@ -84,7 +84,7 @@ impl MetricsHistory {
     fn note(&self, reading: MetricsSample) {
         let mut readings = self.0.lock();
         readings.retain(|old| reading.at.duration_since(old.at) <= KEPT);
-        // A node that gets the log has older totals than the voters that it has asked before.
+        // A node that has just begun to hold the log may have older totals than the voters that it asked before.
         if readings.back().is_none_or(|last| last.totals.revision <= reading.totals.revision) {
             readings.push_back(reading);
         }

@@ -3,10 +3,10 @@
 //! The node's own metrics are always included. The other crates record metrics through the `metrics` facade, which
 //! needs a recorder. The binary installs one. An application may install its own and publish these metrics itself.
 //!
-//! The numbers of tasks, kinds and limits are counters of the replicated state, so no answer visits all tasks. The
+//! The numbers of tasks, kinds and limits are counters of the replicated state, so no scrape visits all tasks. The
 //! number of samples is bounded. A client whose token has a prefix gets the names with this prefix.
 //!
-//! A scrape needs no quorum. At a node without a working master, the answer is marked as stale.
+//! A scrape needs no quorum. At a node without a working master, the response is marked as stale.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -81,7 +81,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         if let Ok(Ok(prefixes)) = prefixes {
             add_prefixes(&mut page, &prefixes);
         }
-        // The check of the same runs counts a failed read in `tenure_unchecked`.
+        // If this read fails, the problem check that reads the same runs counts that in `tenure_unchecked`.
         if let Ok(Ok(runs)) = runs {
             schedule_metrics::add(&mut page, &runs.schedules);
         }
@@ -90,7 +90,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     Ok(if has_master { response } else { stale::marked(response).await })
 }
 
-/// Returns the figures with the first names of each sort that the request may see.
+/// Replaces the lists in the statistics with the first entries that the request may see, if its token has a prefix.
 async fn with_own_names(state: &HttpState, stats: StateStats) -> StateStats {
     if admission::name_prefix().is_empty() {
         return stats;
@@ -261,7 +261,7 @@ fn describe_recorded() {
     }
 }
 
-/// The label of all kinds of task that have no samples of their own.
+/// The label of all task types that have no samples of their own.
 const OTHER: &str = "other";
 
 /// The number of nodes whose round-trip time is shown.

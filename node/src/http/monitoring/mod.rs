@@ -1,4 +1,4 @@
-//! Monitoring: metrics, health checks, problems, the last hour, and the page for browsers.
+//! Monitoring: metrics, health checks, problems, the last hour, and the web UI.
 
 mod actor_metrics;
 pub mod catalog;

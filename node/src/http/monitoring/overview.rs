@@ -14,7 +14,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::DESCRIPTION, description);
 }
 
-/// Returns a short overview of the port. A browser is sent to the page.
+/// Returns a short overview of the port. A browser is sent to the web UI.
 async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let vary = [(header::VARY, "accept")];
     if page::is_browser(&headers) {

@@ -1,12 +1,12 @@
-//! The page for browsers at `/ui`. Its files are part of the binary.
+//! The web UI at `/ui`, which identifiers call `page`. Its files are part of the binary.
 //!
-//! The page is a client of the routes under `/v1`, like any other program. A browser that opens `/` is sent to it.
+//! The web UI is a client of the routes under `/v1`, like any other program. A browser that opens `/` is sent to it.
 //!
 //! # Invariants
 //!
-//! * The files contain no data of the cluster, so they need no token. Only the policy of the page names the HTTP
+//! * The files contain no data of the cluster, so they need no token. Only the content security policy names the HTTP
 //!   addresses of nodes.
-//! * The policy of the page lets the browser run only these files, and send requests only to nodes of the cluster.
+//! * The content security policy lets the browser run only these files, and send requests only to nodes of the cluster.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::SocketAddr;
@@ -26,10 +26,10 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::PAGE_FILE, file);
 }
 
-/// A file of the page: its name, its content type and its content.
+/// A file of the web UI: its name, its content type and its content.
 type StaticFile = (&'static str, &'static str, &'static str);
 
-/// Returns the page. Its policy names the nodes to which it may move when this one has died.
+/// Returns the HTML document. Its content security policy names the nodes to which it may move when this one has died.
 async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     // A policy cannot name IPv6 addresses.
     let nodes = origins::addresses(&*state.node, &headers).filter(SocketAddr::is_ipv4).take(NODES_MAX);
@@ -37,7 +37,7 @@ async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     Ok(respond(INDEX, &format!("{POLICY}; connect-src 'self' {}", nodes.join(" ")), &headers))
 }
 
-/// Returns a file that the page needs.
+/// Returns a file that the web UI needs.
 async fn file(_: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer {
     let file = FILES.into_iter().find(|(known, ..)| *known == name);
     let file =
@@ -45,7 +45,7 @@ async fn file(_: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer {
     Ok(respond(file, POLICY, &headers))
 }
 
-/// Returns true if the client prefers a page to plain text.
+/// Returns true if the client prefers HTML to plain text.
 pub(crate) fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).is_some_and(|types| types.contains("text/html"))
 }
@@ -60,7 +60,7 @@ fn respond((_, kind, content): StaticFile, policy: &str, headers: &HeaderMap) ->
         (header::CONTENT_TYPE, kind),
         (header::CONTENT_SECURITY_POLICY, policy),
         (header::ETAG, tag.as_str()),
-        // A cache must check the tag every time, so the page always fits the release of the node.
+        // A cache must check the tag every time, so the web UI always fits the release of the node.
         (header::CACHE_CONTROL, "no-cache"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
@@ -68,7 +68,7 @@ fn respond((_, kind, content): StaticFile, policy: &str, headers: &HeaderMap) ->
     if is_known { (StatusCode::NOT_MODIFIED, about).into_response() } else { (about, content).into_response() }
 }
 
-/// The part of the policy that is the same for all files. The browser refuses scripts and styles within the page, and
+/// The part of the policy that is the same for all files. The browser refuses scripts and styles that are inline, and
 /// the conversion of text into elements.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; base-uri 'none'; \
                       form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
@@ -81,7 +81,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 const INDEX: StaticFile = ("index.html", "text/html; charset=utf-8", include_str!("page/index.html"));
 
-/// The names have no folders, so a script imports each other one as `./NAME`.
+/// The names have no directories, so a script imports any other script as `./NAME`.
 const FILES: [StaticFile; 39] = [
     ("style.css", "text/css; charset=utf-8", include_str!("page/assets/style.css")),
     ("logs.css", "text/css; charset=utf-8", include_str!("page/assets/logs.css")),

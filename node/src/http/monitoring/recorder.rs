@@ -1,7 +1,7 @@
 //! The recorder of the binary: it keeps what all crates report through the `metrics` facade.
 //!
 //! `metrics-exporter-prometheus` does the same, but first calibrates a clock by spinning for up to 200 ms. That was a
-//! third of the processor time with which a node starts.
+//! third of the CPU time with which a node starts.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(super) struct MetricsRecorder {
 #[derive(Default)]
 struct MetricFamily<T>(Mutex<HashMap<Key, Arc<T>>>);
 
-/// The values that a histogram has got.
+/// The values that a histogram has received.
 #[derive(Default)]
 struct Observations(Mutex<MetricTally>);
 
@@ -76,7 +76,7 @@ impl MetricsRecorder {
         kind: fn(&str) -> &'static str,
         samples: fn(&mut MetricsPage, &str, &[(&str, &str)], &T),
     ) {
-        // A copy, so that no actor waits for the page.
+        // A copy, so that no actor has to wait while the text is rendered.
         let (metrics, helps) = (family.0.lock().clone(), self.helps.lock());
         let mut described = None;
         // The samples of a name must follow each other.

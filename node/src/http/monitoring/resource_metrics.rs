@@ -8,7 +8,7 @@ use super::exposition::MetricsPage;
 use super::workers::CachedWorkers;
 use crate::tasks::used_resources::UsedResources;
 
-/// The nodes and outside workers that offer resources.
+/// The nodes and external workers that offer resources.
 pub(super) struct ResourceMetrics(Vec<WorkerResources>);
 
 #[derive(Clone, Default)]
@@ -37,7 +37,7 @@ impl ResourceMetrics {
         self.add(page, "tenure_resources_used", "tenure_worker_resources_used", |worker| &worker.used);
     }
 
-    /// Adds one kind of amount. Each offered resource has a series, also if that amount is zero.
+    /// Adds one kind of amount. Each offered resource has a series, even if that amount is zero.
     fn add(
         &self,
         page: &mut MetricsPage,
@@ -63,7 +63,7 @@ impl ResourceMetrics {
     }
 }
 
-/// The number of resources that have sums. Processors, memory and GPUs come first.
+/// The number of resources that have sums. CPUs, memory and GPUs come first.
 const NAMES_MAX: usize = 50;
 
 /// The number of series in a metric of single workers.

@@ -17,7 +17,7 @@ pub(super) fn add(page: &mut MetricsPage, schedules: &[ScheduleRuns]) {
     }
 }
 
-/// A paused schedule has only the first one, so it raises no alert.
+/// The gauges of each schedule. A paused schedule has only the first gauge, so it raises no alert.
 const GAUGES: [ScheduleGauge; 3] = [
     ("tenure_schedule_last_success_seconds", |it| it.runs.last_success.map(|date| date.0 / 1000)),
     ("tenure_schedule_last_due_seconds", |it| it.last_tick.filter(|_| !it.is_paused).map(|date| date.0 / 1000)),

@@ -1,4 +1,4 @@
-//! The nodes and outside workers of the cluster, read once for all parts of a request.
+//! The nodes and external workers of the cluster, read once for all parts of a request.
 
 use protocol::state::{PauseView, WorkerView};
 use sdk::client::Client;
@@ -11,13 +11,13 @@ use tokio::sync::OnceCell;
 pub(super) struct CachedWorkers(OnceCell<(Vec<WorkerView>, PauseView)>);
 
 impl CachedWorkers {
-    /// Returns the nodes and then the outside workers.
+    /// Returns the nodes and then the external workers.
     pub(super) async fn all(&self, client: &Client) -> Result<&[WorkerView], Error> {
         let (workers, _) = self.with_pauses(client).await?;
         Ok(workers.as_slice())
     }
 
-    /// Returns the same, with the pauses that say which of them are drained.
+    /// Like [`Self::all`], but also returns the pauses, which say which workers are drained.
     pub(super) async fn with_pauses(&self, client: &Client) -> Result<&(Vec<WorkerView>, PauseView), Error> {
         self.0.get_or_try_init(|| read(client)).await
     }

@@ -1,4 +1,4 @@
-//! The function that answers the requests of a listener.
+//! The function that handles the requests of a listener.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use axum::extract::Request;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 
-/// Answers requests. Cheap to clone.
+/// A request handler. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct App(Arc<dyn Fn(Request) -> BoxFuture<'static, Response> + Send + Sync>);
 

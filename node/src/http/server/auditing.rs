@@ -23,7 +23,7 @@ use crate::http::access::{admission, newcomers};
 /// The events of a call whose result is still unknown. Dropping it records them as unconfirmed.
 struct PendingEvents(Vec<AuditEvent>);
 
-/// Returns the function that records a call, if the call belongs into the audit log.
+/// Returns the function that records a call, if the call belongs in the audit log.
 pub(crate) fn witness(work: &CallWork) -> Option<OnResult> {
     let events: Vec<AuditEvent> = match work {
         CallWork::Write(operation) => order(operation).into_iter().chain(command(operation)).collect(),

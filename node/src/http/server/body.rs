@@ -40,7 +40,7 @@ pub(super) async fn whole(path: &str, body: axum::body::Body) -> Result<Bytes, D
     Ok(if parts.len() == 1 { parts.swap_remove(0) } else { Bytes::from(parts.concat::<u8>()) })
 }
 
-/// Returns the body as it came, unless one of its lists or maps has more entries than `shape` allows.
+/// Returns the body unchanged, unless one of its lists or maps has more entries than `shape` allows.
 pub(crate) fn counted<T>(body: Body<T>, shape: &'static Shape) -> Result<Body<T>, Diagnostic> {
     if let Ok(bytes) = &body.bytes {
         shape.check(&parse::text_of_file(bytes))?;
@@ -79,7 +79,7 @@ fn header_text(value: &[u8]) -> String {
     }
 }
 
-/// The greatest size of an import, in bytes. It has room for the largest znode in base64.
+/// The greatest size of an import, in bytes. It is enough for the largest znode in base64.
 const IMPORT_MAX: usize = protocol::wire::MAX_TREE_VALUE / 2 * 3;
 
 #[cfg(test)]

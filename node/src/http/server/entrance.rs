@@ -22,12 +22,13 @@ pub(crate) struct Entrance {
     pub(crate) router: HttpRouter,
     pub(crate) state: HttpState,
     pub(crate) admission: ClientAdmission,
-    /// True if only requests for a loopback host are answered.
+    /// True if only requests for a loopback host are served.
     pub(crate) is_guarded: bool,
 }
 
 impl Entrance {
-    /// Answers a request. It passes the steps from the last line to the first.
+    /// Handles a request. The steps are listed from the innermost to the outermost, so a request passes them from the
+    /// last line to the first.
     pub(crate) async fn pass(self: Arc<Self>, request: Box<Request>) -> Response {
         let Self { router, state, admission, is_guarded } = &*self;
         let next = |request| router.answer(state, request);
@@ -45,7 +46,7 @@ impl Entrance {
 
 /// The steps that follow one step, and the handler.
 pub(crate) trait NextLayer: Send {
-    /// Passes the request on, and returns the answer.
+    /// Passes the request on, and returns the response.
     fn run(self, request: Box<Request>) -> impl Future<Output = Response> + Send;
 }
 
@@ -68,7 +69,7 @@ async fn readable(request: Box<Request>, next: impl NextLayer) -> Response {
         .into_response()
 }
 
-/// Forbids caching, unless the route sets its own header. Nearly all answers show the state of this moment.
+/// Forbids caching, unless the route sets its own header. Nearly all responses show the state of this moment.
 async fn fresh(request: Box<Request>, next: impl NextLayer) -> Response {
     let mut response = next.run(request).await;
     response.headers_mut().entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });

@@ -1,4 +1,5 @@
-//! The time limit for an answer of the cluster, and the explanation if none comes, as far as this node can give it.
+//! The client of a handler with its time limit, and the explanation that this node gives if the cluster does not
+//! respond in time.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ impl HttpState {
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 
-    /// Waits for an answer. If there is none, the error explains the problem.
+    /// Waits for a response. If there is none, the error explains the problem.
     pub(crate) async fn answer<T>(&self, call: impl IntoFuture<Output = Result<T, Error>>) -> Result<T, Diagnostic> {
         match call.await {
             Ok(answer) => Ok(answer),
@@ -56,6 +57,6 @@ impl HttpState {
 
 const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-timeout-ms");
 
-/// Time limit for the cluster's answer, if the request does not set one.
+/// Time limit for the cluster's response, if the request does not set one.
 const TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUT_MAX: Duration = Duration::from_secs(60);

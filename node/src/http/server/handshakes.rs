@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * A handshake has [`TIMEOUT`]. If there are too many at once, the oldest one is ended. So silent connections cannot
-//!   keep other clients out.
-//! * A client that sends plain HTTP gets an answer that it can read.
+//! * A handshake has [`TIMEOUT`]. If there are too many at the same time, the oldest one is ended. So silent
+//!   connections cannot keep other clients out.
+//! * A client that sends plain HTTP gets a response that it can read.
 
 use std::collections::VecDeque;
 use std::io;
@@ -23,7 +23,7 @@ use tokio::sync::Notify;
 /// The handshakes of a listener.
 pub(crate) struct TlsHandshakes {
     https: Arc<HttpsServer>,
-    /// Maximum number of handshakes at once.
+    /// Maximum number of concurrent handshakes.
     max: usize,
     /// The handshakes in progress, oldest first. The signal ends one.
     pending: Mutex<VecDeque<Weak<Notify>>>,
@@ -73,7 +73,7 @@ impl TlsHandshakes {
         );
         stream.write_all(problem::unread(&why).as_bytes()).await?;
         stream.shutdown().await?;
-        // If unread bytes were left, the kernel would reset the connection, and the client might not get the answer.
+        // If unread bytes were left, the kernel would reset the connection, and the client might not get the response.
         tokio::io::copy(&mut stream.take(REQUEST_MAX), &mut tokio::io::sink()).await?;
         Err(io::Error::other("the client does not speak HTTPS"))
     }
@@ -82,7 +82,7 @@ impl TlsHandshakes {
 /// Time limit of a handshake.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Maximum number of handshakes at once. One takes about a millisecond of processor time, so this many take less than
+/// Maximum number of concurrent handshakes. One takes about a millisecond of CPU time, so this many take less than
 /// [`TIMEOUT`].
 const PENDING_MAX: usize = 256;
 
@@ -99,7 +99,7 @@ mod tests {
     use super::*;
     use crate::fixtures::keyring;
 
-    /// Returns a listener with room for one handshake, and a client that trusts it.
+    /// Returns a listener that allows one handshake, and a client that trusts it.
     async fn listener() -> (tokio::net::TcpListener, TlsHandshakes, HttpsClient) {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let keyring = keyring("photos");

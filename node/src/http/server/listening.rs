@@ -2,24 +2,24 @@
 //!
 //! A request that waits (`wait=`, `watch`) occupies its connection for the whole time. To keep the node reachable, some
 //! connections are reserved. When all others are in use, a new connection comes from this reserve. It serves one short
-//! request, and no wait. So renewals of sessions, releases, `status` and health checks work, even if very many clients
-//! wait.
+//! request, and refuses requests that wait. So renewals of sessions, releases, `status` and health checks work, even if
+//! very many clients wait.
 //!
 //! # Invariants
 //!
 //! * At most [`ConnectionLimits::connections`] and [`ConnectionLimits::reserve`] connections are open. A further one
-//!   gets an error and is closed at once.
-//! * Connections take only a part of the node's files ([`open_files::for_http`]). The others are for links, disk and
-//!   commands.
+//!   gets an error and is closed immediately.
+//! * Connections take only a part of the node's file descriptors ([`open_files::for_http`]). The others are for links,
+//!   disk and commands.
 //! * At least a quarter of the connections is not used by streams.
 //! * A new or idle connection is closed if the complete head of a request does not arrive within
-//!   [`ConnectionLimits::head`]. Answers have no such limit. Each route limits its streams and long waits.
+//!   [`ConnectionLimits::head`]. Responses have no such limit. Each route limits its streams and long waits.
 //! * Clients without a valid token get fewer HTTPS connections, for a shorter time: see `newcomers`.
 //! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
-//! * Open connections do not keep the node alive. When it stops, running answers have [`GOODBYE`] to finish.
-//! * A stopping node still answers the next request of each connection, if it arrives within [`NOTICE`]. If the node
-//!   closed the connection at once, a request in flight would be lost, and its client could not know that. After
-//!   that time, it sends a refusal before it closes the connection, which a late request receives as its answer.
+//! * Open connections do not keep the node alive. When it stops, responses in progress have [`GOODBYE`] to finish.
+//! * A stopping node still serves the next request of each connection, if it arrives within [`NOTICE`]. If the node
+//!   closed the connection immediately, a request in flight would be lost, and its client could not know that. After
+//!   that time, it sends a refusal before it closes the connection, which a late request receives as its response.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -66,12 +66,12 @@ pub(crate) struct ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// Uses the files that this process has for HTTP.
+    /// Returns the limits for the number of file descriptors that this process has for HTTP.
     pub(crate) fn of_this_process() -> Self {
         Self::of(usize::try_from(open_files::for_http()).unwrap_or(usize::MAX))
     }
 
-    /// Divides this number of files. An eighth is the reserve.
+    /// Divides this number of file descriptors. An eighth is the reserve.
     fn of(files: usize) -> Self {
         let reserve = (files / 8).min(RESERVE_MAX);
         let connections = (files - reserve).min(CONNECTIONS_MAX);
@@ -89,8 +89,8 @@ impl ConnectionLimits {
     }
 }
 
-/// Serves connections until `stop` is cancelled, and then lets running answers finish. Without `https`, it serves plain
-/// HTTP.
+/// Serves connections until `stop` is cancelled, and then lets responses in progress finish. Without `https`, it serves
+/// plain HTTP.
 pub(crate) async fn serve(
     listener: std::net::TcpListener,
     https: Option<Arc<HttpsServer>>,
@@ -130,7 +130,7 @@ pub(crate) async fn serve(
                         let kept = ConnectionPermit { _place: place, head: bounds.head.min(SHORT_MAX), is_short: true };
                         served.add(stream, connection, &short, kept);
                     } else if served.handshakes.is_none() {
-                        // The request itself is not read. Most clients still read this answer.
+                        // The request itself is not read. Most clients still read this response.
                         let _ = stream.try_write(problem::unread(&busy(&bounds)).as_bytes());
                     }
                 }
@@ -184,7 +184,7 @@ impl Served {
     }
 }
 
-/// Waits for the running answers of a stopping node, and closes the other connections.
+/// Waits for the responses in progress of a stopping node, and closes the other connections.
 pub(crate) async fn finish(mut connections: JoinSet<()>) {
     let _ = tokio::time::timeout(GOODBYE, async { while connections.join_next().await.is_some() {} }).await;
 }
@@ -194,7 +194,7 @@ pub(crate) struct ConnectionPermit {
     _place: OwnedSemaphorePermit,
     /// Time limit for the head of a request.
     head: Duration,
-    /// True if the connection is closed after one answer.
+    /// True if the connection is closed after one response.
     is_short: bool,
 }
 
@@ -227,7 +227,7 @@ where
         ended
     } else {
         Pin::new(&mut connection).graceful_shutdown();
-        // Only an idle connection ends at once.
+        // Only an idle connection ends immediately.
         match poll_fn(|cx| connection.poll_without_shutdown(cx)).now_or_never() {
             Some(Ok(())) => return refuse_late_request(connection.into_parts().io.into_inner()).await,
             Some(failed) => failed,
@@ -248,7 +248,7 @@ async fn refuse_late_request(mut stream: impl AsyncWrite + Unpin) {
     }
 }
 
-/// Lets a stopping node close each connection after the answer, and tell the client so.
+/// Lets a stopping node close each connection after the response, and tell the client so.
 fn parting(mut response: Response, stop: &CancellationToken) -> Response {
     if stop.is_cancelled() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -256,7 +256,7 @@ fn parting(mut response: Response, stop: &CancellationToken) -> Response {
     response
 }
 
-/// Returns the answers for reserved connections.
+/// Returns the request handler for reserved connections.
 fn only_short(app: App, bounds: ConnectionLimits) -> App {
     App::new(move |request| {
         let app = app.clone();
@@ -264,7 +264,7 @@ fn only_short(app: App, bounds: ConnectionLimits) -> App {
     })
 }
 
-/// Answers a request on a reserved connection. Refuses it if it would wait.
+/// Handles a request on a reserved connection. Refuses it if it would wait.
 async fn short(bounds: ConnectionLimits, request: Request, app: App) -> Response {
     let is_read = request.method().is_safe();
     let parts = request.uri().query().unwrap_or_default().split('&');
@@ -308,7 +308,7 @@ const RESERVE_MAX: usize = 512;
 /// never send a request on one that the node is about to close.
 const HEAD_MAX: Duration = Duration::from_secs(60);
 
-/// Time limit on a reserved connection, for the head of the request and for the answer.
+/// Time limit on a reserved connection, for the head of the request and for the response.
 const SHORT_MAX: Duration = Duration::from_secs(5);
 
 /// Pause after a connection could not be accepted.
@@ -317,7 +317,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Time for which a stopping node waits for the next request on an open connection.
 const NOTICE: Duration = Duration::from_millis(100);
 
-/// Time limit for running answers when the node stops.
+/// Time limit for responses in progress when the node stops.
 const GOODBYE: Duration = Duration::from_secs(1);
 
 /// Minimum time between two warnings.

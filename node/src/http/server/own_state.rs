@@ -8,7 +8,8 @@ use tokio::sync::oneshot;
 use crate::http::HttpState;
 
 impl HttpState {
-    /// Runs `read` as an [`actors::Inspection`]. `None` if this node does not hold the log, or does not answer in time.
+    /// Runs `read` as an [`actors::Inspection`]. `None` if this node does not hold the log, or does not respond in
+    /// time.
     ///
     /// No token limits `read`. The caller shows the result only to a request that may see it.
     pub(crate) async fn inspect<T: Send + 'static>(
@@ -21,5 +22,5 @@ impl HttpState {
     }
 }
 
-/// Time limit for the answer of the control thread.
+/// Time limit for the response of the control thread.
 const TIMEOUT: Duration = Duration::from_millis(500);

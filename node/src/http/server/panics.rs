@@ -1,4 +1,4 @@
-//! The answer to a request whose handler panics.
+//! The response to a request whose handler panics.
 //!
 //! A handler has no state of its own, so the node continues. Otherwise one request could stop every node that it is
 //! sent to.
@@ -12,7 +12,7 @@ use futures_util::FutureExt as _;
 
 use super::entrance::NextLayer;
 
-/// Passes a request on. If that panics, logs the request and answers with an internal error.
+/// Passes a request on. If that panics, logs the request and responds with an internal error.
 pub(crate) async fn answer(request: Box<Request>, next: impl NextLayer) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
     AssertUnwindSafe(next.run(request)).catch_unwind().await.unwrap_or_else(|_| {

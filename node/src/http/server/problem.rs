@@ -1,8 +1,9 @@
-//! Converts errors into HTTP answers.
+//! Converts errors into HTTP responses.
 
 use api::diagnostic::{Code, Diagnostic};
 
-/// Names what a request has not found. `kind` is the word for it. Other errors stay as they are.
+/// Adds the name of the missing object to a `not-found` error. `kind` is the sort of object, such as `limit`. Other
+/// errors stay as they are.
 pub(crate) fn naming(kind: &str, name: &str, problem: Diagnostic) -> Diagnostic {
     if problem.code != Code::NotFound {
         return problem;

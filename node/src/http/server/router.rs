@@ -27,7 +27,7 @@ pub(crate) struct HttpRouter(matchit::Router<Vec<RouteTarget>>);
 /// One method of one path, with its handler.
 pub(super) struct RouteTarget {
     pub(super) method: &'static Method,
-    /// The kind of right, if the route has a path for each kind.
+    /// The kind of primitive, if the route has a path for each kind.
     pub(super) kind: Option<RightKind>,
     pub(super) has_body: bool,
     pub(super) handler: Handler,
@@ -59,7 +59,7 @@ impl HttpRouter {
         Self(matcher)
     }
 
-    /// Answers a request. The handler of `GET` also serves `HEAD`.
+    /// Handles a request. The handler of `GET` also serves `HEAD`.
     pub(super) async fn answer(&self, state: &HttpState, request: Box<Request>) -> Response {
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let result = self.call(state, request).await;
@@ -112,7 +112,7 @@ fn not_allowed(method: &Method, path: &str, targets: &[RouteTarget]) -> Response
     ([(header::ALLOW, allowed.join(","))], problem).into_response()
 }
 
-/// Drops the body, which ends a stream. The answer still names the length, if that is known.
+/// Drops the body, which ends a stream. The response still names the length, if that is known.
 fn without_body(mut response: Response) -> Response {
     if let Some(length) = response.body().size_hint().exact() {
         response.headers_mut().entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from(length));

@@ -1,7 +1,7 @@
 //! The routes of a node: each endpoint of the crate `api` with its handler.
 //!
 //! A handler gets the state, the headers, the parameters of the path, and the query or body. The compiler checks the
-//! last two and the answer against the declaration.
+//! last two and the response against the declaration.
 //!
 //! # Invariants
 //!
@@ -92,7 +92,7 @@ impl Routes {
 /// The result of a handler.
 pub(crate) type Answer<T = Response> = Result<T, Diagnostic>;
 
-/// A value with which a handler may answer an endpoint whose declared answer is `A`.
+/// A value with which a handler may respond at an endpoint whose declared response is `A`.
 pub(crate) trait RespondsWith<A> {
     fn into_http(self) -> Response;
 }
@@ -115,7 +115,7 @@ impl RespondsWith<RawResponse> for Response {
     }
 }
 
-/// An answer `A` that needs more than the status 200: another status, headers, or another form.
+/// A response `A` that needs more than the status 200: another status, headers, or another form.
 pub(crate) struct CustomResponse<A> {
     response: Response,
     answer: PhantomData<fn() -> A>,
@@ -126,7 +126,7 @@ impl<A: Serialize> CustomResponse<A> {
         Self::other(json(&answer))
     }
 
-    /// Returns another answer that the endpoint has with certain parameters, for example a stream.
+    /// Returns another response that the endpoint has with certain parameters, for example a stream.
     pub(crate) fn other(response: Response) -> Self {
         Self { response, answer: PhantomData }
     }
@@ -141,7 +141,7 @@ impl<A: Serialize> CustomResponse<A> {
     }
 }
 
-/// Returns an answer with a JSON document.
+/// Returns a response with a JSON document.
 pub(crate) fn json(document: &impl Serialize) -> Response {
     let mut text = Vec::with_capacity(JSON_CAPACITY);
     match serde_json::to_writer(&mut text, document) {
@@ -150,7 +150,7 @@ pub(crate) fn json(document: &impl Serialize) -> Response {
     }
 }
 
-/// Returns an answer with this content type.
+/// Returns a response with this content type.
 pub(crate) fn typed(content_type: HeaderValue, body: Bytes) -> Response {
     let mut response = Response::new(Body::from(body));
     *response.headers_mut() = HeaderMap::with_capacity(HEADERS_CAPACITY);
@@ -162,7 +162,7 @@ fn unwritable(error: &serde_json::Error) -> Response {
     Diagnostic::new(Code::Internal, format!("cannot write the answer: {error}")).into_response()
 }
 
-/// The bytes and headers that an answer about one task or key needs, so that its buffers seldom grow.
+/// The bytes and headers that a response about one task or key needs, so that its buffers seldom grow.
 const JSON_CAPACITY: usize = 1024;
 const HEADERS_CAPACITY: usize = 8;
 

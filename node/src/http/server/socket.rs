@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * The kernel tells the user of each client, so the file mode of the socket does not matter.
+//! * The kernel reports the user of each client, so the file mode of the socket does not matter.
 //! * The socket has its own connections. So an administrator can use it even if all others are in use.
 
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
@@ -98,7 +98,7 @@ fn remove_unused(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Serves connections until `stop` is cancelled, and then lets running answers finish.
+/// Serves connections until `stop` is cancelled, and then lets responses in progress finish.
 pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
     let Socket { listener, file, signpost } = socket;
     let listener = match UnixListener::from_std(listener) {
@@ -132,7 +132,7 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
     finish(connections).await;
 }
 
-/// Returns the next connection, as soon as there is room for it. Cancellation safe.
+/// Returns the next connection, as soon as the limit on connections allows it. Cancellation safe.
 async fn accept(listener: &UnixListener, places: &Arc<Semaphore>) -> io::Result<(UnixStream, OwnedSemaphorePermit)> {
     let place = places.clone().acquire_owned().await.map_err(io::Error::other)?;
     let (stream, _) = listener.accept().await?;

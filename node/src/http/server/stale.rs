@@ -1,11 +1,11 @@
-//! The parameter `?stale`: the asked node answers from its own state, even without a quorum.
+//! The parameter `?stale`: the node responds from its own state, even without a quorum.
 //!
 //! A middleware replaces the parameter by a header of the request, and
 //! [`HttpState::client`](crate::http::HttpState::client) reads this header. So the routes do not need to know the parameter.
 //!
 //! # Invariants
 //!
-//! * An answer that may be old is marked with the header `x-stale`. A JSON document also has the field `stale`.
+//! * A response that may be old is marked with the header `x-stale`. A JSON document also has the field `stale`.
 
 use std::collections::BTreeMap;
 
@@ -19,18 +19,18 @@ use serde_json::value::RawValue;
 
 use super::entrance::NextLayer;
 
-/// Returns true if the node may answer from its own state.
+/// Returns true if the node may respond from its own state.
 pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
     headers.contains_key(STALE)
 }
 
-/// Returns true if the parameter is set in this address. The steps before [`answer`] use this.
+/// Returns true if the parameter is set in this URL. The steps before [`answer`] use this.
 pub(crate) fn is_requested_by(uri: &Uri) -> bool {
     without_flag(uri).is_some_and(|(_, is_set)| is_set)
 }
 
-/// Removes `stale` from the query of a read request, and marks the answer. At a node that `is_read_only`, every read is
-/// treated like this, and every write is refused.
+/// Removes `stale` from the query of a read request, and marks the response. At a node that `is_read_only`, every read
+/// is treated like this, and every write is refused.
 pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: impl NextLayer) -> Response {
     request.headers_mut().remove(STALE);
     let is_read = request.method().is_safe();
@@ -52,7 +52,7 @@ pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: 
     if response.status().is_success() { Box::pin(marked(response)).await } else { response }
 }
 
-/// Returns the address without the parameter `stale`, and true if the flag is set. `None` if it has no such parameter.
+/// Returns the URL without the parameter `stale`, and true if the flag is set. `None` if it has no such parameter.
 fn without_flag(uri: &Uri) -> Option<(Uri, bool)> {
     let query = uri.query().filter(|query| query.contains("stale"))?;
     let (flags, rest): (Vec<&str>, Vec<&str>) =
@@ -61,7 +61,7 @@ fn without_flag(uri: &Uri) -> Option<(Uri, bool)> {
     Some((format!("{}?{}", uri.path(), rest.join("&")).parse().ok()?, is_set))
 }
 
-/// Returns the answer with the marks of a stale read.
+/// Returns the response with the marks of a stale read.
 pub(crate) async fn marked(response: Response) -> Response {
     let (mut head, body) = response.into_parts();
     head.headers.insert(STALE, HeaderValue::from_static("true"));
@@ -69,7 +69,7 @@ pub(crate) async fn marked(response: Response) -> Response {
         return Response::from_parts(head, body);
     }
     head.headers.remove(header::CONTENT_LENGTH);
-    // The routes limit the size of their answers, so no limit is needed here.
+    // The routes limit the size of their responses, so no limit is needed here.
     let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
     Response::from_parts(head, with_field(&bytes).map_or_else(|_| Body::from(bytes), Body::from))
 }

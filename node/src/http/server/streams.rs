@@ -54,7 +54,7 @@ impl Streams {
 }
 
 impl StreamPermit {
-    /// Returns an answer that sends these events.
+    /// Returns a response that sends these events.
     pub(crate) fn respond(self, events: impl Stream<Item = Event> + Send + 'static) -> Response {
         let Self { place, stopping } = self;
         let events = events.map(move |event| {
@@ -66,8 +66,8 @@ impl StreamPermit {
     }
 }
 
-/// Lets a browser retry later. An `EventSource` gives up for good if the status is not 200. So a node that cannot serve
-/// a stream at the moment sends a stream with one event, which contains the problem.
+/// Lets a browser retry later. An `EventSource` gives up permanently if the status is not 200. So a node that cannot
+/// serve a stream at the moment sends a stream with one event, which contains the problem.
 pub(crate) async fn reconnecting(request: Box<Request>, next: impl NextLayer) -> Response {
     let accept = request.headers().get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let is_event_source = accept.is_some_and(|accept| accept.contains("text/event-stream"));

@@ -1,8 +1,9 @@
-//! The time limit of a request. It counts from the last part of the body, so a slow line does not use it up.
+//! The time limit of a request. It counts from the last part of the body, so a slow upload does not use it up.
 //!
 //! # Invariants
 //!
-//! * A request gains at most one second for each [`RATE_MIN`] bytes. So a trickle does not keep a connection.
+//! * An upload extends the limit by at most one second for each [`RATE_MIN`] bytes. So a client cannot keep a
+//!   connection by sending a trickle of bytes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +19,7 @@ use futures_util::TryStreamExt as _;
 
 use super::entrance::NextLayer;
 
-/// Returns an error if the body of a request stalls for `limit`, or if its answer takes that long.
+/// Returns an error if the body of a request stalls for `limit`, or if its response takes that long.
 pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: impl NextLayer) -> Response {
     let (begin, is_read) = (Instant::now(), request.method().is_safe());
     let is_large = request.body().size_hint().upper().is_none_or(|size| size > RATE_MIN);
@@ -37,7 +38,7 @@ pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: im
         .into_response()
 }
 
-/// Returns the time in milliseconds that the body has gained. It grows while the body is read.
+/// Returns a counter of the milliseconds by which the upload extends the time limit. It grows while the body is read.
 fn measure(body: &mut Body, begin: Instant) -> Arc<AtomicU64> {
     let gained_ms = Arc::new(AtomicU64::new(0));
     let (shared, mut bytes) = (gained_ms.clone(), 0);

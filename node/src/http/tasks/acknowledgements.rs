@@ -1,4 +1,4 @@
-//! `POST /v1/tasks:acknowledge`: lets the records of ended tasks give way when room is short.
+//! `POST /v1/tasks:acknowledge`: allows the records of finished tasks to be evicted when the quota is tight.
 
 use api::endpoint::Body;
 use api::tasks::acknowledgements;

@@ -31,7 +31,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQue
     let mut wanted = DeadTasks { kind: query.kind, since: query.since, after, before: None, lost: true };
     let mut groups = DeadTaskGroups::default();
     for _ in 0..PAGES_MAX {
-        // Without time, the search reads one page. More would not fit into memory if the tasks have large outputs.
+        // With a time limit of zero, the search reads one page. More would not fit into memory if the tasks have large
+        // outputs.
         let page = state.answer(find(&client, &wanted, PAGE, Duration::ZERO)).await?;
         page.tasks.into_iter().for_each(|task| groups.add(task));
         wanted.after = page.next;
@@ -43,7 +44,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQue
     Ok(DeadGroups { schema: Schema, groups: groups.largest_first(), next: wanted.after.map(|last| last.to_string()) })
 }
 
-/// Groups by their kind, state and pattern, each with its newest task if that has had no attempt.
+/// The groups by task type, state and error pattern. Each also has the id of its newest task, if that task never
+/// started.
 #[derive(Default)]
 struct DeadTaskGroups(BTreeMap<(String, types::TaskState, String), (DeadGroup, Option<TaskId>)>);
 
@@ -89,8 +91,8 @@ pub(super) fn shortened(error: &str) -> String {
 /// The number of tasks that one query reads.
 const PAGE: u32 = 1_000;
 
-/// The number of queries for one answer.
+/// The number of queries for one response.
 pub(super) const PAGES_MAX: usize = 10;
 
-/// The longest error in an answer, in characters.
+/// The longest error in a response, in characters.
 const ERROR_MAX: usize = 300;

@@ -149,15 +149,15 @@ async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) ->
     }
     let wanted =
         DeadTasks { kind: kind.clone(), since: since_ms.map(Duration::from_millis), after, before, lost: *lost };
-    // The answer must be there before the client gives up.
+    // The response must arrive before the client gives up.
     let timeout = SEARCH_MAX.min(client.call_timeout() / 4);
     let found = state.answer(find(client, &wanted, FOUND_MAX, timeout)).await?;
     let tasks = found.tasks.iter().map(|task| task.id).collect();
     Ok(SelectedTasks { tasks, next: found.next.map(|last| last.to_string()), before, choice: ReplayChoice::Found })
 }
 
-/// Returns true if the client may submit the kind of a task, but may not use its limits, its hook, or the schedule or the
-/// job whose hook it is.
+/// Returns true if the client may submit tasks of this task's type, but may not use its limits, its hook, or the
+/// schedule or the job whose hook it is.
 fn has_foreign_part(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> bool {
     let mut parts = TaskDefinition::from(TaskSpec::new(&spec.kind, ""));
     (parts.plan.limits, parts.options.on_failure) = (plan.limits.clone(), options.on_failure.clone());

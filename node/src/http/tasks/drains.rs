@@ -1,4 +1,5 @@
-//! The routes `/v1/nodes/{node}/drain` and `undrain`: a node or an outside worker gets no attempts, or gets them again.
+//! The routes `/v1/nodes/{node}/drain` and `undrain`: a node or an external worker stops receiving new attempts, or
+//! receives them again.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,14 +27,14 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kinds::UNDRAIN_NODE, undrain);
 }
 
-/// Drains the worker of a node. With `?wait=30s`, answers when its attempts have ended or the wait has expired.
+/// Drains the worker of a node. With `?wait=30s`, responds when its attempts have ended or the wait has expired.
 async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQuery) -> Answer<DrainedNode> {
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let (found, label) = state.find_worker(&node, &headers).await?;
     let client = state.client(&headers);
     let running = tokio::select! {
         running = state.answer(client.drain_worker(found.node, wait)) => running?,
-        // A stopping node answers at once, so that the client can continue at another node.
+        // A stopping node responds immediately, so that the client can continue at another node.
         () = state.stopping.cancelled() => state.answer(client.drain_worker(found.node, Duration::ZERO)).await?,
     };
     let stored_outputs = if running == 0 {
@@ -56,7 +57,7 @@ async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> An
 }
 
 impl HttpState {
-    /// Finds the node with this name or id, or else the outside worker. Returns its name, too.
+    /// Finds the node with this name or id, or else the external worker. Returns its name, too.
     async fn find_worker(&self, text: &str, headers: &HeaderMap) -> Result<(SelectedNode, String), Diagnostic> {
         let no_node = match self.find(text, Aim::Living, headers).await {
             Ok(found) => {
@@ -83,15 +84,16 @@ impl HttpState {
         }
     }
 
-    /// Returns the orders to start no attempts, as this node knows them and the request may see them. There are none if
-    /// the node cannot know them.
+    /// Returns the paused task types and the drained workers, as far as this node knows them and the request may see
+    /// them. The result is empty if the node cannot read them.
     pub(crate) async fn pauses(&self) -> PauseView {
         let mut pauses = self.node.client().timeout(TIMEOUT).stale().pauses().await.unwrap_or_default();
         pauses.kinds.retain(|kind, _| admission::covers(kind));
         pauses
     }
 
-    /// Returns those of the drained nodes that are neither removed nor replaced. The order for a node outlasts it.
+    /// Returns the drained nodes that were neither removed nor replaced. The cluster keeps a node's drain even after
+    /// the node is gone.
     pub(crate) async fn still_drained(&self, mut nodes: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         if nodes.is_empty() {
             return nodes;
@@ -114,7 +116,7 @@ fn answer(SelectedNode { node, note }: SelectedNode, label: String, is_drained: 
     DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, stored_outputs: None, note }
 }
 
-/// Time limit for the orders in an answer that is useful without them.
+/// Time limit for reading the pauses for a response that is useful without them.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time limit for a drained node to count its stored outputs.

@@ -1,4 +1,4 @@
-//! `GET /v1/tasks?ended=t1,t2&wait=30s`: returns those of the given tasks that have ended.
+//! `GET /v1/tasks?ended=t1,t2&wait=30s`: returns the given tasks that have ended.
 //!
 //! A client that waits for hundreds of tasks needs only a few connections for this, instead of one for each task.
 
@@ -22,7 +22,8 @@ use super::task_details::add_dates_and_remarks;
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, json};
 
-/// Answers shortly after one of the tasks has ended, or when the wait has expired, with all tasks that have ended by then.
+/// Responds shortly after one of the tasks has ended, or when the wait has expired, with all tasks that have ended by
+/// then.
 pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {
     let ids: Vec<TaskId> = parse::list(ids).map(parse::task).collect::<Result<_, _>>().map_err(wrong)?;
     if ids.len() > IDS_MAX {
@@ -44,14 +45,14 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     }
     tokio::select! {
         first = tasks.next() => first.into_iter().try_for_each(|(id, task)| found.add(id, task))?,
-        // Without an answer, the cluster may have no quorum. This query finds out.
+        // Without a response, the cluster may have no quorum. This query finds out.
         () = tokio::time::sleep(wait) => {
             state.answer(client.status()).await?;
         },
         why = state.outage(headers) => return Err(why),
         () = state.stopping.cancelled() => {}
     }
-    // The client asks again for all the others, which costs a query for each. So one answer should report many ends.
+    // The client asks again for all the others, which costs a query for each. So one response should report many ends.
     let mut gathering =
         pin!(tokio::time::sleep((GATHER_EACH * tasks.len() as u32).min(wait.saturating_sub(begin.elapsed()))));
     while tasks.len() > ids.len() / 2 && !found.is_full() {
@@ -116,11 +117,11 @@ fn wrong(why: String) -> Diagnostic {
 /// Maximum number of tasks in one request.
 const IDS_MAX: usize = 1_000;
 
-/// Size of the outputs after which no more tasks are added to an answer, in bytes. The last output may exceed it.
+/// Size of the outputs after which no more tasks are added to a response, in bytes. The last output may exceed it.
 const OUTPUTS_MAX: usize = 4 * 1024 * 1024;
 
-/// Time for which an answer waits for further ends, for each task that has not ended. It is many times the cost of
-/// a query.
+/// Time for which a response waits for further ends, for each task that has not ended. It is many times the cost of a
+/// query.
 const GATHER_EACH: Duration = Duration::from_micros(250);
 
 const MARGIN: Duration = Duration::from_secs(1);

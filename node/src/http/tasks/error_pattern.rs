@@ -1,8 +1,10 @@
 //! Patterns of errors: the words that tasks share if they fail for the same reason with different inputs.
+//!
+//! For example, `no file '/a/1.jpg'` and `no file '/a/2.jpg'` both have the pattern `no file …`.
 
 use protocol::text::plain;
 
-/// Returns an error as plain text, with `…` in the place of its quoted texts, paths, addresses, numbers and ids.
+/// Returns an error as plain text, with `…` in the place of its quoted strings, paths, addresses, numbers and ids.
 ///
 /// A number that tells the reason stays, as in `exit code 2` or `HTTP 503`.
 pub(super) fn pattern_of(error: &str) -> String {

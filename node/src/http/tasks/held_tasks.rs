@@ -1,4 +1,5 @@
-//! Held tasks: their release, their cancellation, and their mark in the answers about tasks.
+//! The routes that release or drop held tasks. After a restore or a recovery, the cluster holds the tasks that the lost
+//! cluster may have run, until an operator decides about them.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ async fn decide(
     headers: HeaderMap,
     body: Body<WantedHeldTasks>,
 ) -> Answer<DecidedTasks> {
-    // The role counts even if no task is held.
+    // The role is checked even if no task is held.
     admission::allow_write(&Operation::DecideHeld(verdict, [].into()))?;
     let WantedHeldTasks { tasks, kind, all, after, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)?;
     let (client, mut answer) = (state.client(&headers), DecidedTasks::default());

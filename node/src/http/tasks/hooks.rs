@@ -1,4 +1,4 @@
-//! Failure hooks in requests and answers.
+//! Failure hooks in requests and responses.
 
 use api::diagnostic::Diagnostic;
 use api::types::{Hook, NewTask};
@@ -10,7 +10,8 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 
 impl HttpState {
-    /// Returns the hook of a request. A misspelt kind is refused at once, and not noticed at the first failure.
+    /// Returns the hook of a request. A misspelt task type is refused immediately, so that it does not go unnoticed
+    /// until the first failure.
     pub(crate) async fn hook(&self, task: &NewTask) -> Result<state::Hook, Diagnostic> {
         let definition = task.hook_definition()?;
         self.check_kinds(task).await.map_err(|why| why.cause("in the hook for failures"))?;

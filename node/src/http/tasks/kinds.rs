@@ -1,4 +1,4 @@
-//! Check of the task kind at a submission over HTTP.
+//! The check of the task type (`kind`) when a task is submitted over HTTP.
 //!
 //! The cluster accepts every kind, because a worker for it may start later. But if no worker has a handler, the name
 //! is nearly always wrong. So a submission over HTTP is then refused, unless the request says `"queue": true`.
@@ -27,7 +27,7 @@ pub(crate) struct KnownKinds(Mutex<BTreeSet<String>>);
 impl KnownKinds {
     /// Returns an error if no worker runs this kind.
     pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
-        // The submission of another team's kind is refused later, with the same answer whether a node runs it or not.
+        // The submission of another team's kind is refused later, with the same response whether a node runs it or not.
         if node.identity().kinds.contains(kind) || self.0.lock().contains(kind) || !admission::covers(kind) {
             return Ok(());
         }
@@ -36,8 +36,8 @@ impl KnownKinds {
 
     /// Checks a kind that is not known yet, and remembers the kinds that it finds.
     async fn look_up(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
-        // The state of this node is nearly always sufficient, and is read at once. The master is asked only if the kind
-        // is missing there.
+        // The state of this node is nearly always sufficient, and is read immediately. The master is asked only if the
+        // kind is missing there.
         let client = node.client().timeout(TIMEOUT);
         let mut live = kinds(&client.clone().stale(), kind).await.unwrap_or_default();
         if !live.contains(kind) {

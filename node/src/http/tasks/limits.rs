@@ -53,7 +53,7 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answe
     Ok(answer(limit))
 }
 
-/// Removes a limit, and answers with what it was.
+/// Removes a limit, and responds with its last state.
 async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Limit> {
     let client = state.client(&headers);
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;

@@ -4,7 +4,7 @@
 //!
 //! * A client that may read the task may read its output.
 //! * A node holds one part or one piece per client in memory.
-//! * An answer announces its length, so a client notices if it breaks off.
+//! * A response announces its length, so a client notices if it breaks off.
 
 use std::io;
 
@@ -59,7 +59,7 @@ async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery
     Ok((status, head, range, UNBUFFERED, body).into_response())
 }
 
-/// Reads so many bytes before the answer begins, so that each error reaches the client with its reason.
+/// Reads `length` bytes before the response begins, so that each error reaches the client with its reason.
 async fn piece(mut reader: OutputReader, length: usize) -> Answer<Body> {
     let mut piece = Vec::with_capacity(length);
     while piece.len() < length
@@ -82,8 +82,9 @@ async fn rest(mut reader: OutputReader, state: &HttpState) -> Answer<Body> {
     Ok(Body::from_stream(parts.take_until(state.stopping.clone().cancelled_owned())))
 }
 
-/// Returns the position in `Range: bytes=N-`, which `curl -C` and `wget -c` send. RFC 9110 allows to ignore a range.
-/// It demands that if `If-Range` is not the `tag` of this output, because the client has a part of another one.
+/// Returns the position in `Range: bytes=N-`, which `curl -C` and `wget -c` send. RFC 9110 allows a server to ignore a
+/// range, and requires it to if `If-Range` is not the `tag` of this output, because the client then has a part of
+/// another output.
 fn range_start(headers: &HeaderMap, tag: &str) -> Option<u64> {
     if headers.get(header::IF_RANGE).is_some_and(|known| known != tag) {
         return None;

@@ -1,4 +1,4 @@
-//! The routes under `/v1/kinds`, with which operators pause and drain kinds of task.
+//! The routes under `/v1/kinds`, with which operators pause and drain task types.
 
 use std::collections::BTreeMap;
 

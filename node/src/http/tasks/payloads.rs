@@ -1,7 +1,7 @@
-//! Detects a once key that is used again with another payload.
+//! Detects an idempotency key that is used again with another payload.
 //!
 //! The record of a task has no payload after the task has ended. So the node that recorded a task stores a hash of its
-//! payload. It does this for the newest [`MAX`] tasks with a once key. Other tasks are not checked.
+//! payload. It does this for the newest [`MAX`] tasks with an idempotency key. Other tasks are not checked.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -125,8 +125,9 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQ
     Ok(schedule)
 }
 
-/// Returns the client that reads schedules. That of an observer gets no inputs, but the name of a crontab is in one.
-/// Without a prefix, it may read all schedules, and [`answer`] leaves out their commands.
+/// Returns the client that reads schedules. An observer's own client gets no inputs, but the name of a crontab is
+/// stored in the input. An observer without a prefix may read all schedules, so it gets an unrestricted client, and
+/// [`answer`] leaves out the commands.
 fn reader(state: &HttpState, headers: &HeaderMap) -> Client {
     let observes_all = !sees_inputs() && admission::own().is_ok_and(|access| access.prefix.is_empty());
     if observes_all { state.report_reader(headers) } else { state.client(headers) }
@@ -150,7 +151,7 @@ async fn add_last_states(
     Ok(())
 }
 
-/// Removes a schedule, and answers with what it was and with its tasks that still wait.
+/// Removes a schedule, and responds with its last state and its tasks that still wait.
 async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
     let client = state.client(&headers);
     let schedule = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
@@ -212,7 +213,7 @@ fn unknown(field: &str, word: &str, known: &[&str]) -> Diagnostic {
         .hint(format!("use one of: {}", known.join(", ")))
 }
 
-/// Returns the answer for a schedule, with its next dates.
+/// Returns the response for a schedule, with its next scheduled times.
 fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
     let (cron, zone, every_ms) = match &view.schedule.timing {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
@@ -280,7 +281,7 @@ fn in_words(date: UnixTime, zone: &TimeZone) -> String {
 
 const LIST_MAX: u32 = 1000;
 
-/// The greatest number of dates in one answer.
+/// The greatest number of scheduled times in one response.
 const NEXT_MAX: u32 = 100;
 
 /// The number of times that one request reads and edits a schedule. Each conflict is the success of another client.

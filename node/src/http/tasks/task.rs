@@ -89,7 +89,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     let waited = if wait.is_zero() {
         None
     } else {
-        // A stopping node answers with the current state, so that the client can continue at another node.
+        // A stopping node responds with the current state, so that the client can continue at another node.
         state.stopping.run_until_cancelled(state.await_change(&headers, Box::pin(client.wait(id, wait)))).await
     };
     // These futures are large, and a request needs only one of them.
@@ -99,7 +99,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     }
 }
 
-/// Returns the answer for a task without its details.
+/// Returns the response for a task without its details.
 async fn show_view(
     state: &HttpState,
     headers: &HeaderMap,
@@ -112,7 +112,7 @@ async fn show_view(
     Ok(task)
 }
 
-/// Reads a task with its details, and returns its answer. `seen` is the result of a wait for it.
+/// Reads a task with its details, and returns its response. `seen` is the result of a wait for it.
 async fn show_details(
     state: &HttpState,
     headers: &HeaderMap,
@@ -122,7 +122,7 @@ async fn show_details(
     begin: Instant,
 ) -> Answer<Task> {
     let (view, details) = match seen {
-        // A wait must not fail for the details.
+        // A wait must not fail because the details cannot be read.
         Some(view) => details::with_view(client, id).await.unwrap_or((view, None)),
         None => state.answer(details::with_view(client, id)).await.map_err(|error| about(id, error))?,
     };
@@ -146,8 +146,8 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
     Ok(ExplainedTask { schema: Schema, explanation: facts.explanation(), placement: facts.placement() })
 }
 
-/// Returns the answer for a task, without dates. If the task was cancelled, its output so far is included. The request
-/// for it began at `begin`.
+/// Returns the response for a task, without dates. If the task was cancelled, its output so far is included. The
+/// request for it began at `begin`.
 pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
     let output = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await;
     let mut task = task_answer::task(view, &*state.node);
@@ -174,7 +174,7 @@ async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<Cance
     Ok(task)
 }
 
-/// Names the replay of a task in the refusal of its cancellation, because the work goes on there.
+/// Names the replay of a task in the refusal of its cancellation, because the work continues there.
 async fn with_replay(state: &HttpState, client: &Client, id: TaskId, error: Diagnostic) -> Diagnostic {
     if error.code != Code::Ended {
         return error;
@@ -185,7 +185,8 @@ async fn with_replay(state: &HttpState, client: &Client, id: TaskId, error: Diag
         .hint(format!("`tenure task cancel {replay}` cancels the replay"))
 }
 
-/// Removes waiting or ended tasks, for a limited time. The field `next` of the answer is the start of the next request.
+/// Removes waiting or ended tasks, for a limited time. The field `next` of the response is the start of the next
+/// request.
 async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTasks>) -> Answer<PurgedTasks> {
     let PurgeTasks { kind, since_ms, after, before, ended, all, reason } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"kind": "tenure.echo"}, or {"all": true}"#))?;
@@ -202,7 +203,7 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
     admission::allow_purging(kind.as_deref())?;
     let client = state.client(&headers);
     let wanted = Purge { kind, since: since_ms.map(Duration::from_millis), after, before, reason };
-    // The answer must be there before the client gives up.
+    // The response must arrive before the client gives up.
     let timeout = SEARCH_MAX.min(client.call_timeout() / 2);
     let stage = if ended { Removed::Ended } else { Removed::Waiting };
     let Purged { count, next } = state.answer(search::purge(&client, &wanted, stage, timeout)).await?;
@@ -218,13 +219,14 @@ async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTas
 }
 
 impl HttpState {
-    /// Returns a client that reads the reports of tasks that the request has read. It does not check each task again.
+    /// Returns an unrestricted client, for further facts about tasks that the request has already been allowed to read.
+    /// It does not check each task again.
     pub(super) fn report_reader(&self, headers: &HeaderMap) -> Client {
         let client = self.node.client().timeout(self.client(headers).call_timeout());
         if stale::is_asked(headers) { client.stale() } else { client }
     }
 
-    /// Records tasks, and returns them and their answers.
+    /// Records tasks, and returns them and their responses.
     async fn submit(
         &self,
         headers: &HeaderMap,
@@ -239,7 +241,8 @@ impl HttpState {
         Ok((submitted, answers))
     }
 
-    /// Adds the facts about the earlier tasks to which once keys have led.
+    /// Adds the type, the state and a note to the responses for tasks whose idempotency key already belonged to an
+    /// earlier task.
     async fn add_earlier(
         &self,
         headers: &HeaderMap,
@@ -248,7 +251,7 @@ impl HttpState {
         answers: &mut [RecordedTask],
     ) {
         let earlier: Vec<_> = submitted.iter().filter(|one| !one.fresh).map(|one| one.task).collect();
-        // The tasks are recorded, so the request must not fail for this read.
+        // The tasks are recorded, so the request must not fail because of this read.
         let found = self.report_reader(headers).timeout(SEARCH_MAX).describe(&earlier).await.unwrap_or_default();
         let found: BTreeMap<_, _> = found.iter().flatten().map(|it| (it.task, it)).collect();
         for ((one, key), answer) in submitted.iter().zip(keys).zip(answers) {
@@ -262,7 +265,7 @@ impl HttpState {
         }
     }
 
-    /// Records tasks, all or none. If the cluster is full, the error has the figures.
+    /// Records tasks, all or none. If the cluster is full, the error says how much of the quota is used.
     async fn record(&self, headers: &HeaderMap, tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Diagnostic> {
         let client = self.client(headers);
         match traces::within(trace_context::Span::of_headers(headers), client.record(tasks)).await {
@@ -338,7 +341,7 @@ pub(crate) fn parsed<T: DeserializeOwned>(body: Body<T>) -> Result<T, Diagnostic
     })
 }
 
-/// Returns the time limit of a search. The answer must be there before the client gives up.
+/// Returns the time limit of a search. The response must arrive before the client gives up.
 pub(super) fn search_time(client: &Client) -> Duration {
     SEARCH_MAX.min(client.call_timeout() / 4)
 }
@@ -364,7 +367,7 @@ const AT_ONCE: Duration = Duration::from_millis(20);
 
 pub(super) const LIST_MAX: u32 = 1000;
 
-/// Time limit for the search or the removal of one request. The field `next` of its answer is the start of the next
+/// Time limit for the search or the removal of one request. The field `next` of its response is the start of the next
 /// one.
 const SEARCH_MAX: Duration = Duration::from_secs(2);
 

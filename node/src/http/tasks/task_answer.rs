@@ -1,4 +1,4 @@
-//! Conversion of a task from the form of the cluster into its answer.
+//! Converts a task from the cluster's types into its HTTP response.
 
 use api::types::{RecordedTask, Task, TaskEvent, TaskEventKind, encoded};
 use protocol::ClusterTime;
@@ -7,12 +7,12 @@ use sdk::tasks::held_tasks::why_lost;
 
 use crate::cluster::node_access::NodeAccess;
 
-/// Returns the answer for the submission of a task.
+/// Returns the response for the submission of a task.
 pub(super) fn recorded(submitted: &Submitted) -> RecordedTask {
     RecordedTask { id: submitted.task.to_string(), fresh: submitted.fresh, ..RecordedTask::default() }
 }
 
-/// Returns the answer for a task, with its history.
+/// Returns the response for a task, with its history.
 pub(crate) fn task(view: &TaskView, own: &dyn NodeAccess) -> Task {
     let mut task = Task {
         id: view.id.to_string(),

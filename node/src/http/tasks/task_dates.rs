@@ -1,4 +1,4 @@
-//! The dates and durations in the answer for a task.
+//! The dates and durations in the response for a task.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use sdk::client::ClientInternals as _;
 use crate::http::HttpState;
 
 impl HttpState {
-    /// Returns the dates of cluster times, as this node knows them. An answer is useful without dates, so the calendar
+    /// Returns the dates of cluster times, as this node knows them. A response is useful without dates, so the calendar
     /// is empty if it cannot be read.
     pub(super) async fn calendar(&self) -> Calendar {
         match self.inspect(|state| state.calendar().clone()).await {
@@ -20,7 +20,7 @@ impl HttpState {
         }
     }
 
-    /// Does the same with a query, which also works on a node that does not hold the log.
+    /// Like [`Self::calendar`], but with a query, which also works on a node that does not hold the log.
     pub(super) async fn ask_for_calendar(&self) -> Calendar {
         let client = self.node.client().timeout(TIMEOUT).stale();
         client.read(Query::Calendar).await.ok().and_then(|answer| answer.try_into().ok()).unwrap_or_default()
@@ -55,7 +55,7 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
     }
 }
 
-/// Returns the date of a time as answers have it, if the calendar knows it.
+/// Returns the date of a time in the format of responses, if the calendar knows it.
 pub(super) fn date_of(time: ClusterTime, calendar: &Calendar) -> Option<String> {
     calendar.date_of(time).and_then(date_text)
 }

@@ -1,4 +1,5 @@
-//! The facts in the answer for a task that its view lacks.
+//! Adds the facts that a `TaskView` lacks to the response about a task. The *remarks* of a task are the warning about
+//! its result and the cause of its failure.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +37,8 @@ pub(super) async fn add_dates_and_remarks(state: &HttpState, headers: &HeaderMap
 
 type RemarksByTask = BTreeMap<TaskId, Remarks>;
 
-/// Returns `None` unless this state has the ends of all these tasks. Their remarks never change afterwards.
+/// Reads the calendar and the remarks from this node's state. Returns `None` unless all these tasks have finished in
+/// that state. Their remarks never change afterwards.
 fn read_applied(state: &State, ended: &[TaskId]) -> Option<(Calendar, RemarksByTask)> {
     let is_applied = ended.iter().all(|&id| state.task_stage(id).is_some_and(TaskStage::is_final));
     let remarks =
@@ -98,7 +100,7 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     task.first_key = details.definition.options.origin.and_then(|first| first.once_key);
     task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
     task.tenant = details.definition.options.tenant;
-    // Unlike a row of a list, this answer names the job of a child, too.
+    // Unlike a row of a list, this response names the job of a child, too.
     (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());

@@ -1,7 +1,7 @@
 //! `GET /v1/tasks/{id}/input`: the input of a task.
 //!
-//! An input may have a mebibyte, and only clients that may submit its task may read it. So it is no part of the answer
-//! about the task.
+//! An input may be as large as 1 MiB, and only clients that may submit its task may read it. So it is not part of the
+//! response about the task.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;

@@ -1,9 +1,10 @@
 //! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
 //!
-//! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by part, and passes it on.
-//! If that fails or is slow, the copy of a failed attempt's log takes its place. The history takes the place of an expired record.
+//! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by
+//! part, and passes it on. If that fails or is slow, the copy of a failed attempt's log is used instead. If the task's
+//! record has expired, the task history names the node.
 //!
-//! | parameter | answer |
+//! | parameter | response |
 //! |---|---|
 //! | none | all output so far, as a stream |
 //! | `follow` | the same, and then all further output until the attempt has ended |
@@ -11,7 +12,7 @@
 //! | `attempt=2`, `offset=100` | another attempt than the last one; a position in its output |
 //! | `tail_bytes=100`, `stream=stdout` | only the end of the output; only one stream |
 //!
-//! An empty answer has `x-removed` if the requested output existed, but is not stored any more.
+//! An empty response has `x-removed` if the requested output existed, but is not stored any more.
 //!
 //! # Invariants
 //!
@@ -151,7 +152,7 @@ impl AttemptOutput {
             record => record?,
         };
         let attempt = attempt_of(id, task.attempts, number)?;
-        // An outside worker sends its output to its present node.
+        // An external worker sends its output to its present node.
         let runners = state.answer(outside::runners(&client, id)).await?;
         let via = runners.into_iter().find(|(number, _)| *number == attempt.number).map(|(_, runner)| runner.via);
         let has_result = matches!(task.state, TaskState::Done { .. });
@@ -165,7 +166,8 @@ impl AttemptOutput {
         })
     }
 
-    /// Does the same in the history. That knows only the node of the last attempt, which may have run earlier ones, too.
+    /// Like [`Self::find`], but in the task history. The history knows only the node of the last attempt, which may
+    /// have run earlier attempts, too.
     async fn find_past(state: HttpState, client: Client, id: TaskId, number: Option<u32>) -> Result<Self, Diagnostic> {
         let missing = Diagnostic::new(Code::NotFound, format!("no task {id}"))
             .hint("it was never recorded, or its record has expired and the history lacks it");
@@ -218,7 +220,7 @@ impl AttemptOutput {
         }
     }
 
-    /// Reads from the copy that the log has if the attempt has failed. A single stream has none.
+    /// Reads from the copy of the log, which exists if the attempt has failed. There is no copy of a single stream.
     async fn copy(&self, view: LogView, offset: u64) -> Option<Part> {
         let file = self.state.node.files().filter(|_| view.stream.is_none())?.failed_log(self.attempt);
         let file = tokio::time::timeout(COPY_TIMEOUT, file).await.ok()??;
@@ -229,7 +231,8 @@ impl AttemptOutput {
     /// Reads at the node that ran the attempt.
     async fn original(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
         let (Self { state, attempt, .. }, node) = (self, self.node.clone()?);
-        // A read that does not wait is completed, because an empty answer would look like the end of the output so far.
+        // A read that does not wait is completed, because an empty response would look like the end of the output so
+        // far.
         let stopping = async {
             if wait.is_zero() {
                 std::future::pending::<()>().await;
@@ -256,7 +259,8 @@ impl AttemptOutput {
         Ok(part)
     }
 
-    /// Returns a view that all nodes understand. The whole log may replace its tail, since the answer has its position.
+    /// Returns a view of the log that all nodes understand. In an older cluster, the whole log is returned instead of
+    /// its tail, which is safe because the response names its position.
     async fn understood(&self, view: LogView) -> Result<LogView, Diagnostic> {
         let client = self.state.node.client();
         if view.stream.is_some() {
@@ -311,12 +315,12 @@ struct LogStream {
     /// The part to send next.
     part: Part,
     is_followed: bool,
-    /// The permit for a long answer.
+    /// The permit for a long response.
     _place: StreamPermit,
 }
 
 impl LogStream {
-    /// Returns the next output, and the rest of the answer. `None` at the end.
+    /// Returns the next output, and the rest of the response. `None` at the end.
     async fn step(mut self) -> io::Result<Option<(Bytes, Self)>> {
         loop {
             let Part { offset, bytes, is_last } = std::mem::take(&mut self.part);
@@ -344,16 +348,16 @@ impl LogStream {
 /// The attempt, such as `t42#1`.
 const ATTEMPT: &str = "x-attempt";
 
-/// The position of the first byte of the answer in the output of the attempt.
+/// The position of the first byte of the response in the output of the attempt.
 const OFFSET: &str = "x-offset";
 
 /// Present if the attempt has ended and nothing follows.
 const LAST: &str = "x-last";
 
-/// Present if the answer is empty because the requested output was removed.
+/// Present if the response is empty because the requested output was removed.
 const REMOVED: &str = "x-removed";
 
-/// Time of one wait for further output.
+/// The longest wait for further output in one read.
 const TURN: Duration = Duration::from_secs(20);
 
 /// Delay of the original after which a copy is sought, too.
@@ -362,5 +366,5 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Time limit for the search for a copy. The command line must learn why the original is missing before it gives up.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pause before the next look at an attempt that has not begun.
+/// Pause before the next check of an attempt that has not begun.
 const LOOK: Duration = Duration::from_millis(200);

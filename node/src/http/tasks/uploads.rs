@@ -42,7 +42,8 @@ async fn announce(state: HttpState, headers: HeaderMap, (): (), body: Body<NewUp
     Ok(answer)
 }
 
-/// Only a client that may run commands can announce an upload. Any other content than the announced one is refused.
+/// Stores one part of an upload. Only a client that may run commands can announce an upload, and content that differs
+/// from the announced hash is refused.
 async fn take_part(
     state: HttpState,
     headers: HeaderMap,

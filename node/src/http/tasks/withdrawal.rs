@@ -1,8 +1,8 @@
 //! `POST /v1/tasks:withdraw`: cancels tasks unless they have begun, as a future of an executor is cancelled.
 //!
-//! The state cancels a task of a range only if it waits, so no attempt is ever stopped by this. Such a command needs an
-//! operator, because a range can have any tasks. So the node sends it for the client, with ranges that have only tasks
-//! which the client may cancel.
+//! The cluster's purge command cancels the waiting tasks in a range of ids, so it never stops an attempt. That command
+//! needs an operator's role, because a range can contain any tasks. So the node sends it on behalf of the client, with
+//! ranges that contain only tasks which the client may cancel.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -55,7 +55,7 @@ async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<Withd
     Ok(answer)
 }
 
-/// Returns those of these tasks that are in this stage and have had no attempt, in their order.
+/// Returns the given tasks that are in this stage and have had no attempt, in their order.
 async fn never_begun(
     state: &HttpState,
     client: &Client,

@@ -1,4 +1,5 @@
-//! The routes `/v1/workers`: the registration of an outside worker, its move to another node, and the list of all.
+//! The routes `/v1/workers`: the registration of an external worker, its move to another node, and the list of all
+//! workers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -87,7 +88,8 @@ async fn register(
     };
     let gets_session =
         moved.is_some() || state.answer(compat::worker_gets_session(&client, !labels.is_empty())).await?;
-    // The master ignores parents before version 8, so the worker need not register again after the upgrade.
+    // The master ignores waiting parent tasks before version 8, so the worker need not register again after the
+    // upgrade.
     let knows_parents = gets_session;
     let offer = WorkerOffer {
         label: name.unwrap_or_default(),
@@ -102,7 +104,8 @@ async fn register(
     let (is_move, ttl) = (moved.is_some(), program.ttl);
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
     let new = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
-    // If this is given up, the worker ends by its silence. One that has moved may still run its attempts until then.
+    // If this wait is abandoned, the worker's session ends because the worker stays silent. A worker that has moved may
+    // still run its attempts until then.
     let (worker, ttl) = tokio::select! {
         biased;
         registered = state.in_time(&headers, state.node.http_workers().register(new)) => registered?,
@@ -155,7 +158,7 @@ fn checked_resources(amounts: BTreeMap<String, u64>, ids: Vec<String>) -> Result
     Ok((resources, ids))
 }
 
-/// Returns those attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
+/// Returns the attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
 async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
     let ResumedWorker { worker: id, moves, held: named, last_fence } = resumed;
     if moves == 0 || id.len() != ID_BYTES {
@@ -187,7 +190,7 @@ async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>
     Ok(Some(Move { id, moves: Incarnation(moves), moved, ran }))
 }
 
-/// Returns the GPUs of the attempts that a worker brings along. The cluster knows only their number.
+/// Returns the GPUs of the attempts that a worker brings from another node. The cluster knows only their number.
 fn brought_gpus(held: &[(Grant, Options)], named: Vec<HeldAttempt>) -> Result<BTreeMap<Fence, Vec<String>>, String> {
     let mut named: BTreeMap<_, _> = named.into_iter().map(|held| (Fence(held.fence), held.gpu_ids)).collect_tree();
     let mut brought = BTreeMap::<Fence, Vec<String>>::new();
@@ -240,7 +243,7 @@ impl HttpState {
     }
 }
 
-/// Names the outside workers in the history of a task.
+/// Names the external workers in the history of a task.
 pub(super) fn add_runners(task: &mut Task, runners: &[(u32, Runner)]) {
     for event in task.history.iter_mut().filter(|event| event.event == TaskEventKind::Assigned) {
         if let Some((_, Runner { worker, name, .. })) = runners.iter().find(|(number, _)| *number == event.attempt) {

@@ -1,7 +1,7 @@
-//! The routes under `/v1/workers/{id}`, for programs outside of the node that run tasks.
+//! The routes under `/v1/workers/{id}`, through which external workers fetch attempts and report their outcomes.
 //!
-//! A result is answered when the log has judged it. If it came too late, the answer is 409 with the reason. A repeated
-//! result gets the same answer as the first one, from any node.
+//! The node responds to a result when the log has accepted or refused it. If it came too late, the response is 409 with
+//! the reason. A repeated result gets the same response as the first one, from any node.
 //!
 //! A report that the node cannot read changes nothing, so the worker may send another one. If it polls instead, the
 //! attempt fails with the reason.
@@ -110,8 +110,8 @@ async fn heartbeat(
         () = state.stopping.cancelled() => Vec::new(),
     };
     if !stop.is_empty() {
-        // The handlers also end when this node gives the worker up, whose attempts may go on after a move. The state
-        // machine answers no sign of life after that, so the worker gets a 404 instead of an order to stop.
+        // The handlers also end when this node drops the worker, whose attempts may continue after a move. The state
+        // machine renews no lease after that, so the worker gets a 404 instead of an order to stop.
         state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     }
     let stop = stop.into_iter().map(|fence| fence.0).collect();
@@ -225,7 +225,7 @@ async fn suspend(
     state.recorded(&view, attempt, task_answer::was_suspended(&view, attempt.number))
 }
 
-/// Stores a checkpoint, also of an attempt that must stop. The log refuses it if another attempt may have begun.
+/// Stores a checkpoint, even for an attempt that must stop. The log refuses it if another attempt may have begun.
 async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewCheckpoint>) -> Answer<ChangedWorker> {
     let NewCheckpoint { fence, checkpoint, checkpoint_encoding } =
         read(body, r#"{"fence": 7, "checkpoint": "row 64"}"#)?;
@@ -251,8 +251,8 @@ async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<Attempt
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
-/// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow to
-/// submit the task.
+/// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow
+/// submitting the task.
 async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
     let body = body::counted(body, &shapes::UNDO)?;
     let new: NewUndo = read(body, r#"{"fence": 7, "task": {"kind": "refund", "payload": 42}}"#)?;
@@ -298,7 +298,7 @@ struct Refused {
 }
 
 impl HttpState {
-    /// Returns a function that notes the refusal of this report at its attempt.
+    /// Returns a function that records with the attempt that this report was refused.
     fn refusing<'a>(&'a self, id: &'a str, body: &Result<Bytes, Diagnostic>) -> impl Fn(&Diagnostic) + use<'a> {
         let report = body.as_ref().ok().cloned().unwrap_or_default();
         move |why| {
@@ -313,7 +313,8 @@ impl HttpState {
     /// Stores the warning about a result before the result, so that no reader misses it.
     async fn warn(&self, headers: &HeaderMap, held: &RelayedAttempt, warning: &str) -> Result<(), Diagnostic> {
         match self.answer(store_detail(&self.client(headers), &held.cx, AttemptReport::warning(warning))).await {
-            // An older cluster takes the result alone. For a late result, the judgement gives the better reason.
+            // An older cluster takes the result alone. For a late result, the log's decision about the result gives the
+            // better reason.
             Err(why) if matches!(why.code, Code::Invalid | Code::Fenced) => Ok(()),
             stored => stored,
         }
@@ -332,7 +333,8 @@ impl HttpState {
         held.ok_or_else(|| not_held(what, fence.0))
     }
 
-    /// Returns the task when the log has judged the result of an attempt, or at once if no result is on its way.
+    /// Waits until the log has accepted or refused the result of an attempt, and returns the task. Returns immediately
+    /// if no result is in flight.
     ///
     /// `pause` is the first time to wait for the end of the task, if the result is new. A failure or a suspension
     /// rarely ends the task, so then the task is read again soon.
@@ -348,8 +350,8 @@ impl HttpState {
         let (own, mut pause) = (self.node.identity().node, pause.unwrap_or_default());
         loop {
             let view = self.answer(client.wait(attempt.task, pause)).await?;
-            // An attempt that this node has, and that no worker runs, waits for the judgement of its result or of its
-            // loss.
+            // An attempt that this node has, and that no worker runs, waits for the log to decide about its result or
+            // its loss.
             let TaskState::Assigned { fence: present, node, .. } = view.state else { return Ok(view) };
             let runs = self.node.http_workers().runs(fence);
             // The worker has resumed here after it sent the result, so the result has reached no handler.
@@ -369,7 +371,7 @@ impl HttpState {
         }
     }
 
-    /// Returns the answer to a result. If it is not recorded, the error has the reason from the history of the task.
+    /// Returns the response to a result. If it is not recorded, the error has the reason from the history of the task.
     fn recorded(&self, view: &TaskView, attempt: Attempt, is_recorded: bool) -> Answer<RecordedAttempt> {
         let task = task_answer::task(view, &*self.node);
         if is_recorded {
@@ -396,7 +398,7 @@ fn has_failed(view: &TaskView, attempt: Attempt) -> bool {
     view.history.iter().any(|line| line.attempt == attempt.number && matches!(line.what, HistoryEvent::Failed(_)))
 }
 
-/// Returns the answer for an attempt, with the end of the previous one and the last checkpoint.
+/// Returns the response for an attempt, with the end of the previous one and the last checkpoint.
 fn polled(attempt: RelayedAttempt) -> PolledTask {
     let RelayedAttempt { cx, kind, payload, delivery, timeout, previous, was_paused, checkpoint, .. } = attempt;
     let (payload, payload_encoding) = encoded(&payload);

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Records a task that fails for good, and returns its id.
+/// Records a task that fails permanently, and returns its id.
 async fn failed(fixture: &Fixture, worker: SessionId, kind: &str) -> String {
     let task = json!({ "kind": kind, "payload_text": "in", "retries": 0, "queue": true });
     let id = fixture.post("/v1/tasks", task).await.unwrap()["id"].as_str().unwrap().to_owned();

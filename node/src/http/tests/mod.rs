@@ -67,7 +67,7 @@ use crate::cluster::node_access::{Member, NodeIdentity, Presence};
 use crate::cluster::readiness_state::Readiness;
 use crate::tasks::http_workers::HttpWorkers;
 
-/// A single state machine instead of a cluster. It applies commands at once.
+/// A single state machine instead of a cluster. It applies commands immediately.
 struct Toy {
     state: Mutex<(State, SessionId, u64)>,
     has_quorum: AtomicBool,
@@ -85,7 +85,7 @@ struct Toy {
     chunks: AtomicUsize,
     /// The events, oldest first. Clients see those whose subjects begin with their prefix.
     events: Mutex<Vec<ClusterEvent>>,
-    /// The answer of the master about waiting tasks. If it is empty, the state answers.
+    /// The response of the master about waiting tasks. If it is empty, the state answers.
     waits: Mutex<Vec<TaskWait>>,
     /// The statistics of the archive. If there are none, the state answers.
     archive: Mutex<Option<ArchiveStats>>,
@@ -160,7 +160,7 @@ impl Toy {
         self.apply(&Command::Master(MasterCommand::Assign { attempt: Attempt { task, number: 1 }, session }));
     }
 
-    /// Returns the payloads of all waiting tasks, as their workers get them. The tasks go on waiting.
+    /// Returns the payloads of all waiting tasks, as their workers get them. The tasks continue waiting.
     fn payloads(&self) -> Vec<bytes::Bytes> {
         let copy = Self::new();
         copy.state.lock().0 = self.state.lock().0.clone();
@@ -502,7 +502,7 @@ impl Fixture {
         self.cluster.send(Request::post(path).json(&body)).await?.json()
     }
 
-    /// Returns the first answer, without retries.
+    /// Returns the first response, without retries.
     async fn once(&self, request: Request) -> Result<api::client::Reply, Diagnostic> {
         self.cluster.send_to(&self.server.address().to_string(), request).await
     }

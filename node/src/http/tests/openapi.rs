@@ -1,4 +1,4 @@
-//! Tests of the OpenAPI description. `tests/fuzz-http` compares it with the answers of a real node.
+//! Tests of the OpenAPI description. `tests/fuzz-http` compares it with the responses of a real node.
 
 use super::*;
 

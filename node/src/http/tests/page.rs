@@ -1,4 +1,4 @@
-//! Tests of the page for browsers, and of the routes that it needs.
+//! Tests of the web UI, and of the routes that it needs.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Tests of the routes with which operators pause and drain kinds of task, and drain workers.
+//! Tests of the routes with which operators pause and drain task types, and drain workers.
 
 use super::*;
 

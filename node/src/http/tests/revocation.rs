@@ -7,7 +7,7 @@ use protocol::access::ClientRole::{self, Observer, Submitter};
 use super::two_teams::{TwoTeams, status, unlimited};
 use super::*;
 
-/// Sends a request of `alpha`, and does not wait for the answer.
+/// Sends a request of `alpha`, and does not wait for the response.
 async fn begin(teams: &TwoTeams, role: ClientRole, request: &str) -> Listener {
     let mut connection = TcpStream::connect(teams.fixture.server.address()).await.unwrap();
     let request = teams.alpha.request(role, &teams.fill(request, &teams.alpha));
@@ -15,7 +15,7 @@ async fn begin(teams: &TwoTeams, role: ClientRole, request: &str) -> Listener {
     Listener { connection, heard: String::new() }
 }
 
-/// Returns the whole answer, when the node has closed the connection.
+/// Returns the whole response, when the node has closed the connection.
 async fn finish(Listener { mut connection, mut heard }: Listener) -> String {
     // A broken connection is an end, too.
     let read = tokio::time::timeout(Duration::from_secs(30), connection.read_to_string(&mut heard)).await;

@@ -344,7 +344,7 @@ async fn the_changes_of_a_group_add_up_to_its_list() {
     }
 }
 
-/// The test cluster behind a link that counts the calls, and can delay the answers about changes.
+/// The test cluster behind a link that counts the calls, and can delay the responses about changes.
 struct Link {
     toy: Arc<Toy>,
     calls: AtomicUsize,

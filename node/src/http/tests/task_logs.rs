@@ -101,7 +101,7 @@ async fn a_missing_output_is_explained() {
     let attempt = fixture.assigned().await;
     let error = refused(format!("/v1/tasks/{}/logs?attempt=2", attempt.task)).await;
     assert!(error.message.contains("the last one is 1"), "{}", error.message);
-    // The third node does not answer.
+    // The third node does not respond.
     let session = fixture.toy.add_worker_at(NodeId(3), "tenure.echo");
     let lost = Attempt { task: api::parse::task(&fixture.echo().await).unwrap(), number: 1 };
     fixture.toy.apply(&Command::Master(MasterCommand::Assign { attempt: lost, session }));

@@ -21,8 +21,8 @@ const READ: May = May::Role(Observer);
 const WRITE: May = May::Role(Submitter);
 const OPERATE: May = May::Role(Operator);
 
-/// Requests for all operations but those of [`RIGHTS`]. `$` begins a name or id of either team, and `@` one of `alpha`.
-/// `$p` is the prefix.
+/// Requests for all operations except the ones in [`RIGHTS`]. `$` begins a name or id of either team, and `@` one of
+/// `alpha`. `$p` is the prefix.
 const REQUESTS: &[(May, &str)] = &[
     (WRITE, r#"POST /v1/tasks {"kind": "$pjob"}"#),
     (WRITE, r#"POST /v1/tasks {"kind": "@pjob", "once_key": "$pkey"}"#),

@@ -26,7 +26,7 @@ pub(super) struct TwoTeams {
 pub(super) struct Team {
     name: &'static str,
     tokens: BTreeMap<ClientRole, String>,
-    /// The texts that [`TwoTeams::fill`] puts into requests, by their placeholders.
+    /// The strings that [`TwoTeams::fill`] puts into requests, by their placeholders.
     ids: BTreeMap<String, String>,
     /// The session of the node that runs its tasks.
     node: SessionId,
@@ -51,12 +51,12 @@ impl TwoTeams {
         self.alpha.fill(&target.fill(request, '$'), '@')
     }
 
-    /// Sends a request with a token of `alpha`, and returns the whole answer.
+    /// Sends a request with a token of `alpha`, and returns the whole response.
     pub(super) async fn send(&self, role: ClientRole, request: &str) -> String {
         self.fixture.raw(self.alpha.request(role, request)).await
     }
 
-    /// Sends a request of `alpha` about its own objects, and returns the document of the answer.
+    /// Sends a request of `alpha` about its own objects, and returns the document of the response.
     pub(super) async fn ask(&self, request: &str) -> Value {
         document(&self.send(ClientRole::Operator, &self.fill(request, &self.alpha)).await)
     }
@@ -155,7 +155,7 @@ impl Team {
         }
     }
 
-    /// Adds a singleton, and an actor with a state, a dead letter and the reply for the once key `answered`.
+    /// Adds a singleton, and an actor with a state, a dead letter and the reply for the idempotency key `answered`.
     async fn add_actors(&mut self, fixture: &Fixture) {
         let session = &self.ids["session"];
         Host::join(fixture, SetPurpose::Singleton, &format!("{}.planner", self.name), session).await;
@@ -207,7 +207,7 @@ impl Team {
         document(&fixture.raw(self.request(role, &self.fill(request, '$'))).await)
     }
 
-    /// Makes an object, and notes a field of the answer as a placeholder.
+    /// Makes an object, and notes a field of the response as a placeholder.
     async fn note(&mut self, fixture: &Fixture, placeholder: &str, request: &str, field: &str) {
         let made = self.make(fixture, ClientRole::Submitter, request).await;
         self.ids.insert(placeholder.to_owned(), made[field].as_str().unwrap().to_owned());
@@ -223,12 +223,12 @@ pub(super) fn unlimited(fixture: &Fixture) -> Client {
     Client::new(fixture.toy.clone(), protocol::Profile::WAN)
 }
 
-/// Returns the status of a whole answer.
+/// Returns the status of a whole response.
 pub(super) fn status(answer: &str) -> u16 {
     answer.split(' ').nth(1).and_then(|status| status.parse().ok()).unwrap_or_else(|| panic!("{answer}"))
 }
 
-/// Returns the document of a successful answer.
+/// Returns the document of a successful response.
 fn document(answer: &str) -> Value {
     assert!(status(answer) < 300, "{answer}");
     serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap()

@@ -40,5 +40,5 @@ pub(super) async fn read(client: &Client, key: &str, present: &Value) -> Result<
     Ok(KeyHistory { schema: Schema, changes: changes.collect(), is_cut })
 }
 
-/// Maximum number of changes in an answer.
+/// Maximum number of changes in a response.
 const CHANGES_MAX: usize = 20;

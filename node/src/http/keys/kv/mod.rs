@@ -148,8 +148,8 @@ fn revision_of(said: Said) -> Result<Revision, Error> {
 impl HttpState {
     /// Writes a key without a precondition. Also returns true if the key is new.
     ///
-    /// The answer to a write contains only the revision. So each attempt has a precondition: first the state that this
-    /// node has applied, and after a conflict the opposite. If the key changes all the time, it is finally written
+    /// The response to a write contains only the revision. So each attempt has a precondition: first the state that
+    /// this node has applied, and after a conflict the opposite. If the key changes all the time, it is finally written
     /// without a precondition, and counts as an existing key.
     async fn put_any(&self, client: &Client, put: &Put) -> Result<(Revision, bool), Diagnostic> {
         let write = |expect| client.write(Operation::Put(Put { expect, ..put.clone() }));
@@ -164,7 +164,7 @@ impl HttpState {
         Ok((revision_of(self.answer(write(Expect::Any)).await?)?, false))
     }
 
-    /// Returns true if a stale read does not find the key. `None` if it gets no answer.
+    /// Returns true if a stale read does not find the key. `None` if it gets no response.
     async fn seems_absent(&self, key: &str) -> Option<bool> {
         let query = Query::Get(key.to_owned());
         let near = self.inspect(move |own| matches!(own.query(&query), Said::Value { found: None, .. }));
@@ -269,7 +269,7 @@ fn missing(key: &str) -> Diagnostic {
 const REVISION: HeaderName = HeaderName::from_static("x-revision");
 const CREATED_REVISION: HeaderName = HeaderName::from_static("x-created-revision");
 
-/// Time limit for the check if the key exists.
+/// Time limit for the check of whether the key exists.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// Number of attempts with a precondition.

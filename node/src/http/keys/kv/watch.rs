@@ -1,10 +1,10 @@
-//! Changes of keys over HTTP, as a stream or as single answers.
+//! Changes of keys over HTTP, as a stream or as single responses.
 //!
 //! `?watch` returns server-sent events. The last event of each revision has the revision as its id, so a browser that
 //! reconnects continues from there.
 //!
-//! `?watch&wait=` returns one answer. It contains the changes after `from`, or no changes if the wait has expired, and
-//! the revision for the next request.
+//! `?watch&wait=` returns one response. It contains the changes after `from`, or no changes if the wait has expired,
+//! and the revision for the next request.
 //!
 //! Both name the cluster in a header. If a client continues from a revision of another cluster, or from a revision that
 //! this cluster has not reached, the cluster was restored or rebuilt. That is reported like any other gap.
@@ -120,7 +120,7 @@ fn replaced(from: Revision, why: &str) -> Diagnostic {
         .hint("list the keys again, and watch from the revision of that list")
 }
 
-/// Returns one answer, with or without changes.
+/// Returns one response, with or without changes.
 async fn once(state: &HttpState, prefix: &str, mut next: Revision, wait: Duration, headers: &HeaderMap) -> Answer {
     let client = state.client(headers);
     if wait.is_zero() && !stale::is_asked(headers) && state.answer(answers_changes_at_once(&client)).await? {
@@ -145,7 +145,7 @@ async fn once(state: &HttpState, prefix: &str, mut next: Revision, wait: Duratio
     Ok(json(&KeyChanges { schema: Schema, changes, next: next.0 }))
 }
 
-/// Returns a change in the form of the answers.
+/// Converts a change for a response.
 pub(super) fn change(change: &state::KeyChange) -> KeyChange {
     match &change.what {
         KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, true)),
@@ -171,10 +171,11 @@ async fn changes_after(
     }
 }
 
-/// Returns the answer to a wait that has expired. There may be no changes, or no quorum. The query `newest` finds out.
+/// Returns the response to a wait that has expired. There may be no changes, or no quorum. The query `newest` finds
+/// out.
 ///
-/// If the history may soon drop changes after the revision `next`, a node names a newer one at once. So the client can
-/// continue from there, however fast other keys change.
+/// If the history may soon drop changes after the revision `next`, a node names a newer one immediately. So the client
+/// can continue from there, however fast other keys change.
 async fn end_wait(
     client: &Client,
     prefix: &str,
@@ -183,7 +184,7 @@ async fn end_wait(
 ) -> Result<Changes, Diagnostic> {
     let changes = pin!(client.changes(prefix, next, task::WAIT_MAX));
     let newest = pin!(newest);
-    // The query for changes is sent first, and its answer counts if both are there.
+    // The query for changes is sent first, and its response counts if both are there.
     let told = match select(changes, newest).await {
         Either::Left((told, newest)) => {
             newest.await?;
@@ -256,8 +257,8 @@ fn gone(key: &str, why: KeyEnd, revision: Revision) -> KeyChange {
     KeyChange { key: key.to_owned(), revision: revision.0, deleted: Some(why), ..KeyChange::default() }
 }
 
-/// Returns the revision from which to continue. A browser that reconnects sends it in a header, together with its first
-/// address. Otherwise it comes from the query.
+/// Returns the revision from which to continue. A browser that reconnects sends it in a header, while the URL stays the
+/// same as in its first request. Otherwise it comes from the query.
 fn begin(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revision>, Diagnostic> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
     Ok(last.map(number).transpose()?.or(from).map(Revision))

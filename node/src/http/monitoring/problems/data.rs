@@ -23,7 +23,7 @@ pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), 
     let severity_of = |resource| all.iter().find(|other| other.resource == resource).and_then(severity);
     let is_news = |capacity: &&Capacity| match capacity.resource {
         Resource::Tasks => severity(capacity) != severity_of(Resource::Backlog),
-        // The problem of all data has warned earlier.
+        // The problem about all data has already warned before this point.
         Resource::Keys => capacity.is_exhausted(),
         _ => capacity.taken > 0,
     };
@@ -105,7 +105,8 @@ fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
     critical_if(capacity.is_exhausted(), warning(code, "", message, format!("{remedy}{raise}")))
 }
 
-/// Returns only a warning, because the rest of the cluster goes on.
+/// Returns the problem of a prefix that is near its quota. It is only a warning, because the rest of the cluster keeps
+/// working.
 fn problem_of_prefix(PrefixQuota { prefix, quota, taken, .. }: &PrefixQuota) -> Option<ClusterProblem> {
     let used = taken.saturating_mul(100).checked_div(*quota).unwrap_or(100);
     (used >= WARNING_PERCENT).then(|| {
@@ -124,7 +125,7 @@ const REMOVE_STEPS: &str = "steps stay as long as the record of their task: let 
 
 const CLOSE_SESSIONS: &str = "`tenure session ls` shows the clients; stop those that hang or leak sessions";
 
-/// The used part of a capacity from which on it needs attention.
+/// The used part of a capacity from which it needs attention.
 const WARNING_PERCENT: u64 = 90;
 
 /// The same for the backlog, which grows faster.

@@ -1,4 +1,4 @@
-//! The check for the loss of many nodes at once, such as a rack or a zone.
+//! The check for the loss of many nodes at the same time, such as a rack or a zone.
 
 use api::types::{ClusterProblem, ProblemCode};
 

@@ -1,4 +1,4 @@
-//! `GET /v1/problems`: the answer to the first question of an operator, "what is wrong?"
+//! `GET /v1/problems`: a list of everything that is wrong in the cluster, for operators.
 //!
 //! The checks read gossip, the links and the state of a single node, so they work without a quorum. They read with the
 //! permissions of the request, so a token with a prefix learns no other names. If there is a master, it adds its reasons
@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * A check that fails, takes too long, or sees only a part is named in the answer. It never counts as passed.
+//! * A check that fails, takes too long, or sees only a part is named in the response. It never counts as passed.
 
 mod actors;
 mod archive;
@@ -80,7 +80,7 @@ async fn check_work(
     workers: &CachedWorkers,
     report: &ProblemReport,
 ) {
-    // A silent master must leave time for the rest of the check.
+    // A master that does not respond must leave time for the rest of the check.
     let master = status.master_fresh.then(|| client.clone().timeout(report.timeout / 3));
     let client = &client.stale();
     nodes::master(&*state.node, status, report);
@@ -100,5 +100,5 @@ async fn check_work(
     );
 }
 
-/// Time limit for each check. They run side by side.
+/// Time limit for each check. They run concurrently.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -22,7 +22,8 @@ pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &ProblemRep
     }
 }
 
-/// A rolling restart of three nodes may change the master three times.
+/// Reports frequent changes of the master. Three are tolerated, because a rolling restart of three nodes may cause that
+/// many.
 pub(super) fn master_changes(masters: &masters::MasterHistory, report: &ProblemReport) {
     if let changes @ 4.. = masters.changes(Instant::now(), RECENT) {
         let message = format!("the master has changed {changes} times within 15 minutes");

@@ -1,4 +1,4 @@
-//! The check for schedules whose last run or hook has failed, and for jobs and tasks whose hook has.
+//! The check for schedules whose last run or hook has failed, and for jobs and tasks whose hook has failed.
 
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};

@@ -8,7 +8,7 @@ use sdk::error::Error;
 use super::report::{ProblemReport, warning};
 use crate::cluster::node_access::{Member, name_of};
 
-/// Checks those of the `count` voters that have a session.
+/// Checks the voters that have a session. `count` is the number of all voters.
 pub(super) async fn check(
     count: usize,
     members: &[Member],

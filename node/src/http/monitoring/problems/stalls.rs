@@ -1,4 +1,5 @@
-//! The check for work that has stopped although its processes live: deadlocks, paused tasks, stuck shards and actors.
+//! The check for work that has stopped although its processes are alive: deadlocks, paused tasks, stuck shards and
+//! actors.
 
 use std::time::Duration;
 

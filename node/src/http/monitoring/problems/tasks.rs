@@ -18,7 +18,7 @@ use super::report::{ProblemReport, critical_if, warning};
 use super::unfit::{self, WorkersByKind};
 use crate::http::monitoring::workers::CachedWorkers;
 
-/// Reports the tasks that wait in vain, and the schedules that skip.
+/// Reports the tasks that no worker will run, and the schedules that skip their runs.
 pub(super) async fn stuck(
     client: &Client,
     master: Option<&Client>,
@@ -52,7 +52,8 @@ pub(super) async fn stuck(
     Ok(())
 }
 
-/// Returns the survey, and reports if it is cut. That of an older cluster is empty and cut.
+/// Returns the survey, the state's summary of what the waiting tasks require and which schedules skip. Reports if it is
+/// incomplete. For an older cluster, it is empty and incomplete.
 async fn survey(client: &Client, report: &ProblemReport) -> Result<Survey, Error> {
     let Some(survey) = client.read_if_known::<Survey>(Query::Survey { prefix: String::new() }).await? else {
         report.unchecked(SURVEYED, "some nodes run an earlier release");
@@ -138,7 +139,7 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
 #[derive(Default)]
 struct DeadCounts {
     recent: u64,
-    /// Tasks that linger. They cause no warning, which would stay up for days.
+    /// Older dead tasks, which are retained for a replay. They cause no warning, because it would stay up for days.
     older: u64,
 }
 
@@ -169,7 +170,8 @@ const SURVEYED: &str = "labels of tasks, and schedules";
 /// The greatest number of dead tasks that are counted.
 const DEAD_MAX: u64 = 100;
 
-/// The number of lingering tasks after which older tasks are not searched. Each check would read the failures of days.
+/// The number of tasks retained for a replay after which older tasks are not searched. Otherwise each check would read
+/// the failures of days.
 const LINGERING_MAX: u64 = 1_000;
 
 #[cfg(test)]

@@ -1,7 +1,11 @@
-//! The check for tasks whose kind has workers, but none that takes them.
+//! The check for tasks whose type has workers, none of which can take them.
 //!
-//! The master answers for the oldest demands that are due. An answer costs it a look at all workers, so the others get
-//! only those rules of its filter that need just the offers. These find every critical problem, also without a quorum.
+//! Suppose that tasks of the type `train` need the label `gpu=a100`, and no worker for `train` has it. The tasks that
+//! have the same type, labels and resources form one *demand*, and the check reports one problem for it.
+//!
+//! The master explains the oldest demands that are due. Each explanation costs it a pass over all workers. So this node
+//! checks the other demands itself, with those rules of the master's filter that need only the workers' offers. These
+//! rules find every critical problem, even without a quorum.
 
 use std::collections::BTreeMap;
 
@@ -19,10 +23,10 @@ use sdk::tasks::explanation::{closest_first, needs_operator, place_names, shorta
 
 use super::report::{ProblemReport, critical_if, warning};
 
-/// The workers of each kind for which some worker takes tasks. Each has its offer, and true if it is drained.
+/// For each task type that some worker accepts, its workers: the id, the offer, and true if the worker is drained.
 pub(super) type WorkersByKind<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a WorkerOffer, bool)>>;
 
-/// Reports these tasks. `due` has the demands of the survey, which ignores resources.
+/// Reports the tasks that no worker can take. `due` has the demands of the survey, which ignores resources.
 pub(super) async fn tasks(
     client: &Client,
     master: Option<&Client>,
@@ -45,7 +49,7 @@ pub(super) async fn tasks(
     let answers = ask(master, &due).await.unwrap_or_default();
     answers.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
-    // The three lists overlap, so the first one that has a need counts its tasks.
+    // The three lists overlap, so the first one that contains a set of requirements supplies its number of tasks.
     let mut found = BTreeMap::<Requirements, UnmetNeed>::new();
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
@@ -71,7 +75,7 @@ pub(super) async fn tasks(
     Ok(())
 }
 
-/// The tasks with one need that no worker meets.
+/// The tasks that share a set of requirements which no worker meets.
 struct UnmetNeed {
     /// The workers that come closest.
     closest: WorkerGroup,
@@ -80,7 +84,7 @@ struct UnmetNeed {
     due: Option<TaskId>,
 }
 
-/// Returns the master's answers about the oldest examples, by the indexes of their demands.
+/// Asks the master why the oldest example tasks wait. Returns its explanations by the index of their demand.
 async fn ask(master: Option<&Client>, due: &[(Demand, Resources)]) -> Option<BTreeMap<usize, TaskWait>> {
     let master = master.filter(|_| !due.is_empty())?;
     // If two demands have the same example, the later one has its resources.
@@ -109,14 +113,14 @@ fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -
     closest_workers(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
 }
 
-/// Returns a need without its resources, if tasks of any size have the same obstacle.
+/// Returns the requirements without their resources, if tasks of any size have the same obstacle.
 fn unmet_part(need: Requirements, closest: &WorkerGroup, found: &BTreeMap<Requirements, UnmetNeed>) -> Requirements {
     let any_size = Requirements { resources: Resources::default(), ..need.clone() };
     let is_known = found.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
     if is_known || closest.unfit == Some(Unfit::LABEL) { any_size } else { need }
 }
 
-/// Returns the problem of a retry that leaves a place idle for as long as other attempts run.
+/// Returns a problem if a retry avoids a worker or GPU, which then stays idle for as long as other attempts run.
 fn avoidance(wait: &TaskWait) -> Option<ClusterProblem> {
     let TaskWait { task, kind, holds, .. } = wait;
     let closest = closest_first(wait).into_iter().next().filter(|group| group.unfit == Some(Unfit::AVOIDED))?;

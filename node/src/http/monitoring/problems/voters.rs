@@ -40,7 +40,7 @@ pub(super) async fn check(
         unheard: node.alarms().into_iter().flat_map(|(_, alarms)| alarms.unheard_voters).collect(),
     };
     facts.heard.extend(status.leader.filter(|_| status.master_fresh));
-    // This is a working master, too.
+    // A master from which this node is cut off is working, too.
     facts.heard.extend(node.last_alarms(node.identity().node).symptoms.cut_off_from);
     let is_in_doubt = |voter: &NodeId| !facts.runs(*voter) && !reach.has_stopped(*voter, &members);
     let master = master.filter(|_| status.role != Role::Leader && voters.iter().any(is_in_doubt));
@@ -60,14 +60,14 @@ async fn heard_by(master: Option<&Client>) -> Vec<NodeId> {
     view.into_iter().flat_map(|view| view.seats).filter(|seat| seat.is_here).map(|seat| seat.node).collect()
 }
 
-/// The knowledge of one node about the voters.
+/// The facts that one node knows about the voters.
 struct VoterSymptoms<'a> {
     members: &'a [Member],
     reach: &'a Reachability,
     has_master: bool,
     /// The master, and the voters that it is known to hear.
     heard: Vec<NodeId>,
-    /// The processes that the master has missed for some seconds.
+    /// The voter processes that have not responded to the master for some seconds.
     unheard: Vec<VoterProcess>,
 }
 
@@ -76,7 +76,7 @@ impl VoterSymptoms<'_> {
         self.heard.contains(&voter) || self.reach.answers(voter, self.members)
     }
 
-    /// Returns true if the master misses the voter, unless the voter has restarted since.
+    /// Returns true if the master does not hear from the voter, unless the voter has restarted since.
     fn is_unheard(&self, voter: NodeId) -> bool {
         let listed = self.members.iter().find(|member| member.node == voter).map(|member| member.incarnation);
         !self.heard.contains(&voter)
@@ -106,7 +106,7 @@ impl VoterSymptoms<'_> {
         problems.collect()
     }
 
-    /// Returns the state of a running voter that the master misses, and the remedy.
+    /// Returns the state of a running voter that the master does not hear from, and the remedy.
     fn unheard_because(&self, voter: NodeId, symptoms: Symptoms) -> (&'static str, String) {
         if symptoms.disk.is_some() {
             ("runs, but its disk does not keep up", symptoms::SLOW_DISK_HINT.to_owned())

@@ -1,14 +1,15 @@
-//! Long texts in the place of a name or a number.
+//! Refuses very long strings in fields that should contain a name or a number.
 //!
-//! An error quotes such a text with escapes, and takes many times its memory before it is cut. So a text that fits into
-//! no command is refused before the request is parsed, unless its field is for content.
+//! A parser's error would quote such a string with escapes, which takes many times its memory before the message is
+//! cut. So a string that is too long for any command of the log is refused before the request is parsed, unless its
+//! field holds content, such as a payload.
 
 use std::fmt;
 
 use protocol::wire::MAX_COMMAND;
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
-/// Refuses JSON with such a text. All other errors are left to the parser.
+/// Refuses JSON with such a string. All other errors are left to the parser.
 pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {
     if json.len() <= MAX_COMMAND {
         return Ok(());
@@ -19,7 +20,7 @@ pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {
     }
 }
 
-/// Reads a value without long texts. Returns true if it is the name of a field for content.
+/// Reads a value without long strings. Returns true if it is the name of a field for content.
 struct SkipLongStrings;
 
 impl<'de> DeserializeSeed<'de> for SkipLongStrings {
@@ -81,7 +82,8 @@ impl<'de> Visitor<'de> for SkipLongStrings {
     }
 }
 
-/// The fields for content. No error quotes them, and their routes cut them or have an answer of their own.
+/// The fields for content. No error quotes them, and their routes cut them or have their own error for a value that is
+/// too long.
 const CONTENT: [&str; 12] = [
     "payload",
     "payload_text",

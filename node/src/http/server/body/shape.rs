@@ -16,13 +16,14 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 pub(crate) enum Shape {
     /// A value that is not built as a list or map, and an object with only such values.
     Plain,
-    /// An object, with those of its fields that are not plain.
+    /// An object, with the fields that are not plain.
     Object(&'static [(&'static str, Shape)]),
     /// A list, with the shape of its entries.
     List(Count, &'static Shape),
     /// A map of plain values.
     Map(Count),
-    /// An object that must not be there, with the reason. It ends a type that contains itself.
+    /// An object that must not be there, with the reason. It stops the recursion of a type that contains itself, such
+    /// as a task with a hook.
     Refused(&'static str),
 }
 

@@ -1,4 +1,8 @@
-//! `POST /v1/tasks:erase`: finds the work, records its erasure, and waits for the nodes to remove their files.
+//! `POST /v1/tasks:erase`: finds the tasks, records their erasure, and waits for the nodes to remove their files.
+//!
+//! Suppose that a client erases `t42`, which had children and a failure hook. `t42` is the *named* task, and the others
+//! are its *related* tasks, which are erased with it. A task that cannot be erased yet, for example because it is still
+//! running, is *kept*.
 //!
 //! # Invariants
 //!
@@ -81,8 +85,8 @@ impl<'a> ErasureProgress<'a> {
         Self { client, search, by, named, count: 0, kept, related: 0, kept_related, replays }
     }
 
-    /// Erases all runs of a key, or none. A replay takes over the children of the run before it, which only that run
-    /// can find again.
+    /// Erases all runs of a key, or none. A replay takes over the children of the run before it, and these children can
+    /// be found only through that earlier run.
     async fn erase_key(&mut self, key: &str) -> Result<(), Error> {
         let runs = self.search.runs_of(key).await?;
         let Some(&newest) = runs.last() else { return Ok(()) };
@@ -168,13 +172,14 @@ impl Drop for ErasureProgress<'_> {
     }
 }
 
-/// Returns those of these tasks that have not finished, or whose children or undo tasks have not.
+/// Returns the given tasks that have not finished, or whose children or undo tasks have not.
 async fn unfinished(client: &Client, tasks: &BTreeSet<TaskId>) -> Result<BTreeSet<TaskId>, Error> {
     let found = details::all(client, &Vec::from_iter(tasks.iter().copied()), TaskPart::Brief).await?;
     Ok(found.into_iter().flatten().filter(|it| !it.stage.is_final() || it.is_closing).map(|it| it.task).collect())
 }
 
-/// Erases tasks. The records of children go with that of their parent, which the cluster cannot do alone in the archive.
+/// Erases tasks. The records of children are removed with their parent's record. The cluster cannot do that for
+/// archived children, so this function removes them.
 async fn erase_with_children(client: &Client, tasks: Vec<TaskId>) -> Result<Erased, Error> {
     let mut families = Vec::new();
     if archived::exist(client).await? {

@@ -40,7 +40,7 @@ async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuer
     Ok(found)
 }
 
-/// Converts the parameters. An empty one is no condition.
+/// Converts the parameters. An empty parameter is ignored.
 fn search_of(query: TaskHistoryQuery) -> Result<HistorySearch, String> {
     let given = |text: Option<String>| text.filter(|text| !text.is_empty());
     let mut search = HistorySearch::new(query.limit.unwrap_or(100).clamp(1, LIST_MAX));

@@ -1,7 +1,8 @@
-//! The search for the tasks that an erasure takes along: the runs of a key, and the tasks that stem from others.
+//! The search for the tasks that an erasure also removes: the runs of a key, and the tasks that derive from others.
 //!
-//! A task stems from its **source** if it is a child, a hook, an undo task or a replay of that task. The history knows
-//! the sources of all finished tasks. The records add the unfinished ones, and those in the gaps of the history.
+//! A task derives from its **source** if it is a child, a hook, an undo task or a replay of that task. The history
+//! knows the sources of all finished tasks. The records add the unfinished ones, and the tasks in the gaps of the
+//! history.
 //!
 //! # Invariants
 //!
@@ -26,7 +27,7 @@ pub(super) struct RelatedSearch<'a> {
     pub(super) lacks_sources: bool,
 }
 
-/// The tasks that stem from some named tasks, directly or indirectly.
+/// The tasks that derive from some named tasks, directly or indirectly.
 #[derive(Default)]
 pub(super) struct Related {
     /// The children, hooks and undo tasks and their replays, each with its named task.
@@ -41,7 +42,7 @@ struct RelatedTask {
     replay_of: Option<TaskId>,
     /// The date of its submission, if the history has it.
     submitted: Option<UnixTime>,
-    /// False if no child, hook or undo task can stem from it. That holds for most tasks, and spares their searches.
+    /// False if no child, hook or undo task can derive from it. That holds for most tasks, and spares their searches.
     may_be_source: bool,
 }
 
@@ -63,7 +64,7 @@ impl<'a> RelatedSearch<'a> {
         Ok(runs)
     }
 
-    /// Returns the tasks that stem from these, one generation after the other.
+    /// Returns the tasks that derive from these, one generation after the other.
     pub(super) async fn related_to(&mut self, named: &BTreeSet<TaskId>) -> Result<Related, Error> {
         let mut related = Related::default();
         if self.lacks_sources {
@@ -90,7 +91,7 @@ impl<'a> RelatedSearch<'a> {
         Ok(related)
     }
 
-    /// Returns those of these tasks from which others may stem, with the dates of their submissions.
+    /// Returns the given tasks from which others may derive, with the dates of their submissions.
     async fn possible_sources(&self, tasks: &BTreeSet<TaskId>) -> Result<Vec<(TaskId, Option<UnixTime>)>, Error> {
         let mut sources: BTreeMap<TaskId, Option<UnixTime>> = tasks.iter().map(|task| (*task, None)).collect();
         for part in Vec::from_iter(tasks.iter().copied()).chunks(PART) {
@@ -135,7 +136,7 @@ impl<'a> RelatedSearch<'a> {
             found.extend(self.find_records(in_records).await?);
         }
         found.extend(page.tasks.iter().map(|task| (task.id, RelatedTask::from(task))));
-        // Every history comes to begin with removed files.
+        // The oldest files of every history are removed sooner or later, so that gap is not reported.
         page.gaps.retain(|gap| gap.cause != GapCause::Removed && !self.gaps.contains(gap));
         self.gaps.append(&mut page.gaps);
         Ok(found)
@@ -170,7 +171,7 @@ impl From<&PastTask> for RelatedTask {
     }
 }
 
-/// Returns true unless a task has succeeded at once without children, or was cancelled before it began.
+/// Returns true unless a task has succeeded at its first attempt without children, or was cancelled before it began.
 fn may_be_source(task: &PastTask) -> bool {
     task.has_children || !matches!((task.stage, task.attempts), (TaskStage::Done, 1) | (TaskStage::Cancelled, 0))
 }

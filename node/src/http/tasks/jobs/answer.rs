@@ -1,4 +1,4 @@
-//! Conversion of a job and its members from the form of the cluster into their answers.
+//! Converts a job and its members from the cluster's types into HTTP responses.
 
 use api::types::{Job, JobState, Schema, Task, encoded, millis};
 use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView};

@@ -110,7 +110,7 @@ impl MemberGroups {
     }
 }
 
-/// The number of groups in an answer.
+/// The number of groups in a response.
 const GROUPS_MAX: usize = 100;
 
 /// The number of members that a group names.

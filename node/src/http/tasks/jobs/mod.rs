@@ -95,7 +95,7 @@ async fn cancel(state: HttpState, headers: HeaderMap, name: Name, body: Body<Can
     NamedJob::new(&state, &headers, name, id).change(action).await
 }
 
-/// Removes a job, and answers with its last state.
+/// Removes a job, and responds with its last state.
 async fn remove(state: HttpState, headers: HeaderMap, name: Name, query: JobIdQuery) -> Answer<Job> {
     let job = NamedJob::new(&state, &headers, name, query.id);
     let view = job.answer(job.calls.status()).await?;
@@ -121,7 +121,8 @@ impl NamedJob {
         Ok(self.shown(view).await)
     }
 
-    /// Awaits `waiting`. A stopping node answers with `plain`, so that the client can continue at another node.
+    /// Awaits `waiting`. A stopping node responds with the result of `plain`, so that the client can continue at
+    /// another node.
     async fn waited<T>(
         &self,
         headers: &HeaderMap,

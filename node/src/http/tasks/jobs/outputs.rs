@@ -42,7 +42,7 @@ pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): 
     Ok(sum)
 }
 
-/// Adds whole pages to `sum`, until it has seen so many ended members.
+/// Adds whole pages to `sum`, until it has seen `ended` finished members.
 async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> Answer<()> {
     let mut next = Some(1);
     while let Some(from) = next.filter(|_| ended > 0) {
@@ -80,5 +80,5 @@ fn files_of(MemberView { task, cancelled_output, .. }: &MemberView) -> Vec<(Node
 /// The number of members that are examined together.
 const PAGE: u32 = 500;
 
-/// Time after which the count so far is the answer.
+/// Time after which the count so far is the response.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(2);

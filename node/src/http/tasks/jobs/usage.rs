@@ -1,4 +1,4 @@
-//! The route that shows the amounts that a job asks for, and the processor time and the peak memory of its commands.
+//! The route that shows the resources that a job asks for, and the CPU time and the peak memory of its commands.
 //!
 //! # Invariants
 //!
@@ -31,7 +31,8 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
     let has_commands = view.kinds.contains(exec::KIND);
     let client = state.client(&headers);
     if !has_commands {
-        // Only asked amounts and exceeded limits can be found, and the tasks of a job are usually alike.
+        // Without commands, only the requested resources and exceeded limits can be found. The tasks of a job are
+        // usually alike, so the first ones show if any request resources.
         let (mut first, mut range) = (Measures::default(), MemberRange::new(1, PART_SAMPLE as u32, MemberFilter::All));
         range.with_outputs = false;
         first.read(&job, range).await?;
@@ -89,7 +90,7 @@ fn largest_asked(tasks: &[Option<TaskDetails>]) -> BTreeMap<String, u64> {
     largest.iter().take(RESOURCES_MAX).map(|(name, amount)| (name.to_owned(), amount)).collect()
 }
 
-/// The values in the results of some members.
+/// The resource usage in the results of some members.
 #[derive(Default)]
 struct Measures {
     /// The tasks of the members that the client may see, in any state.

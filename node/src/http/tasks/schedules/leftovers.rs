@@ -22,7 +22,7 @@ async fn search(
     schedule: &ScheduleDetails,
     found: &mut Vec<TaskId>,
 ) -> Result<(), Error> {
-    // The kind is no condition, because the schedule may have replaced one with another kind.
+    // The search does not filter by task type, because the schedule may have replaced an earlier one with another type.
     let filter = TaskFilter { stages: vec![TaskStage::Pending], ..TaskFilter::default() };
     let query = |before| Query::FindTasks { filter: filter.clone(), range: TaskRange::Before(before), limit: u32::MAX };
     let mut before = None;

@@ -1,4 +1,4 @@
-//! The change of some settings of a stored schedule.
+//! Changes some settings of a stored schedule, and keeps the others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -104,7 +104,7 @@ impl Edit {
         options.apply_to(task);
     }
 
-    /// Changes the command and the hook, which share their variables.
+    /// Changes the command and the hook, which share their environment variables.
     fn set_commands(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         if let Some(OrderParts { command, folder, env, send, send_names, returned }) = &self.exec {
             edit_order(&mut schedule.task, |order| {

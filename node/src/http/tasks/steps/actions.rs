@@ -112,7 +112,8 @@ pub(super) fn children(new: &NewStepChildren) -> Result<StepAction, Diagnostic> 
     Ok(StepAction::Children { fence: Fence(new.fence), part: Box::new(part) })
 }
 
-/// Returns the remedy that a request names. Fails if it names several, or a part of one.
+/// Returns the remedy with which a request resumes a paused task. Fails if the request names several remedies, or an
+/// incomplete one.
 pub(super) fn remedy(wanted: ResumeTask) -> Result<Remedy, Diagnostic> {
     let encoding = wanted.encoding.as_ref();
     let bytes = |text: String| given(text, encoding).map_err(invalid);

@@ -1,10 +1,10 @@
 //! The routes under `/v1/tasks/{id}/steps`, the signals of a task, and the end of its pause.
 //!
-//! The log checks the fence of a request, so any node serves it, with or without the attempt.
+//! The log checks the fencing token of a request, so any node serves it, whether or not it runs the attempt.
 //!
 //! # Invariants
 //!
-//! * A request with a fence takes one commit, and reads no dates.
+//! * A request with a fencing token takes one commit, and reads no dates.
 //! * Children and undo tasks need no worker for their kind. A deployment may stop all of them, and must fail no task.
 
 mod actions;
@@ -73,7 +73,8 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
     Ok(answer)
 }
 
-/// Returns a page of steps. If the cluster can leave known ones out, also returns the next cursor, and true if it has.
+/// Returns a page of steps. If the cluster supports cursors, also returns the next cursor, and true if the page leaves
+/// out steps that the client already knows.
 async fn read_steps(
     client: &Client,
     query: StepQuery,
@@ -123,7 +124,7 @@ async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStep
 async fn withdraw(state: HttpState, headers: HeaderMap, id: Name, body: Body<WithdrawStep>) -> Answer<ChangedStep> {
     let WithdrawStep { fence, name, is_cancelled, requeued_as, .. } = read(body, r#"{"fence": 7, "name": "next"}"#)?;
     let action = StepAction::Withdraw { fence: Fence(fence), is_cancelled, requeued_as };
-    // The fence is checked first, so only the step can be missing.
+    // The fencing token is checked first, so only the step can be missing.
     let missing = Diagnostic::new(Code::NotFound, format!("{id} has no step `{}`", name.escape_debug()));
     let changed = for_attempt(&state, &headers, (id, name), action).await;
     changed.map_err(|why| if why.code == Code::NotFound { missing } else { why })
@@ -195,7 +196,7 @@ async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<Resum
     Ok(resumed)
 }
 
-/// Changes a step, and answers without dates. A node without the log would need a further round trip for them.
+/// Changes a step, and responds without dates. A node without the log would need a further round trip for them.
 async fn for_attempt(
     state: &HttpState,
     headers: &HeaderMap,
@@ -206,7 +207,7 @@ async fn for_attempt(
     Ok(changed(state, record, &Calendar::default()))
 }
 
-/// Signals or skips a step, and answers with dates.
+/// Signals or skips a step, and responds with dates.
 async fn for_client(
     state: &HttpState,
     headers: &HeaderMap,
@@ -244,7 +245,7 @@ async fn change(
     state.answer(std::future::ready(written)).await.map_err(|why| about(task, why))
 }
 
-/// Returns the answer for a refusal whose usual words are about a right, or about a job that a client can change.
+/// Rewords a refusal for a step. The usual messages speak of a lock, or of a job that a client can change.
 fn reworded(task: TaskId, error: &Error) -> Option<Diagnostic> {
     let difference = match error {
         Error::NotHeld { .. } => {
@@ -265,7 +266,7 @@ fn changed(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Change
     answer
 }
 
-/// Returns the answer for a record, with the children that it has brought.
+/// Converts the record of a step for a response, with the children that were read with it.
 fn shown(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Step {
     let mut step = Step::new(&record, calendar);
     if let Some(children) = &mut step.children {

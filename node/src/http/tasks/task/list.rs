@@ -78,7 +78,7 @@ struct TaskRow {
 type RowPage = (Vec<TaskRow>, Option<TaskId>);
 
 impl ListRequest {
-    /// Converts the parameters. An empty one is no condition.
+    /// Converts the parameters. An empty parameter is ignored.
     async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> Answer<Self> {
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (stages, client, reader) = (stages_of(&query)?, state.client(headers), state.report_reader(headers));
@@ -154,7 +154,7 @@ impl ListRequest {
         }
     }
 
-    /// Adds the details that the client may see. A list of dead tasks loses those that need no replay.
+    /// Adds the details that the client may see. A list of dead tasks omits the tasks that need no replay.
     async fn with_details(&self, SearchResult { tasks, mut tenants, next }: SearchResult) -> Result<RowPage, Error> {
         let ids = Vec::from_iter(tasks.iter().map(|view| view.id));
         let whole = details::rows(&self.reader, &ids).await?;

@@ -91,7 +91,7 @@ async fn the_client_repeats_a_call_at_another_node_and_remembers_that_it_was_sen
         let dying = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let nodes = [dying.local_addr().ok(), has_other_node.then(|| fixture.server.address())];
         let cluster = Cluster::new(nodes.iter().flatten().map(SocketAddr::to_string));
-        // This node passes the call on, and dies without an answer.
+        // This node passes the call on, and dies without a response.
         let dies = async {
             let (mut caller, _) = dying.accept().await.unwrap();
             drop(dying);

@@ -1,4 +1,4 @@
-//! Floods from one prefix, through every route that stores something. The other prefix must be able to go on.
+//! Floods from one prefix, through every route that stores something. The other prefix must be able to continue.
 
 mod routes;
 
@@ -54,7 +54,7 @@ async fn lists_name_the_token_that_has_submitted_the_work() {
     assert_eq!(teams.ask("GET /v1/jobs").await["jobs"][0]["submitter"].as_str(), name);
 }
 
-/// Gives both teams a little room. Returns the tasks of `alpha` whose attempts can take part in the flood.
+/// Gives both teams a small quota. Returns the tasks of `alpha` whose attempts can take part in the flood.
 async fn prepare(teams: &TwoTeams, flood: Flood) -> Vec<TaskId> {
     let (client, mut waiting) = (unlimited(&teams.fixture), Vec::new());
     for _ in 0..flood.attempts() {
@@ -66,7 +66,7 @@ async fn prepare(teams: &TwoTeams, flood: Flood) -> Vec<TaskId> {
         let quotas: Vec<PrefixQuota> = client.read(Query::PrefixQuotas).await.unwrap().try_into().unwrap();
         client.set_prefix_quota(prefix, Some(quotas.last().unwrap().taken + room)).await.unwrap();
     }
-    // Accepted work may use spare room, so other data takes most of that.
+    // Accepted work may use the spare capacity, so other data takes most of it.
     let (ballast, is_needed) = (Bytes::from(vec![0; MAX_VALUE]), matches!(flood, Flood::Steps | Flood::Attempts));
     let surplus = || (QUOTAS.start() - teams.fixture.toy.state.lock().0.bytes()).saturating_sub(FREE_ROOM);
     while is_needed && surplus() > 0 {

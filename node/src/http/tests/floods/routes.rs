@@ -9,11 +9,11 @@ use self::Flood::{Attempts, Logs, Requests, Steps};
 /// The rule that must stop a flood.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum Flood {
-    /// The requests are refused at the quota of their prefix (D52).
+    /// The requests are refused at the quota of their prefix (D52 in `docs/internals/rules.md`).
     Requests,
-    /// The requests add to an accepted task, and are refused at the end of the spare room (D55).
+    /// The requests add to an accepted task, and are refused when the spare capacity is used up (D55).
     Steps,
-    /// Each round has an attempt of its own. At the end of the spare room, no further attempt starts (D55).
+    /// Each round has an attempt of its own. When the spare capacity is used up, no further attempt starts (D55).
     Attempts,
     /// Each round has an attempt of its own. Nothing is refused, and the node removes the logs of this team.
     Logs,

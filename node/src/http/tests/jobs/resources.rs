@@ -19,7 +19,7 @@ impl Rig {
         Self { fixture, worker }
     }
 
-    /// Ends a command whose processor time in milliseconds is its number.
+    /// Ends a command whose CPU time in milliseconds is its number.
     fn finish_command(&self, task: u64, peak_memory: u64, exit_code: i32) {
         let usage = json!({ "cpu_ms": task, "peak_memory": peak_memory });
         let report = json!({ "exit_code": exit_code, "stdout": "", "stderr": "", "usage": usage }).to_string();

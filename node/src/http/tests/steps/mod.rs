@@ -346,7 +346,7 @@ async fn a_checkpoint_outlasts_a_suspension_before_the_first_stored_step() {
     assert_eq!(fields(&flow.polled, &["has_steps", "previous", "checkpoint"]), json!([false, null, "row 64"]));
 }
 
-/// The node at which the worker has sent its report first has passed it on, and its answer was lost.
+/// The node at which the worker has sent its report first has passed it on, and its response was lost.
 #[tokio::test]
 async fn a_node_that_never_had_the_attempt_confirms_its_suspension() {
     let flow = Workflow::start().await;

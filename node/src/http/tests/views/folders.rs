@@ -1,4 +1,4 @@
-//! Tests of the folders of keys.
+//! Tests of the directories of keys.
 
 use super::*;
 
@@ -11,7 +11,7 @@ async fn with_keys(keys: impl IntoIterator<Item = String>) -> Fixture {
     fixture
 }
 
-/// Reads all pages of a level. A folder is shown with its count, and with `+` if that is a lower bound.
+/// Reads all pages of a level. A directory is shown with its count, and with `+` if that is a lower bound.
 async fn level(fixture: &Fixture, query: &str, timeout_ms: u64) -> Vec<String> {
     let (mut entries, mut next) = (Vec::new(), Some(String::new()));
     while let Some(after) = next {

@@ -25,7 +25,7 @@ fn rows(list: &Value, fields: &[&str]) -> Vec<String> {
     list.as_array().unwrap().iter().map(line).collect()
 }
 
-/// Records a task that fails for good.
+/// Records a task that fails permanently.
 async fn fail(fixture: &Fixture, worker: SessionId, kind: &str, error: &str) {
     let task = fixture.post("/v1/tasks", json!({ "kind": kind, "queue": true })).await.unwrap();
     let outcome = Outcome::Failed { message: error.into(), output: "".into(), retry: false };

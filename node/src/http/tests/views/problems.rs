@@ -161,7 +161,7 @@ async fn checks_that_an_older_cluster_cannot_answer_are_named() {
     assert!(answer["unchecked"][0].as_str().unwrap().starts_with("quota: "), "{answer}");
 }
 
-/// Returns the problems beside that of the voter, after it has found each of them in the metrics.
+/// Returns the problems other than the voter's problem, after it has found each of them in the metrics.
 async fn alarms(fixture: &Fixture) -> Vec<String> {
     let metrics = fixture.metrics().await;
     let mut answer = fixture.get("/v1/problems").await;
