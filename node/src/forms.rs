@@ -1,4 +1,4 @@
-//! Golden bytes of the small files in the data folder, the tags of members, and the messages to the process watch.
+//! Golden bytes of the small files in the data directory, the tags of members, and the messages to the process watch.
 
 use std::collections::BTreeSet;
 use std::fs;

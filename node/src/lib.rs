@@ -53,8 +53,8 @@
 //!
 //! A process holds a lock or another primitive through a [`Guard`], which stops the protected work before another
 //! process is granted the primitive. Each grant also has a fencing token, a [`Fence`]. The module [`fenced`] uses it to
-//! protect files, databases and services from late writes of a former holder. In names such as [`RightId`], a *right*
-//! is any of these primitives that a session can hold.
+//! protect files, databases and services from late writes of a former holder. In names such as [`RightId`], the word
+//! `right` means any of these primitives that a session can hold.
 //!
 //! ## Store keys
 //!

@@ -1,4 +1,4 @@
-//! Converts the errors that only a node meets at its start into a [`StartError`].
+//! Converts the errors that only a node can encounter at its start into a [`StartError`].
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,9 @@
-//! Alarms: the troubles that other nodes may not see: a disk that fills, a certificate that expires, lost nodes,
-//! and outputs in danger.
+//! Alarms: problems that only the affected node can detect, such as a disk that is filling up, a certificate that is
+//! about to expire, or outputs that have no second copy.
 //!
-//! A node sends its alarms to the others as gossip tags, so every node can report them. A healthy node sends none.
-//! The use of the disk travels the same way, because the same check measures it.
+//! Suppose that the disk of n2 is nearly full. n2 publishes that as a gossip tag, so any node can report it to an
+//! operator. A healthy node publishes no alarms. The disk usage travels the same way, because the same check measures
+//! it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -23,26 +24,26 @@ use crate::files::{Files, LostOutputs};
 /// The alarms of one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Alarms {
-    /// The used part of the disk of the data folder, in percent of its bytes or inodes, if it is nearly full.
+    /// The used part of the disk of the data directory, in percent of its bytes or inodes, if it is nearly full.
     pub(crate) disk_percent: Option<u8>,
-    /// The use of the disk of the data folder, however full it is.
+    /// The use of the disk of the data directory, however full it is.
     pub(crate) disk_use: Option<DiskUse>,
     /// The number of days within which the certificate expires, if there are few. Zero if it is not valid.
     pub(crate) certificate_days: Option<u8>,
     /// The number of nodes that a voter lists as unreachable, if they are many. A node that has started since does not
     /// list them.
     pub(crate) nodes_down: Option<u16>,
-    /// On the master: the voters that do not answer it, or take no entries.
+    /// Set by the master: the voters that do not respond to it, or that accept no log entries.
     pub(crate) unheard_voters: BTreeSet<VoterProcess>,
     /// The number of needed outputs that only this node has, if there are any.
     pub(crate) sole_outputs: Option<u32>,
-    /// The needed outputs that this node has found at no place.
+    /// The needed outputs that this node has found nowhere.
     pub(crate) lost_outputs: Option<LostOutputs>,
     /// The reason why this node cannot use its store.
     pub(crate) store: Option<StoreFault>,
     /// True if this node stores the log, and cannot read or write its copy of the archive.
     pub(crate) is_archive_failing: bool,
-    /// True if the node has recently had no room for the working directory of a command.
+    /// True if the node has recently had no disk space for the working directory of a command.
     pub(crate) lacks_scratch_space: bool,
     /// The faults of this node's disk, process and links.
     pub(crate) symptoms: Symptoms,
@@ -115,9 +116,9 @@ fn parse_lost(text: &str) -> Option<LostOutputs> {
     Some(LostOutputs { count: count.parse().ok()?, first: TaskId(first.parse().ok()?) })
 }
 
-/// Checks the data folder and the certificate at intervals, as long as the node runs.
+/// Checks the data directory and the certificate at intervals, as long as the node runs.
 pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>, alarms: watch::Sender<Alarms>) {
-    // A worker that has joined with a token renews its short-lived certificate by itself.
+    // A worker that has joined with a token renews its short-lived certificate automatically.
     let keyring = keyring.filter(|keyring| keyring.worker().is_none());
     let check = move || {
         let (disk_use, disk_percent) = folder.as_deref().and_then(measure_disk).unzip();
@@ -148,17 +149,18 @@ pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>
             std::mem::replace(&mut known.lacks_scratch_space, lacks_scratch_space) != lacks_scratch_space
                 || before != found
         });
-        // A node may stop right after a hand-over, and its last alarm decides if it can be removed.
+        // A node may stop right after it has handed its files over, and its last alarm decides if it can be removed.
         let _ = tokio::time::timeout(INTERVAL, files.handed_over()).await;
     }
 }
 
-/// Returns the number of sole outputs that this node shows to the others.
+/// Returns the number that this node publishes as [`Alarms::sole_outputs`].
 pub(crate) fn shown_sole_outputs(membership: &Membership) -> usize {
     Alarms::of(&membership.members().me.tags).sole_outputs.map_or(0, |count| count as usize)
 }
 
-/// Gives a changed number of sole outputs time to spread, because members ignore new tags of a node that has left.
+/// Waits for gossip to spread the number of outputs that only this node has, if that number has changed. This must
+/// happen before the node leaves, because members ignore new tags of a node that has left.
 pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, shown_before: usize) {
     let shown = [shown_before, shown_sole_outputs(membership)];
     let has_others = membership.members().active().any(|it| it.node != membership.members().me.node);
@@ -167,7 +169,7 @@ pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, 
     }
 }
 
-/// Returns the use of the disk of a folder, and the value for [`Alarms::disk_percent`].
+/// Returns the use of the disk of a directory, and the value for [`Alarms::disk_percent`].
 fn measure_disk(folder: &Path) -> Option<(DiskUse, Option<u8>)> {
     let disk = platform::conditions::measure_disk(folder).ok()?;
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
@@ -197,7 +199,7 @@ fn certificate_days(keyring: &Keyring) -> Option<u8> {
 /// Returns the number of days within which a certificate is refused, if there are few. Times are Unix seconds.
 fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u8> {
     let is_refused = |days: &u8| is_refused_at(now + u64::from(*days) * 86_400);
-    // Each check verifies signatures, and two of them settle the common case.
+    // Each check verifies signatures, and two checks are enough for the common case.
     [0, NOTICE_DAYS].into_iter().find(is_refused).and_then(|latest| (0..=latest).find(is_refused))
 }
 
@@ -218,13 +220,13 @@ pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 /// Time in which gossip spreads a tag.
 const SPREAD: Duration = Duration::from_secs(1);
 
-/// The used part from which on a disk is nearly full, unless it has [`AMPLE_BYTES`] free.
+/// The used part from which a disk is nearly full, unless it has [`AMPLE_BYTES`] free.
 const FULL_PERCENT: u8 = 90;
 
-/// Ten times the default quota. A tenth of a large disk is still much room.
+/// Ten times the default quota. A tenth of a large disk is still plenty of space.
 const AMPLE_BYTES: u64 = 5 << 30;
 
-/// The number of days before its end from which on a certificate is reported.
+/// The number of days before its expiry from which a certificate is reported.
 const NOTICE_DAYS: u8 = 14;
 
 #[cfg(test)]

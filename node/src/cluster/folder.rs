@@ -1,6 +1,6 @@
-//! The file `cluster` in the data folder, which holds the cluster's name.
+//! The file `cluster` in the data directory, which holds the cluster's name.
 //!
-//! The log identifies its cluster by a number, but users know the name. If a node is started with the data folder of
+//! The log identifies its cluster by a number, but users know the name. If a node is started with the data directory of
 //! another cluster by mistake, its peers refuse it, and it would wait forever. Therefore the name is compared before
 //! anything starts.
 //!
@@ -8,8 +8,8 @@
 //!
 //! * The name is written only when the node is in a cluster. A failed start with a wrong name leaves no file.
 //! * The name is durable before the node reports that it is in a cluster.
-//! * An empty or torn file contains no name. It is written again after the node has heard a master, which proves the
-//!   name.
+//! * An empty or torn file contains no name. It is written again after the node has heard from a master, which proves
+//!   that the name is correct.
 
 use std::path::{Path, PathBuf};
 
@@ -21,12 +21,12 @@ use api::diagnostic::{Code, Diagnostic};
 pub struct NameFile(PathBuf);
 
 impl NameFile {
-    /// Returns the path in this folder. The folder need not exist yet.
+    /// Returns the path in this directory. The directory need not exist yet.
     pub fn new(folder: &Path) -> Self {
         Self(folder.join("cluster"))
     }
 
-    /// Refuses a folder that belongs to a cluster of another name.
+    /// Refuses a directory that belongs to a cluster of another name.
     pub fn check(&self, cluster: &str) -> Result<(), Diagnostic> {
         let Some(found) = self.read().filter(|found| found != cluster) else { return Ok(()) };
         let folder = self.0.parent().unwrap_or(&self.0).display();
@@ -58,7 +58,7 @@ impl NameFile {
         }
     }
 
-    /// Returns the name, if the file is complete. If it cannot be read, the store reports the problem of the folder.
+    /// Returns the name, if the file is complete. If it cannot be read, the store reports the problem of the directory.
     pub fn read(&self) -> Option<String> {
         let text = std::fs::read_to_string(&self.0).ok()?;
         let name = text.strip_suffix('\n')?;

@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //!
-//! * Gossip never grants or ends a right. An update can only cause an earlier check.
+//! * Gossip never grants or ends a lock or another primitive. An update can only make a check happen earlier.
 //! * A member of another cluster is shown to users, but this node does not link to it or count on it.
 //! * A node reports that it is in a cluster only after its genesis is durable.
 
@@ -79,7 +79,7 @@ pub(crate) async fn follow_names(
     }
 }
 
-/// Returns the tags that this node sends to the other members. `ids` has the public names of its secrets.
+/// Returns the tags that this node sends to the other members. `ids` lists the public ids of its secrets.
 pub(crate) fn tags(
     identity: &NodeIdentity,
     cluster: ClusterId,
@@ -176,7 +176,7 @@ impl MemberEventForwarder {
         }
     }
 
-    /// Reports a whole view, including the departures whose events were dropped.
+    /// Reports a complete member list to the actors, including the departures whose events were dropped.
     fn catch_up(&mut self, view: &View) {
         for node in self.reported.clone() {
             match view.members.get(&node) {
@@ -189,6 +189,7 @@ impl MemberEventForwarder {
         view.active().for_each(|member| self.here(member));
     }
 
+    /// Reports to the actors that a member is present, or that it belongs to another cluster.
     fn here(&mut self, member: &membership::Member) {
         self.reported.insert(member.node);
         if let Some(theirs) = foreign_cluster(member, self.cluster) {
@@ -230,7 +231,8 @@ pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, Strin
     view.members.values().filter_map(theirs).collect()
 }
 
-/// Returns the names and alarms of the members of this cluster that have any. Only its sole outputs outlast a member.
+/// Returns the name and the alarms of each member of this cluster that has alarms. Of a member that is absent, only
+/// [`Alarms::sole_outputs`] is still reported.
 pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
     let others =
         view.members.values().filter(|member| member.node != view.me.node && foreign_cluster(member, ours).is_none());
@@ -268,7 +270,8 @@ pub(crate) async fn show(
                 tracing::warn!(%error, "cannot tell the other members the cluster of this node");
             }
         }
-        // The announcement of the removal has named an earlier process if this node was down then.
+        // If this node was down when it was removed, the announcement of the removal named its previous process. So it
+        // repeats the announcement for this process.
         if now.is_removed {
             membership.remove(identity.node);
         }
@@ -320,13 +323,13 @@ fn log(event: &Event) {
         Event::Left(member) => tracing::info!(node = %member.node, "{} left", name(member)),
         Event::Restarted { new, .. } => tracing::info!(node = %new.node, "{} has restarted", name(new)),
         Event::Rejoined(member) => tracing::info!(node = %member.node, "{} answers again", name(member)),
-        // The others may have left in order. Each one that has failed gets a warning of its own.
+        // The others may have left gracefully. Each one that has failed gets a warning of its own.
         Event::Isolated => tracing::info!("no other member answers"),
         other => tracing::debug!(?other, "membership"),
     }
 }
 
-/// Records the members that come and go.
+/// Writes the members that join, leave or fail to the audit log.
 fn record(event: &Event) {
     let facts = |member: &membership::Member| (member.node.to_string(), row(member).name);
     let event = match event {
@@ -347,8 +350,8 @@ fn record(event: &Event) {
     audit::record(&event);
 }
 
-/// Returns the addresses at which this node looks for others. Those of the join list come first, because membership
-/// uses only a limited number.
+/// Returns the addresses at which this node looks for others. The addresses of the join list come first, because
+/// membership uses only a limited number.
 fn seeds(join: &JoinAddresses, known: &[SavedMember]) -> Vec<SocketAddr> {
     let mut seen = BTreeSet::new();
     let all = join.addresses.iter().copied().chain(known.iter().map(|known| known.gossip));

@@ -1,4 +1,4 @@
-//! The join list of the last start, kept in the data folder, so that a node can start again without one.
+//! The join list of the last start, kept in the data directory, so that a node can start again without one.
 //!
 //! The file `members` contains the addresses of the other nodes, but it exists only after the node has joined a
 //! cluster. Before that, only the join list names the nodes of the new cluster. Without it, each node would create a
@@ -8,8 +8,8 @@
 //!
 //! * The list is durable before the node communicates with other nodes.
 //! * A list that is given at a start replaces the stored one.
-//! * A torn file is never used. A founder that asks only some of the addresses could create a second cluster. The file
-//!   is one JSON object, and no prefix of it is valid JSON.
+//! * A torn file is never used. A node that bootstraps the cluster after asking only some of the addresses could create
+//!   a second cluster. The file is one JSON object, and no prefix of it is valid JSON.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -40,7 +40,7 @@ pub(crate) struct StartupJoinList {
 }
 
 impl StartupJoinList {
-    /// Selects the join list for a start with this data folder. The folder need not exist yet.
+    /// Selects the join list for a start with this data directory. The directory need not exist yet.
     pub(crate) fn new(folder: Option<&Path>, given: JoinList) -> Self {
         let Some(path) = folder.map(file) else { return Self { list: given, ..Self::default() } };
         if !given.addresses.is_empty() {

@@ -1,15 +1,18 @@
-//! The credentials of a worker that joins with a token and has no secret: it buys them once, stores them in the data
-//! folder, and renews them by itself.
+//! The credentials of a worker that joins with a join token instead of the cluster's secret.
+//!
+//! Suppose that an operator starts a new machine with `--join-token`. The worker generates a key pair, and sends the
+//! token to a member, which issues credentials for that key. The worker stores them in its data directory, and renews
+//! them automatically.
 //!
 //! # Invariants
 //!
-//! * The key pair is durable before the worker uses its token. If the answer is lost, or the worker crashes, it repeats
-//!   the request with the same key, and gets the same credentials.
+//! * The key pair is durable before the worker uses its token. If the response is lost, or the worker crashes, it
+//!   repeats the request with the same key, and gets the same credentials.
 //! * A token that the worker has used is never sent again after its credentials are stored. So its file may stay in the
 //!   settings of the node.
 //! * Only the owner can read the file.
-//! * A data folder belongs either to a node with the secret or to a worker. So no node that may have voted loses its
-//!   rights, and no worker gets some.
+//! * A data directory belongs either to a node with the secret or to a worker. So no node that may have voted loses its
+//!   permissions, and no worker gains any.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -35,7 +38,7 @@ use crate::cluster::{member_tags, secrets};
 pub(crate) struct JoinCredentials {
     pair: KeyPair,
     grant: IssuedCredentials,
-    /// The [`mark`] of the token that the worker has used.
+    /// The [`token_fingerprint`] of the token that the worker has used.
     used: Option<String>,
     /// The file with the credentials. An ephemeral worker has none.
     file: Option<PathBuf>,
@@ -50,18 +53,18 @@ struct Stored {
     pair: KeyPair,
     /// `None` before a member has admitted the worker.
     grant: Option<IssuedCredentials>,
-    /// The [`mark`] of the token that the worker has used.
+    /// The [`token_fingerprint`] of the token that the worker has used.
     used: Option<String>,
 }
 
-/// Returns true if the data folder belongs to a worker.
+/// Returns true if the data directory belongs to a worker.
 #[doc(hidden)]
 pub fn is_worker(folder: &Path) -> bool {
     path(folder).exists()
 }
 
-/// Returns the credentials of a worker: those in the data folder, or new ones for a join token. `None` if this node is
-/// no worker.
+/// Returns the credentials of a worker: those in the data directory, or new ones for a join token. `None` if this node
+/// is not such a worker.
 pub(crate) async fn open(
     cluster: &str,
     folder: Option<&Path>,
@@ -147,8 +150,8 @@ impl JoinCredentials {
     }
 
     /// Returns true if the credentials should be renewed: because of their age, because members have other secrets, or
-    /// because this worker hears no member. Then they may have replaced the secret while it was away, and drop its
-    /// gossip.
+    /// because this worker hears no member. In the last case, the members may have replaced the secret while it was
+    /// away, so that they drop its gossip.
     fn are_due(&self, keyring: &Keyring, heard: &GossipedSecrets) -> bool {
         let own = keyring.keys().ids().join(",");
         let is_other = heard.said.iter().any(|ids| *ids != own) || heard.silent >= SILENT_LOOKS;
@@ -178,11 +181,11 @@ impl JoinCredentials {
 /// The secrets of the members, as a worker hears of them by gossip.
 #[derive(Default)]
 struct GossipedSecrets {
-    /// The values of the tag [`secrets::TAG`] of the members that hold the log.
+    /// The current values of the tag [`secrets::TAG`] of the members that hold the log.
     said: BTreeSet<String>,
-    /// The same values when the worker got its credentials, or had no reason to renew them.
+    /// The values of that tag when the worker last got credentials, or last had no reason to renew them.
     answered: Option<BTreeSet<String>>,
-    /// The number of looks since the last one at which there was a member.
+    /// The number of consecutive checks that found no such member.
     silent: u32,
 }
 
@@ -234,7 +237,7 @@ pub(crate) async fn keep(
     }
 }
 
-/// Asks the members that the token names for credentials, until one answers.
+/// Asks the members that the token names for credentials, until one responds.
 async fn buy(
     cluster: &str,
     pair: &KeyPair,
@@ -334,12 +337,12 @@ fn line(path: &Path) -> io::Result<String> {
     Err(io::Error::new(ErrorKind::UnexpectedEof, "it is empty"))
 }
 
-/// Returns the path of the credentials in a data folder.
+/// Returns the path of the credentials in a data directory.
 fn path(folder: &Path) -> PathBuf {
     folder.join("worker")
 }
 
-/// Returns a text that tells a join token from others, and with which no worker can join.
+/// Returns a hash that identifies a join token. No worker can join with the hash.
 fn mark(token: &JoinToken) -> String {
     hex(&token_hash(&token.secret()))
 }
@@ -377,7 +380,7 @@ fn store(
     write(file, &text)
 }
 
-/// Writes a text durably into a file that only its owner can read.
+/// Writes a string durably into a file that only its owner can read.
 fn write(path: &Path, text: &str) -> Result<(), Diagnostic> {
     let folder = directory_of(path);
     let replace = || -> io::Result<()> {
@@ -396,14 +399,14 @@ fn private_folder(folder: &Path) -> io::Result<()> {
     std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
 }
 
-/// Returns the error for credentials that a worker has not got completely.
+/// Returns the error for a worker whose credentials are incomplete.
 fn incomplete(file: Option<&Path>) -> Diagnostic {
     let place = file.map_or_else(String::new, |file| format!(" in {}", file.display()));
     Diagnostic::new(Code::DataFolder, format!("the credentials of this worker{place} are not complete"))
         .hint("start it again with --join-token")
 }
 
-/// Returns the error for a data folder that belongs to a node with the secret.
+/// Returns the error for a data directory that belongs to a node with the secret.
 fn other_folder(folder: &Path) -> Diagnostic {
     Diagnostic::new(
         Code::DataFolder,
@@ -415,13 +418,13 @@ fn other_folder(folder: &Path) -> Diagnostic {
 /// The path of standard input.
 pub const STDIN: &str = "/dev/stdin";
 
-/// The beginning of the line with the mark of the used token. [`KeyPair::parse`] ignores this line.
+/// The beginning of the line with the fingerprint of the used token. [`KeyPair::parse`] ignores this line.
 const USED: &str = "used ";
 
-/// Interval between two checks if the credentials must be renewed.
+/// Interval between two checks of whether the credentials must be renewed.
 const LOOK: Duration = Duration::from_secs(5);
 
-/// Number of checks without any member after which other secrets may be the reason.
+/// The number of checks without any member after which the worker suspects that the secret was replaced.
 const SILENT_LOOKS: u32 = 3;
 
 /// Maximum number of known addresses that a worker asks if it hears no member.
@@ -430,10 +433,11 @@ const KNOWN_MAX: usize = 16;
 /// Time in which a member must admit a new worker. After a power cut, the voters may boot minutes later than it.
 const TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
-/// The same time for a worker with a wrong clock or an earlier certificate. Other workers warn at this interval.
+/// The time limit for a worker that has a wrong clock, or an earlier certificate to fall back on. Other workers log a
+/// warning at this interval.
 const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pauses before the members are asked again. They get jitter, because many workers may start at once.
+/// The pauses before the members are asked again. They get jitter, because many workers may start together.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(2));
 
 /// Maximum size of a file with a join token, in bytes.
@@ -482,7 +486,8 @@ mod tests {
         let (data, file) = (folder.path().join("data"), folder.path().join("worker.token"));
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let token = |keyring: &Keyring| keyring.join_token(vec![member.local_addr().unwrap().to_string()]).unwrap();
-        // The secret was replaced since the worker has joined, so it does not know the authority of its token any more.
+        // The secret was replaced after the worker joined, so it does not know the certificate authority of its token
+        // any more.
         let (before, after) = (keyring("photos"), keyring("photos"));
         let (first, second) = (token(&before), token(&after));
         store(Some(&path(&data)), &KeyPair::generate(), Some(&grant(&after)), Some(&mark(&first))).unwrap();

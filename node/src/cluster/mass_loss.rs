@@ -1,4 +1,5 @@
-//! The loss of many nodes at once, such as a rack or a zone. A few unreachable nodes are normal in a large cluster.
+//! The loss of many nodes at the same time, such as a rack or a zone. A few unreachable nodes are normal in a large
+//! cluster.
 
 use std::collections::BTreeMap;
 

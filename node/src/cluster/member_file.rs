@@ -1,4 +1,4 @@
-//! The file `members` in the data folder: the addresses of other members. With it, a node finds its cluster again
+//! The file `members` in the data directory: the addresses of other members. With it, a node finds its cluster again
 //! without a join list.
 //!
 //! The file is only a hint: addresses to try at the next start. The links check the identity of each node, and the log
@@ -10,9 +10,10 @@
 //! * The file is replaced durably as soon as another member is known. An invalid line is skipped.
 //! * The list begins with the nodes that hold the log. They stay until they join another cluster or another node takes
 //!   their address. A node that sees no others may need them later, and a leader that restarts must know the address of
-//!   a voter that died before (F27).
-//! * Of the other members, the list has a sample, so the joins of a large cluster cause no writes. They stay until gossip
-//!   forgets them, because a whole cluster may be stopped and started again, with some nodes at other addresses.
+//!   a voter that died before (F27 in `docs/internals/rules.md`).
+//! * The list has only a sample of the other members, so nodes that join a large cluster cause no writes. These members
+//!   stay until gossip forgets them, because a whole cluster may be stopped and started again, with some nodes at other
+//!   addresses.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -46,7 +47,7 @@ pub struct SavedMember {
 }
 
 impl MemberFile {
-    /// Returns the path in this folder. The folder need not exist yet.
+    /// Returns the path in this directory. The directory need not exist yet.
     pub fn new(folder: &Path) -> Self {
         Self(folder.join("members"))
     }
@@ -119,7 +120,7 @@ struct SavedMembers {
 #[derive(Clone, Copy)]
 struct GossipedMember {
     known: SavedMember,
-    /// Its part in the log. `None` until it says that it is in a cluster.
+    /// Its role in the log. `None` until it says that it is in a cluster.
     part: Option<Part>,
     is_active: bool,
     is_foreign: bool,
@@ -142,6 +143,9 @@ impl GossipedMember {
 
 impl SavedMembers {
     /// Updates the list from the members that gossip knows, which are sorted by id. Returns true if it has changed.
+    ///
+    /// The new list consists of the nodes that hold the log, then the old lines that are still useful, and then as many
+    /// other live members as the sample still needs.
     fn update(&mut self, seen: &[GossipedMember]) -> bool {
         let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.known.node).ok().map(|at| seen[at]);
         let ours = || seen.iter().filter(|seen| !seen.is_foreign);
@@ -178,7 +182,7 @@ impl SavedMembers {
     }
 }
 
-/// The number of living members without the log at which the list takes no further ones.
+/// The size of the sample: the list adds no more live members without the log once it has this many.
 const SAMPLE: usize = 16;
 
 /// The longest pause between two updates. Not every change of a member's tags is an event.
@@ -187,7 +191,7 @@ const LOOK_AGAIN: Duration = Duration::from_secs(5);
 /// Maximum number of lines. A part of a large cluster is enough to find the other nodes.
 const LINES_MAX: usize = 256;
 
-/// Pause between two updates, so that the start of a large cluster keeps neither disk nor processor busy.
+/// Pause between two updates, so that the start of a large cluster keeps neither the disk nor the CPU busy.
 const REST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]

@@ -77,7 +77,7 @@ pub(crate) const NAME: &str = "name";
 pub(crate) const HTTP: &str = "http";
 pub(crate) const CLUSTER: &str = "cluster";
 pub(crate) const PART: &str = membership::LOG_TAG;
-/// The value is empty. The tag alone has the meaning.
+/// The tag of an ephemeral node. It is spelled `forgetful` in gossip, and its value is empty.
 pub(crate) const EPHEMERAL: &str = "forgetful";
-/// The tag of a node that needs the log also without a vote. The value is empty.
+/// The tag of a node that needs the log even if it is not a voter. The value is empty.
 pub(crate) const OBSERVER: &str = "observer";

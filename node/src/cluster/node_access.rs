@@ -29,12 +29,13 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn identity(&self) -> &NodeIdentity;
     /// Returns a client that sends its calls through this node.
     fn client(&self) -> Client;
-    /// Returns the node's view of the cluster, read atomically, or `None` if its control plane does not answer.
+    /// Returns the node's view of the cluster, read atomically, or `None` if its control plane does not respond.
     fn status(&self) -> BoxFuture<'_, Option<Status>>;
-    /// Returns the numbers of the cluster for the metrics, or `None` if this node does not hold the log or its control
-    /// plane does not answer.
+    /// Returns the cluster's statistics for the metrics, or `None` if this node does not hold the log or its control
+    /// plane does not respond.
     fn stats(&self) -> BoxFuture<'_, Option<Stats>>;
-    /// Shows an inspection the state that this node has applied. Drops it if this node does not hold the log.
+    /// Runs an inspection on the state that this node has applied. Drops the inspection if this node does not hold the
+    /// log.
     fn inspect(&self, inspection: Inspection);
     /// Returns the members that this node sees, itself included.
     ///
@@ -48,11 +49,12 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn foreigners(&self) -> BTreeMap<NodeId, String> {
         BTreeMap::new()
     }
-    /// Returns the names and alarms of the members that have any. Only its sole outputs outlast a member.
+    /// Returns the name and the alarms of each member that has alarms. Of a member that is absent, only
+    /// [`Alarms::sole_outputs`] is still reported.
     fn alarms(&self) -> Vec<(String, Alarms)> {
         Vec::new()
     }
-    /// Returns the last alarms of a member, also if it is absent.
+    /// Returns the last alarms of a member, even if it is absent.
     fn last_alarms(&self, _node: NodeId) -> Alarms {
         Alarms::default()
     }
@@ -82,11 +84,11 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     fn ephemeral(&self) -> BTreeSet<NodeId>;
     /// Returns the readiness state of this node.
     fn readiness(&self) -> &Readiness;
-    /// Returns the programs outside of the node that run attempts for it.
+    /// Returns the external workers that have registered at this node.
     fn http_workers(&self) -> &Arc<HttpWorkers>;
     /// Returns the output of the attempts that ran on this node.
     fn task_logs(&self) -> &TaskLogs;
-    /// Returns the exchange of such output with other nodes, if this node has one.
+    /// Returns the service that exchanges such output with other nodes, if this node has one.
     fn output(&self) -> Option<&Output> {
         None
     }
@@ -119,13 +121,13 @@ pub(crate) struct NodeIdentity {
     pub(crate) link: SocketAddr,
     /// The address of its HTTP server, if it has one.
     pub(crate) http: Option<SocketAddr>,
-    /// The kinds of task that the node has handlers for.
+    /// The task types that the node has handlers for.
     pub(crate) kinds: BTreeSet<String>,
     /// True if the node stores nothing on disk.
     pub(crate) is_ephemeral: bool,
-    /// True if the node needs the log also while it has no vote, because it serves the clients of ZooKeeper.
+    /// True if the node needs the log even while it is not a voter, because it serves the ZooKeeper clients.
     pub(crate) is_observer: bool,
-    /// True if the node must get no vote.
+    /// True if the node must never become a voter.
     pub(crate) never_votes: bool,
 }
 

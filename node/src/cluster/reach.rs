@@ -1,4 +1,5 @@
-//! The reach of a node: its links to the other nodes. Gossip uses UDP and the links use TCP, so each may fail alone.
+//! Reachability: which other nodes this node can reach over its links. Gossip uses UDP and the links use TCP, so either
+//! may fail while the other works.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,20 +15,20 @@ pub(crate) struct Reachability {
     pub(crate) linked: BTreeSet<NodeId>,
     /// The addresses that refuse connections. Their machines can be reached, so the nodes there have stopped.
     pub(crate) refusing: BTreeSet<SocketAddr>,
-    /// The nodes that have been linked for a while although gossip misses them.
+    /// The nodes that have been linked for a while although gossip does not reach them.
     pub(crate) without_gossip: WithoutGossip,
 }
 
-/// Nodes that gossip misses, with the addresses of their links.
+/// Nodes that gossip does not reach, with the addresses of their links.
 pub(crate) type WithoutGossip = BTreeMap<NodeId, SocketAddr>;
 
 impl Reachability {
-    /// Returns true if the node answers this one, by gossip or over a link.
+    /// Returns true if the node responds to this node, by gossip or over a link.
     pub(crate) fn answers(&self, node: NodeId, members: &[Member]) -> bool {
         self.linked.contains(&node) || find(members, node).is_some_and(|member| member.presence == Presence::Alive)
     }
 
-    /// Returns true if a node that does not answer is known to have stopped. Otherwise it may only be unreachable.
+    /// Returns true if a node that does not respond is known to have stopped. Otherwise it may only be unreachable.
     pub(crate) fn has_stopped(&self, node: NodeId, members: &[Member]) -> bool {
         find(members, node)
             .is_some_and(|member| member.presence == Presence::Left || self.refusing.contains(&member.link))

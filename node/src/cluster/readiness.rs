@@ -1,23 +1,24 @@
-//! Readiness: the conditions under which a node works and the next machine may be replaced.
+//! Readiness: the conditions under which a node is fully working, so that an operator may replace the next machine.
 //!
 //! The same definition applies to `/readyz`, `tenure status`, the log message after a successful start, and
 //! [`Node::seated`](crate::Node::seated). Operators who replace one machine after the other wait for it. So a node is
-//! ready only when it has its final role and the data. A *seat* is the place of one voter.
+//! ready only when it has its final role and the data. The check named `seat` tests this; identifiers use that word for
+//! a voting membership.
 //!
-//! * A voter is ready when it has once held everything that the leader had committed, and has got the archive,
-//!   the task history and the copies of outputs that lacked one.
-//! * A learner is about to take a seat. It is not ready before it has the seat.
-//! * An observer stays a learner, to serve the clients of ZooKeeper. It is ready like a member, when it serves them.
-//! * Any other member is ready when there is no free seat that it could take. The seat of a voter that does not answer
-//!   counts as free, because this member may be the replacement for the voter's machine. This is checked only until the
-//!   member is ready for the first time. A voter that dies later does not change it.
+//! * A voter is ready once it has caught up with everything that the leader had committed, and has received the
+//!   archive, the task history and the outputs that lacked a second copy.
+//! * A learner is about to become a voter, and is not ready until it is one.
+//! * An observer stays a learner, to serve the ZooKeeper clients. It is ready like a member, when it serves them.
+//! * Any other member is ready when there is no vacancy among the voters that it could fill. A voter that does not
+//!   respond counts as a vacancy, because this member may be the replacement for that voter's machine. This is checked
+//!   only until the member is ready for the first time, so a voter that dies later does not make it unready.
 //!
 //! # Invariants
 //!
 //! * The leader reports the present voters only after it has heard from them again. So a voter that died a moment ago
 //!   is missing.
-//! * A node whose disk does not answer is not ready, even if there is nothing to write.
-//! * A node is not ready before it hosts its kinds of actor. Otherwise a message through it could reach older code.
+//! * A node whose disk does not respond is not ready, even if there is nothing to write.
+//! * A node is not ready before it hosts its actor types. Otherwise a message through it could reach older code.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -37,7 +38,7 @@ use crate::compat;
 /// One condition of readiness.
 pub(crate) struct ReadinessCheck {
     pub(crate) name: &'static str,
-    /// The missing condition, if there is one.
+    /// The reason why the condition is not met, if it is not.
     pub(crate) failure: Option<Diagnostic>,
 }
 
@@ -52,7 +53,7 @@ impl ReadinessCheck {
 }
 
 /// Checks all conditions. The check of the disk takes at most `timeout`. The disk counts as healthy until it has not
-/// answered for [`DISK_MAX`](crate::cluster::readiness_state::DISK_MAX).
+/// responded for [`DISK_MAX`](crate::cluster::readiness_state::DISK_MAX).
 pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<ReadinessCheck> {
     let mut checks = vec![ReadinessCheck::that("staying", !node.is_leaving(), "this node is shutting down")];
     let status = node.status().await;
@@ -94,7 +95,7 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
 }
 
 /// Checks the quorum. A follower that hears a fresh master knows that the master has a quorum. Only the master knows
-/// whether the disks of the voters keep up, so it counts for itself.
+/// whether the disks of the voters keep up, so it counts the responding voters itself.
 fn quorum(status: &Status) -> ReadinessCheck {
     if status.role != Role::Leader {
         return ReadinessCheck::that(
@@ -108,8 +109,8 @@ fn quorum(status: &Status) -> ReadinessCheck {
     ReadinessCheck::that("quorum", heard >= need, &why)
 }
 
-/// Returns the reason why this node does not have its seat and the data, if so. The caller has checked that there is a
-/// working master.
+/// Returns the reason why this node does not have its final role and the data, or `None` if it has both. The caller has
+/// checked that there is a working master.
 async fn seat(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     let has_been_ready = &node.readiness().has_been_ready;
     let is_member = status.part == Part::Outside || (status.part == Part::Learner && node.identity().is_observer);
@@ -169,7 +170,7 @@ fn missing_files(node: &dyn NodeAccess) -> Option<Diagnostic> {
     })
 }
 
-/// Returns the reason why this node does not serve the clients of ZooKeeper, if so.
+/// Returns the reason why this node does not serve the ZooKeeper clients, if so.
 fn zookeeper(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     if node.readiness().serves_zookeeper.load(Ordering::Relaxed) {
         return None;
@@ -185,8 +186,8 @@ fn zookeeper(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     })
 }
 
-/// Returns the reason why a member without a vote is not ready: a seat that it could take is free, or the voter in it
-/// does not answer.
+/// Returns the reason why a member that is not a voter is not ready: there is a vacancy among the voters that it could
+/// fill, or a voter that it could replace does not respond.
 fn vacancy(
     view: &RosterView,
     own: &NodeIdentity,
@@ -199,7 +200,7 @@ fn vacancy(
     let silent: Vec<NodeId> = staying.difference(&here).copied().collect();
     let missing = usize::from(roster.target).saturating_sub(staying.len() - silent.len());
     let is_promised = roster.preferred.contains(&own.node);
-    // If all voters store data on disk, a node that does not can take a seat only if an operator promotes it.
+    // If all voters store data on disk, a node that does not can become a voter only if an operator promotes it.
     let is_fit = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
     let may_come = is_fit && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
     if own.never_votes || (!is_promised && !may_come) {
@@ -221,7 +222,7 @@ pub(crate) fn named(text: &str, members: &[Member]) -> String {
     members.iter().fold(text.to_owned(), |text, member| text.replace(&member.node.to_string(), &member.name))
 }
 
-/// Time limit for the roster query. The master asks the voters first.
+/// Time limit for the query about the voters. The master asks the voters first.
 const TIMEOUT: Duration = Duration::from_millis(1500);
 
 #[cfg(test)]

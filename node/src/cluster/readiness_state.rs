@@ -17,13 +17,13 @@ pub(crate) struct Readiness {
     pub(crate) has_been_ready: AtomicBool,
     /// True while the port for ZooKeeper's clients takes all requests.
     pub(crate) serves_zookeeper: AtomicBool,
-    /// `None` if the node has no kinds of actor.
+    /// `None` if the node has no actor types.
     pub(crate) actors: Option<Joining>,
     disk: DiskProbe,
 }
 
 impl Readiness {
-    /// Creates the state for a node with this store and these kinds of actor.
+    /// Creates the state for a node with this store and these actor types.
     pub(crate) fn new(store: Option<StoreHandle>, actors: Option<Joining>) -> Self {
         Self {
             has_been_ready: AtomicBool::new(false),
@@ -46,6 +46,7 @@ struct DiskProbe {
     signs: Mutex<Signs>,
 }
 
+/// The latest checks of the disk. Each check is one small write to the store.
 #[derive(Default)]
 struct Signs {
     /// The time of the last successful check.
@@ -97,7 +98,7 @@ mod tests {
 
     use super::*;
 
-    /// A store whose commits wait for a permission each.
+    /// A store whose commits each wait until the test permits them.
     struct Hanging(std::sync::mpsc::Receiver<()>);
 
     impl LogStore for Hanging {

@@ -45,5 +45,5 @@ pub(crate) async fn changed(keys: Option<&mut watch::Receiver<Arc<KeySet>>>) {
     }
 }
 
-/// The tag with which nodes tell each other the public names of their secrets.
+/// The tag with which nodes tell each other the public ids of their secrets.
 pub(crate) const TAG: &str = "secrets";

@@ -1,4 +1,5 @@
-//! Symptoms: the faults of a node's disk, process and links that leave it running, so that gossip lists it as alive.
+//! Symptoms: faults of a node's disk, process or links that do not stop the node, so that gossip still lists it as
+//! alive. Examples are a slow disk and a link that keeps failing.
 //!
 //! `self_check` finds them, and they travel as gossip tags with the other alarms. The log, the list of problems and the
 //! errors of a node without a master all describe them in the words of this module.

@@ -1,6 +1,7 @@
-//! The alarm for voters that do not answer the master.
+//! The alarm for voters that do not respond to the master.
 //!
-//! Gossip does not use the links, so it may list a voter as alive that takes no part in the quorum. Only the master knows.
+//! Suppose that a firewall blocks TCP to a voter, but not UDP. Gossip still lists the voter as alive, although it takes
+//! no part in the quorum. Only the master knows that, so the master publishes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,7 +14,7 @@ use tokio::sync::watch;
 
 use crate::cluster::alarms::Alarms;
 
-/// One process of a voter. An alarm does not apply to the next one, so a voter that restarts is up at once.
+/// One process of a voter. An alarm does not apply to the next one, so a voter that restarts immediately counts as up.
 pub(crate) type VoterProcess = (NodeId, Incarnation);
 
 /// Keeps [`Alarms::unheard_voters`] up to date, as long as the node runs.
@@ -45,12 +46,13 @@ pub(crate) async fn watch(
     }
 }
 
-/// The voters that the last check has missed, each with the time since which all checks have.
+/// The voters that had not responded at the last check, each with the time since which every check has found that.
 #[derive(Default)]
 struct Unheard(BTreeMap<VoterProcess, Instant>);
 
 impl Unheard {
-    /// Notes the voters that a check has missed, and returns those that have been missing for [`GRACE`].
+    /// Records the voters that have not responded at this check, and returns those that have been missing for
+    /// [`GRACE`].
     fn update(&mut self, now: Instant, missing: impl IntoIterator<Item = VoterProcess>) -> BTreeSet<VoterProcess> {
         self.0 = missing.into_iter().map(|voter| (voter, self.0.get(&voter).copied().unwrap_or(now))).collect();
         self.0.iter().filter(|(_, since)| now >= **since + GRACE).map(|(voter, _)| *voter).collect()
@@ -60,7 +62,7 @@ impl Unheard {
 /// The pause between two checks.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// The time that a voter has for its first answer after its start, or after an election.
+/// The time that a voter has for its first response after its start, or after an election.
 const GRACE: Duration = Duration::from_secs(5);
 
 #[cfg(test)]

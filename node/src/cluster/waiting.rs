@@ -1,5 +1,5 @@
 //! Messages for a node that waits for other nodes or an operator. They give the reason and a remedy, and appear in the
-//! log, the status and HTTP answers.
+//! log, the status and HTTP responses.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -67,7 +67,9 @@ impl dyn NodeAccess {
         if self.suspects_clock_skew() { with_clocks(why) } else { why }
     }
 
-    /// Returns the nodes or data that the cluster lacks for a master, by the log, gossip and the links.
+    /// Explains which nodes or data the cluster lacks to elect a master, according to the log, gossip and the links. It
+    /// tries the causes in turn: this node is cut off, the bootstrap is waiting, no voter is known, enough voters
+    /// respond but none leads, and finally that there is no quorum.
     fn missing(&self, status: &Status, otherwise: &str) -> Diagnostic {
         if let Some(cut_off) = self.cut_off().filter(|_| !status.master_fresh) {
             return cut_off;
@@ -175,7 +177,8 @@ impl dyn NodeAccess {
     }
 }
 
-/// Adds that links fail because of the dates in certificates. Gossip has no dates, so all nodes may look alive.
+/// Adds to a diagnostic that links fail because of the validity dates of certificates. Gossip checks no dates, so all
+/// nodes may look alive.
 fn with_clocks(mut why: Diagnostic) -> Diagnostic {
     why.message = format!("{}; {CLOCKS}", why.message);
     let otherwise = why.hint.take().map(|hint| format!("; if this node's clock is correct: {hint}"));
@@ -185,8 +188,8 @@ fn with_clocks(mut why: Diagnostic) -> Diagnostic {
     ))
 }
 
-/// Adds that links fail because of the secret. The other nodes are running, so a recovery would create a second
-/// cluster.
+/// Adds to a diagnostic that links fail because of the secret. The other nodes are running, so a recovery would create
+/// a second cluster.
 fn with_secret(mut why: Diagnostic) -> Diagnostic {
     why.message = format!("{}; {SECRET}", why.message);
     why.hint(
@@ -203,8 +206,8 @@ const START_VOTERS: &str =
 const SEE_PROBLEMS: &str =
     "try again; if it keeps failing, repair these faults: `tenure status` gives a remedy for each";
 
-/// Introduces the remedy for lost data. Some nodes have empty folders, but one still has data. A new cluster beside it
-/// would be wrong.
+/// Introduces the remedy for lost data. Some nodes have empty directories, but one still has data. A new cluster beside
+/// it would be wrong.
 const LOST: &str = "if a majority of the nodes permanently lost their data: ";
 
 /// Remedy for a cluster that has lost the disks of a majority. A second recovery would create a second cluster.

@@ -17,9 +17,10 @@ pub(crate) async fn await_dates(client: &Client) {
     }
 }
 
-/// Returns true if a new outside worker gets a session of its own. In version 3 it is a share of its node.
+/// Returns true if a new external worker gets a session of its own. In version 3, its node instead offers the worker's
+/// slots as a *share* of its own.
 pub(crate) async fn worker_gets_session(client: &Client, has_labels: bool) -> Result<bool, Error> {
-    // A share has no labels. Before version 3, a master would not know which slots belong to the worker.
+    // Such a share cannot have labels. Before version 3, a master would not know which slots belong to the worker.
     client.require(if has_labels { Version::V4 } else { Version::V3 }).await?;
     client.speaks(Version::V4).await
 }
@@ -88,7 +89,8 @@ pub(crate) fn no_tree() -> Diagnostic {
 
 /// Refuses a backup to the command line of release 0.8.0, which would discard it and advise to try again.
 ///
-/// That program does not name itself. Any other client can save the file, so only its exact headers count, in their order.
+/// That program does not identify itself. Any other client can save the file, so a request is refused only if it has
+/// exactly that program's headers, in the same order.
 pub(crate) fn check_backup_client(headers: &HeaderMap, version: Version) -> Result<(), Diagnostic> {
     let names = headers.keys().map(HeaderName::as_str).filter(|name| !matches!(*name, "authorization" | "x-stale"));
     if version < Version::V9 || names.ne(["x-timeout-ms", "accept-encoding", "host"]) {

@@ -1,11 +1,12 @@
-//! Dates for a cluster of version 3: the node of the master tells the date, and proposes the ticks of schedules.
+//! Schedules in a cluster of version 3: the master's node writes the current date to the log, and proposes the ticks of
+//! schedules.
 //!
 //! This works only while a node of release 0.3.0 is in the cluster. From version 4 on, the log has the date, and the
 //! state decides about schedules.
 //!
 //! # Invariants
 //!
-//! * Two nodes that both take themselves for the master's do no harm: the state accepts each tick once.
+//! * It does no harm if two nodes both believe that they are the master, because the state accepts each tick once.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant, SystemTime};
@@ -20,11 +21,11 @@ use sdk::error::Error;
 use sdk::tasks::schedules::unix_time;
 use tokio::sync::watch;
 
-/// Does this work while `node` is the master's, until the node has ended or the cluster has version 4.
+/// Does this work whenever `node` is the master, until the node has stopped or the cluster has version 4.
 pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
     while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
         let mut ticker = ScheduleTicker { client: client.clone(), told: None, refused: HashMap::new() };
-        // The clock of the cluster may stand still between two terms of this node, so each term tells the date again.
+        // The clock of the cluster may stand still between two terms of this node, so each term writes the date again.
         let epoch = mastership.borrow().epoch;
         let is_same_term = |now: &KnownMaster| now.epoch == epoch && now.is_master(node);
         while is_same_term(&mastership.borrow()) {
@@ -40,14 +41,14 @@ pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Rec
 /// The work during one term as master.
 struct ScheduleTicker {
     client: Client,
-    /// The date that was told last, and when.
+    /// The date that was written last, and when.
     told: Option<(UnixTime, Instant)>,
     /// Schedules whose ticks were refused, for example because the cluster is full, and when.
     refused: HashMap<String, Instant>,
 }
 
 impl ScheduleTicker {
-    /// Does everything that is due. Returns the time until the next look.
+    /// Does everything that is due. Returns the time until the next check.
     async fn work(&mut self) -> Result<Duration, Error> {
         let Agenda { has_dates, ticks } = self.client.read_if_known::<Agenda>(Query::Agenda).await?.unwrap_or_default();
         if has_dates {
@@ -84,7 +85,7 @@ impl ScheduleTicker {
         Ok(next.map_or(LOOK, |next| Duration::from_millis(next.0 - now.0).min(LOOK)))
     }
 
-    /// Tells the date, unless the cluster can compute it from what it was told last.
+    /// Writes the date to the log, unless the cluster can still compute it from the date that was written last.
     async fn tell_date(&mut self) -> Result<(), Error> {
         let date = unix_time(SystemTime::now());
         if let Some((told, at)) = self.told {
@@ -100,13 +101,13 @@ impl ScheduleTicker {
     }
 }
 
-/// The longest time between two looks at the schedules. A new schedule or date is noticed after this time.
+/// The longest time between two checks of the schedules. A new schedule or date is noticed after this time.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The error of the stored date that is corrected, in milliseconds.
 const ERROR_MS: u64 = 100;
 
-/// The time after which the date is told again, because clocks drift.
+/// The time after which the date is written again, because clocks drift.
 const TELL_AGAIN: Duration = Duration::from_secs(60);
 
 /// The time after which a refused tick is proposed again.

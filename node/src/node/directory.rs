@@ -12,7 +12,7 @@ use crate::cluster::member_tags;
 use crate::cluster::node_access::{Member, Presence};
 use crate::files::peers::{Directory, Peer};
 
-/// The nodes that gossip lists or to which a link is up, without those of other clusters with the same name.
+/// The nodes that gossip lists or to which a link is up, without the nodes of other clusters with the same name.
 ///
 /// Files travel over TCP, so a linked node is up even if gossip, which uses UDP, does not reach it.
 pub(super) struct MemberDirectory {
@@ -54,7 +54,8 @@ impl Directory for MemberDirectory {
     }
 }
 
-/// Returns a node to which a link is up. Gossip is right if it says that the node is up, or that this process has left.
+/// Combines what gossip lists about a node with the fact that a link to it is up. Gossip's entry is used if it says
+/// that the node is up, or that this process has left.
 fn with_link(listed: Option<Peer>, link: &links::Peer) -> Peer {
     match listed {
         Some(peer) if peer.is_up || (peer.has_left && peer.incarnation >= link.incarnation) => peer,

@@ -70,7 +70,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) advertise: Option<SocketAddr>,
     pub(crate) http: Option<protection::HttpSettings>,
     pub(crate) advertise_http: Option<SocketAddr>,
-    /// The port for the clients of ZooKeeper.
+    /// The port for the ZooKeeper clients.
     pub(crate) zookeeper: Option<zookeeper::Bound>,
     pub(crate) hosts: protection::HostNames,
     pub(crate) join: Vec<String>,
@@ -101,6 +101,9 @@ impl Node {
         Self::begin(plan).boxed()
     }
 
+    /// Starts the parts of a node in this order: the service threads and the executor; the credentials and the join
+    /// list from the data directory; the actors; gossip and the background checks; the file service; the client and the
+    /// hosts of the application's actors; and finally the ZooKeeper and HTTP servers.
     async fn begin(mut plan: LaunchPlan) -> Result<Self, StartError> {
         if platform::partition::is_possible() {
             tracing::info!("a test can partition this node, because {} is set", platform::partition::VARIABLE);
@@ -386,7 +389,8 @@ fn archive_settings(retention: Duration, history: HistorySettings) -> ArchiveSet
     }
 }
 
-/// Returns the access of the files to other nodes. It has a client of its own, because the node's client uses the files.
+/// Returns the handle through which the file service reaches other nodes. It has a client of its own, because the
+/// node's client in turn uses the file service.
 fn peers_of(node_runtime: &NodeRuntime, membership: &Membership, profile: Profile) -> Peers {
     let client = Client::new(Arc::new(LocalBackend::of(node_runtime)), profile);
     let (traces, mastership) = (node_runtime.traces(), node_runtime.mastership());
@@ -394,7 +398,8 @@ fn peers_of(node_runtime: &NodeRuntime, membership: &Membership, profile: Profil
     Peers::new(node_runtime.node(), client, Arc::new(directory), node_runtime.output())
 }
 
-/// Restores the cluster's name in the data folder if it is missing there, after a master of that cluster was heard.
+/// Restores the cluster's name in the data directory if it is missing there, once the node has heard from a master of
+/// that cluster.
 async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<KnownMaster>) {
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE && now.leader.is_some()).await.is_ok() {
         // This fails only if the node is stopping.

@@ -271,7 +271,7 @@ impl Node {
 
     async fn end(self, drain: Duration) {
         let Self { hosts, inside, node_runtime, server, zookeeper, .. } = self;
-        // These clients take their sessions to other nodes.
+        // ZooKeeper clients move their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
         let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
@@ -302,11 +302,11 @@ impl std::fmt::Debug for Node {
     }
 }
 
-/// Delivers the messages that a node has buffered for sharded actors, and passes on the actors that it hosts. Its
-/// attempts end first, because they may need these actors.
+/// Delivers the messages that a node has buffered for sharded actors, and hands the actors that it hosts over to other
+/// nodes. Its attempts end first, because they may need these actors.
 ///
-/// This comes before the leadership transfer. If all nodes stop together, the quorum would not outlast that transfer, and
-/// the singletons of the leader could not stop in order.
+/// This comes before the leadership transfer. If all nodes stop together, the quorum would not outlast that transfer,
+/// and the singletons of the leader could not stop gracefully.
 pub(crate) async fn drain_actors<F: Future<Output = ()>>(
     hosts: ActorHosts,
     #[cfg_attr(not(feature = "ractor-0-16"), expect(unused_variables, reason = "only sharded actors need it"))]
@@ -342,7 +342,8 @@ const LAST_TURNS: Duration = Duration::from_secs(2);
 /// Interval between two checks while the node is not ready.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Interval between two checks while the node is not seated. Each check may send a query to the master.
+/// Interval between two checks while the node waits for its final role and the data. Each check may send a query to the
+/// master.
 const SEAT_POLL: Duration = Duration::from_millis(100);
 
 /// Time limit for the leave message to the members.

@@ -1,23 +1,24 @@
 //! Runs the attempts that the worker was granted, on the application's runtime.
 //!
-//! The worker state machine decides which attempt runs and when it loses its right to run. This file only starts and
-//! stops handlers.
+//! The worker state machine decides which attempt runs and when it loses its grant, for example because its task was
+//! cancelled or the worker's session was lost. This file only starts and stops handlers.
 //!
 //! # Invariants
 //!
-//! * Every attempt that ends by itself is reported exactly once. That includes a panic.
-//! * An attempt that lost its right to run is first cancelled and dropped a moment later. If it still succeeds, the
-//!   success is reported, and the log decides on it. A failure is not reported, because the cancellation caused it.
-//! * A command gets more time, unless another node may begin the task by then. During a graceful shutdown no other node
-//!   may begin it, because the worker keeps the attempt until it has ended here.
+//! * Every attempt that ends without being stopped is reported exactly once. That includes a panic.
+//! * An attempt that lost its grant is first cancelled and dropped a moment later. If it still succeeds, the success is
+//!   reported, and the log decides on it. A failure is not reported, because the cancellation caused it.
+//! * A command gets more time to stop, unless another node may begin the task in that time. During a graceful shutdown,
+//!   no other node may begin it, because the worker keeps the attempt until it has ended here.
 //! * An attempt that exceeds its time limit is stopped in the same way and counts as failed. Its return value is stored
 //!   as its output.
-//! * For an outside worker, the time limit begins when the program has the attempt, and the time to end when it knows
-//!   that it must stop. An attempt with resources has no such time: it lasts until the program or its session has ended.
+//! * For an external worker, the time limit begins when the program has fetched the attempt, and the grace period
+//!   begins when the program knows that it must stop. An attempt with resources has no such deadline: it lasts until
+//!   the program or its session has ended.
 //! * The worker learns of the end of a command with resources only when its processes have ended.
 //! * If a step ends an attempt, the handler is dropped before the suspension or the failure is reported.
-//! * An outcome waits for the copies of its files, but not beyond the attempt's time limit or its right to run. That of
-//!   an outside worker does not wait, because the program may end its session right after it.
+//! * An outcome waits until its files have been copied, but not beyond the attempt's time limit or the loss of its
+//!   grant. An external worker's outcome does not wait, because the program may end its session right after it.
 //! * No attempt outlives the node. When the control plane has stopped, all attempts are stopped.
 //! * No function here blocks the caller, which is the control plane.
 
@@ -58,7 +59,7 @@ pub(crate) struct Handlers {
     cluster: Arc<str>,
     by_kind: BTreeMap<String, Arc<dyn RawHandler>>,
     runtime: Handle,
-    /// The runtime for the attempts of outside workers. On the thread that serves their requests, no attempt wakes
+    /// The runtime for the attempts of external workers. On the thread that serves their requests, no attempt wakes
     /// another thread, and the results of one request reach the master together.
     relay_runtime: Handle,
     running: Arc<RunningHandlers>,
@@ -69,7 +70,7 @@ pub(crate) struct Handlers {
     lease: SharedLease,
     /// Watches the clients of attached tasks.
     attachments: Option<Arc<SessionWatcher>>,
-    /// The programs that run all other kinds.
+    /// The external workers, which run all other task types.
     http_workers: Option<Arc<HttpWorkers>>,
     /// Stores the output of the attempts.
     logs: Option<TaskLogs>,
@@ -85,13 +86,13 @@ pub(crate) type FilesPlace = Arc<OnceLock<Weak<Files>>>;
 
 type RunningHandlers = Mutex<HashMap<Fence, StopSignals>>;
 
-/// The handler of an attempt, and its circumstances.
+/// The handler of an attempt, with its slot and the facts about an external worker that runs it.
 struct HandlerRun {
     handler: Arc<dyn RawHandler>,
     slot: Slot,
-    /// `None` unless an outside worker runs the attempt.
+    /// `None` unless an external worker runs the attempt.
     pace: Option<Arc<RelayTiming>>,
-    /// True if that worker has begun the attempt at another node.
+    /// True if that worker began the attempt while it was connected to another node.
     is_brought: bool,
 }
 
@@ -150,17 +151,17 @@ impl Handlers {
         self
     }
 
-    /// Returns the place into which the node puts its client.
+    /// Returns the cell in which the node stores its client once it is running.
     pub(crate) fn client(&self) -> ClientPlace {
         Arc::clone(&self.client)
     }
 
-    /// Returns the place into which the node puts its files.
+    /// Returns the cell in which the node stores its file service.
     pub(crate) fn files(&self) -> FilesPlace {
         Arc::clone(&self.files)
     }
 
-    /// Starts an attempt. `finish` is called when the attempt ends by itself.
+    /// Starts an attempt. `finish` is called when the attempt ends without being stopped.
     pub(crate) fn start(&self, run: Run, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
         let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
         let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
@@ -171,6 +172,8 @@ impl Handlers {
         self.spawn(run, HandlerRun { handler, slot, pace: None, is_brought: false }, finish);
     }
 
+    /// Spawns the Tokio task of one attempt. The task waits for the node's client, runs the handler, waits until the
+    /// resources are free and the files have been copied, and then passes the outcome to `finish`.
     fn spawn(&self, run: Run, mut work: HandlerRun, finish: impl FnOnce(Outcome) + Send + 'static) {
         if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
             work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
@@ -193,13 +196,13 @@ impl Handlers {
         let lease = self.lease.clone();
         // The future is large, and without the box tokio would copy it several times.
         let attempt = Box::pin(async move {
-            // The program of an outside worker may have the attempt already, so only its handler can tell of the end.
+            // The program of an external worker may have the attempt already, so only its handler can report the end.
             let cancel = if is_relayed { &at_once } else { ending.token() };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
             let client = client.lending(work.slot.clone());
             let span = if is_tracing {
-                // An attempt that loses its right meanwhile must not begin.
+                // An attempt that loses its grant meanwhile must not begin.
                 let Some(span) = cancel.run_until_cancelled(Box::pin(AttemptSpan::begin(&client, &run))).await else {
                     return;
                 };
@@ -249,7 +252,7 @@ impl Handlers {
         runtime.spawn(attempt);
     }
 
-    /// Stops an attempt that has lost its right to run.
+    /// Stops an attempt that has lost its grant.
     pub(crate) fn abort(&self, fence: Fence, why: AbortCause) {
         if let Some(StopSignals { ending, at_once }) = self.running.lock().get(&fence) {
             let has_time = match why {
@@ -270,7 +273,7 @@ impl Drop for Handlers {
     }
 }
 
-/// Runs the handler until it returns, or until shortly after it lost its right to run or exceeded its time limit.
+/// Runs the handler until it returns, or until shortly after it lost its grant or exceeded its time limit.
 async fn attend(
     HandlerRun { handler, slot, pace, .. }: HandlerRun,
     cx: &TaskCx,
@@ -339,7 +342,7 @@ async fn attend(
         Some(Err(error)) if cx.is_cancelled() => return HandlerEnd::Stopped(error.into_output()),
         Some(Ok(output)) => Outcome::Done { output, effects: cx.take_effects() },
         Some(Err(error)) => {
-            // The encoding of an outcome has no room for the delay, so the log gets it first.
+            // The encoding of an outcome has no field for the retry delay, so the delay is written to the log first.
             if let Some(delay) = error.delay() {
                 Box::pin(store_delay(cx, delay)).await;
             }
@@ -348,7 +351,7 @@ async fn attend(
     })
 }
 
-/// Waits for the copies of an attempt's files, as long as the attempt may run. A limit of zero is none.
+/// Waits for the copies of an attempt's files, as long as the attempt may run. Zero means no limit.
 async fn await_copies(copies: impl Future<Output = ()>, cx: &TaskCx, began: Instant, limit: Duration) {
     tokio::select! {
         () = copies => {}
@@ -359,9 +362,9 @@ async fn await_copies(copies: impl Future<Output = ()>, cx: &TaskCx, began: Inst
 
 /// The end of an attempt.
 enum HandlerEnd {
-    /// The attempt ended by itself. The log decides on this outcome.
+    /// The attempt ended without being stopped. The log decides on this outcome.
     Reported(Outcome),
-    /// The attempt lost its right to run before. This is its output so far.
+    /// The attempt lost its grant before it could finish. This is its output so far.
     Stopped(Bytes),
 }
 
@@ -373,7 +376,7 @@ impl HandlerEnd {
         }
     }
 
-    /// Returns the files that need a second place, if there are any.
+    /// Returns the files that need a second copy, if there are any.
     fn written_files(&self, cx: &TaskCx, is_command: bool) -> Option<AttemptFiles> {
         let (output, has_failed) = match self {
             Self::Reported(Outcome::Done { output, .. }) => (output, false),
@@ -506,7 +509,7 @@ mod tests {
         outcome
     }
 
-    /// Creates a handler from a closure, and a bell that rings when an attempt has begun.
+    /// Creates a handler from a closure, and a signal that is notified when an attempt has begun.
     fn ringing<F>(work: F) -> (Handlers, Arc<Notify>)
     where
         F: Fn(TaskCx) -> BoxFuture<'static, Result<Bytes, TaskError>> + Send + Sync + 'static,

@@ -1,14 +1,18 @@
-//! HTTP workers: programs outside of the node, in any language, that run attempts.
+//! External workers: programs in any language that are not nodes, and that fetch and run attempts over HTTP.
+//! Identifiers call them `HttpWorker` or `Outside`.
 //!
 //! This module translates their requests (`http::workers`) for the state machines in `protocol::worker`. `Workers` decides
 //! about sessions and leases, [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each
 //! attempt.
 //!
-//! 1. A program registers for kinds of task at any node, and gets a session of its own (`registration`). In cluster
-//!    version 3, the node offers its kinds and slots as a share of the node's own ones.
+//! 1. A program registers for task types at any node, and gets a session of its own (`registration`). In cluster
+//!    version 3, it gets no session. The node then offers the program's task types and slots together with its own, and
+//!    such a worker is called a *share*.
 //! 2. The node gets attempts as for its own handlers. Their handler (`relay`) waits until the program has fetched the
 //!    attempt (`polls`) and has sent its result.
 //! 3. If the program leaves or is silent for too long, its attempts are handed back or fail.
+//!
+//! A worker with a session can move to another node and keep its attempts. Its time at one node is called a *stay*.
 //!
 //! # Invariants
 //!
@@ -56,7 +60,7 @@ pub(crate) struct HttpWorkers {
     own_kinds: BTreeSet<String>,
     /// The names of the labels that every worker gets from the node.
     own_labels: BTreeSet<String>,
-    /// The number of kinds of shares for which the offer of the node has room.
+    /// The maximum number of task types of all shares, which must fit into the node's offer.
     kinds_max: usize,
 }
 
@@ -66,7 +70,7 @@ type Feed = Box<dyn Fn(Input) + Send + Sync>;
 struct HttpWorkerTable {
     /// The workers, by their secret ids.
     workers: BTreeMap<String, HttpWorkerRecord>,
-    /// The secret ids of those with a session.
+    /// The secret ids of the workers that have a session.
     secrets: BTreeMap<NodeId, String>,
     attempts: RelayedAttempts,
 }
@@ -80,7 +84,7 @@ struct HttpWorkerRecord {
     seen: Instant,
     /// The token with which it has registered.
     token: Option<TokenHash>,
-    /// The number of its polls that named its attempts. The worker has given up all but the last one.
+    /// The number of its polls that listed its attempts. The worker has abandoned all but the last one.
     polls: u64,
     overlap: RecentExchanges,
     /// Wakes it while it waits for attempts.
@@ -100,19 +104,19 @@ struct Relayed {
     loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
-    /// True if the answer to a heartbeat has had it in `stop`.
+    /// True if the response to a heartbeat has listed it in `stop`.
     has_stop_order: bool,
     handout: Handout,
-    /// Takes the result. `None` after it has come.
+    /// Passes the result to the handler. `None` after it has come.
     reply: Option<oneshot::Sender<Result<Bytes, TaskError>>>,
 }
 
 impl HttpWorkers {
     /// Creates the table for a node with this offer.
     pub(crate) fn new(own: &WorkerOffer) -> Self {
-        // The node leaves its resources out of an offer that has no room for both them and the shares.
+        // The node leaves its resources out of its offer if the offer cannot hold both the resources and the shares.
         let max_labels = WorkerOffer { resources: Resources::default(), ..own.clone() }.max_labels();
-        // One label stays free for a failing kind.
+        // One label stays free for reporting a failing task type.
         let kinds_max = SHARED_KINDS_MAX.min(max_labels.saturating_sub(own.labels.len() + 1));
         Self {
             table: Mutex::default(),
@@ -129,8 +133,8 @@ impl HttpWorkers {
         assert!(self.feed.set(Box::new(feed)).is_ok(), "a node starts once");
     }
 
-    /// Returns those of a worker's attempts that must stop, as soon as there are any or the wait has expired.
-    /// Leaves out those that the worker is already `stopping`.
+    /// Returns the worker's attempts that must stop, as soon as there are any or the wait has expired. Leaves out the
+    /// attempts that the worker is already `stopping`.
     pub(crate) async fn stopped(&self, id: &str, held: &[Fence], stopping: &[Fence], wait: Duration) -> Vec<Fence> {
         let stopping = stopping.iter().copied().collect_tree::<BTreeSet<_>>();
         self.note_heartbeat(id, held, &stopping);
@@ -151,8 +155,8 @@ impl HttpWorkers {
         stop
     }
 
-    /// Notes that a heartbeat is answered with the order to stop. That answer renews the lease of the worker, so the wait
-    /// for the stop begins anew. It does so only once, because a worker may ignore the order.
+    /// Notes that a heartbeat is answered with the order to stop. That response renews the lease of the worker, so the
+    /// wait for the stop begins anew. It does so only once, because a worker may ignore the order.
     fn note_stop_order(&self, id: &str, fence: Fence) {
         let mut table = self.table.lock();
         if let Some(relayed) = table.attempts.get_mut(fence).filter(|one| one.runs_at(id) && !one.has_stop_order) {
@@ -191,7 +195,8 @@ impl HttpWorkers {
 
     /// Notes that the node has refused a report. The attempt fails with this reason if the worker drops it.
     ///
-    /// A report without a readable fence is that of the worker's only attempt.
+    /// If the report has no readable fencing token, and the worker has only one attempt, the report is about that
+    /// attempt.
     pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
         let mut table = self.table.lock();
         let owner = table.workers.get(id).and_then(HttpWorkerRecord::address);
@@ -217,7 +222,7 @@ impl HttpWorkers {
         }
     }
 
-    /// Waits until a report of this worker may be answered.
+    /// Waits until the node may respond to a report of this worker. `recent_exchanges` explains the delay.
     pub(crate) async fn before_answer(&self, id: &str) {
         let delay = self.table.lock().workers.get(id).map(|worker| worker.overlap.delay(Instant::now()));
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
@@ -225,7 +230,8 @@ impl HttpWorkers {
         }
     }
 
-    /// Gives a worker only the attempts that its waiting parents may need. A share gets none.
+    /// Closes a worker: from now on, it gets only the attempts that its waiting parent tasks may need. A share gets
+    /// none.
     pub(crate) fn close(&self, id: &str) {
         let mut table = self.table.lock();
         let Some(worker) = table.workers.get_mut(id) else { return };
@@ -280,7 +286,7 @@ impl HttpWorkers {
         }
     }
 
-    /// Hands back those attempts of an owner that no worker has or may fetch.
+    /// Hands back the attempts of an owner that no worker has or may fetch.
     fn call_off(&self, table: &mut HttpWorkerTable, owner: Option<Address>) {
         let unserved = table.attempts.of(owner).filter(|one| !one.handout.has_ended() && !table.serves(one));
         let fences: Vec<Fence> = unserved.map(Relayed::fence).collect();
@@ -293,7 +299,7 @@ impl HttpWorkers {
         }
     }
 
-    /// Gives an input to the state machine of an attempt, and ends the handler if that says so.
+    /// Gives an input to the state machine of an attempt, and ends the handler if the state machine decides that.
     fn step(&self, relayed: &mut Relayed, input: HandoutInput<'_>) {
         if relayed.attempt.cx.is_cancelled() {
             relayed.handout.step(HandoutInput::Stop);
@@ -359,7 +365,8 @@ impl Relayed {
         self.holder.as_deref() == Some(id) && !self.handout.has_ended()
     }
 
-    /// Returns true if the poll repeats the one that has fetched the attempt. So the worker has not read that answer.
+    /// Returns true if the poll repeats the one that has fetched the attempt. So the worker has not read the response
+    /// to that poll.
     fn is_unanswered(&self, id: &str, poll: Poll<'_>) -> bool {
         self.runs_at(id) && self.handout.is_unanswered(poll.key)
     }
@@ -371,7 +378,8 @@ impl Relayed {
 }
 
 impl RelayedAttempt {
-    /// Returns the number of this attempt, without those that certainly never began or were suspended at a step.
+    /// Returns the number of this attempt, not counting earlier attempts that certainly never began or were suspended
+    /// at a step.
     fn tries(&self) -> u32 {
         // The history is not read for an attempt that comes from another node. In a task with steps, each earlier
         // attempt may have been suspended.

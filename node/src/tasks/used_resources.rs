@@ -1,4 +1,4 @@
-//! The resources that nodes and outside workers have in use, for their lists and metrics.
+//! The resources that nodes and external workers have in use, for their lists and metrics.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,8 @@ impl UsedResources {
         outside::used_resources(client).await.map(Self)
     }
 
-    /// Returns the amounts of one worker. Lent processors are left out, because they would count twice.
+    /// Returns the amounts of one worker. CPUs that waiting parent tasks have lent to other attempts are left out,
+    /// because they would count twice.
     pub(crate) fn at(&self, worker: &WorkerView) -> Resources {
         let mut used = self.0.get(&worker.session).cloned().unwrap_or_default();
         used.cpus = used.cpus.saturating_sub(worker.offer.held_by_parents.cpus);

@@ -312,7 +312,7 @@ async fn an_addition_under_a_key_counts_once() {
 #[derive(Default)]
 struct Silent {
     claims: usize,
-    /// The answer to the query for the state of a claim.
+    /// The response to the query for the state of a claim.
     stands: Option<ClaimState>,
     /// Number of other calls.
     asked: AtomicUsize,
@@ -362,7 +362,7 @@ async fn nobody_is_said_to_hold_what_nobody_answers_for() {
     assert!(!in_doubt(client.lock("a").wait(SHORT).await.map(drop)));
     // The claim is in flight.
     assert!(in_doubt(ClaimHandle::take(&client, lock.clone()).await.map(drop)));
-    // The claim waits, and the cluster does not answer any more.
+    // The claim waits, and the cluster does not respond any more.
     let client = Client::new(Arc::new(Silent { claims: 1, ..Silent::default() }), Profile::DEV).timeout(SHORT);
     assert!(in_doubt(ClaimHandle::take(&client, lock).await.map(drop)));
 }

@@ -33,7 +33,7 @@ impl TaskHandler for Add {
     }
 }
 
-/// Fails, then panics, then succeeds. Records the once keys and fences of all attempts.
+/// Fails, then panics, then succeeds. Records the idempotency keys and fences of all attempts.
 struct Third {
     runs: Arc<AtomicU32>,
 }
@@ -344,7 +344,7 @@ async fn a_node_behind_another_address_is_reached_at_the_one_that_it_advertises(
     let ports = sdk::os::ports::reserve(3).unwrap();
     let (inner, outer, other) = (ports[0].address, ports[1].address, ports[2].address);
     forward(outer, inner, other).await;
-    // On many systems, the first address of this name is that of IPv6, where no node listens.
+    // On many systems, the first address of this name is an IPv6 address, where no node listens.
     let join = [format!("localhost:{}", outer.port()), other.to_string()];
     let hidden = single().listen(inner.to_string()).advertise(outer.to_string()).http("127.0.0.1:0");
     let hidden = hidden.advertise_http("127.0.0.2:80").join(join.clone()).start().await.unwrap();

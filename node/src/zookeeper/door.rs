@@ -1,4 +1,5 @@
-//! The door of the port: the networks from which clients may come, and their handshake if the port has TLS.
+//! Admission to the ZooKeeper port: the networks from which clients may connect, and the TLS handshake if the port has
+//! TLS.
 
 use std::io;
 use std::net::IpAddr;
@@ -26,10 +27,10 @@ impl Door {
         self.allowed.is_empty() || self.allowed.iter().any(|network| network.contains(peer))
     }
 
-    /// Returns the stream for the gateway, and the subject of the client's certificate. `None` if the client has left
-    /// without a word, as the probe of a load balancer does.
+    /// Returns the stream for the gateway, and the subject of the client's certificate. `None` if the client has
+    /// disconnected without sending anything, as the probe of a load balancer does.
     pub(super) async fn open(&self, stream: TcpStream) -> io::Result<Option<(Box<dyn Stream>, Option<String>)>> {
-        // Without it the connection works, too, only slower.
+        // If this fails, the connection still works, but is slower.
         let _ = stream.set_nodelay(true);
         let Some(tls) = &self.tls else { return Ok(Some((Box::new(stream), None))) };
         let handshake = async {

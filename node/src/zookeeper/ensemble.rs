@@ -1,4 +1,5 @@
-//! The place of this node in the cluster, as the gateway needs it.
+//! Reports this node's role and the state of the cluster to the ZooKeeper gateway. ZooKeeper calls its cluster an
+//! *ensemble*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,10 +15,10 @@ use super::server::ZooKeeperServer;
 use crate::cluster::node_access::{Member, NodeAccess, Presence};
 use crate::compat;
 
-/// Tells the gateway again and again what this node can serve.
+/// Tells the gateway periodically what this node can serve.
 ///
-/// Clients keep their connections during an election. Only a node that has had no master for a slow failover sends
-/// them away, so that they try the other nodes.
+/// Clients keep their connections during an election. Only a node that has had no master for longer than a slow
+/// failover takes turns them away, so that they try the other nodes.
 pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: ZooKeeperServer) {
     let (failover, mut led_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
     loop {
@@ -68,5 +69,5 @@ fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensembl
     }
 }
 
-/// The time between two looks at the node.
+/// The time between two checks of the node.
 const LOOK: Duration = Duration::from_millis(200);

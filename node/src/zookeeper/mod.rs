@@ -1,4 +1,4 @@
-//! The port at which a node answers the clients of ZooKeeper.
+//! The port at which a node serves the ZooKeeper clients.
 //!
 //! The gateway in the crate `zookeeper` decides what a client is told. This module checks the settings, and gives the
 //! gateway its sockets, its clock, the node's client and the node's view of the cluster, on a thread of its own.
@@ -200,7 +200,7 @@ impl ZooKeeperPort {
         let tls = self.tls.map(PortServer::open).transpose().map_err(|error| wrong(error.to_string()))?;
         let users = self.users.as_deref().map(UserFile::open).transpose()?;
         let listener = ports::listen(address).and_then(|listener| {
-            // All clients of a failed node arrive at once.
+            // All clients of a failed node arrive at the same time.
             rustix::net::listen(&listener, BACKLOG)?;
             listener.set_nonblocking(true)?;
             Ok((listener.local_addr()?, listener))

@@ -1,4 +1,5 @@
-//! The driver of the gateway: it passes bytes, news, answers and time to it, and carries out its effects.
+//! The driver of the ZooKeeper gateway. It passes received bytes, changes of the tree, the cluster's responses and the
+//! time to the gateway's state machine, and carries out its effects.
 //!
 //! All tasks run on one thread and share the gateway. The task that has an input also writes the replies, so a request
 //! passes no queue.
@@ -47,7 +48,7 @@ struct State {
     timer: Nanos,
     /// The buffer for all reads.
     buffer: Vec<u8>,
-    /// The beginning of the present second of the log, and the number of notes in it.
+    /// The start of the current second, and the number of log lines that clients have caused in it.
     notes: (Instant, u32),
 }
 
@@ -60,7 +61,8 @@ struct Socket {
 }
 
 impl ZooKeeperServer {
-    /// Creates the gateway, and starts the tasks that bring it news and time. Must be called on a tokio runtime.
+    /// Creates the gateway, and starts the tasks that bring it the changes of the tree and the time. Must be called on
+    /// a tokio runtime.
     pub(super) fn start(config: Config, feed: TreeFeed, client: ClientHandle) -> Self {
         let files = Arc::new(Semaphore::new(config.max_connections + 1));
         let state = State {
@@ -142,7 +144,7 @@ impl ZooKeeperServer {
         let Some(socket) = socket.filter(|_| !is_broken) else { return };
         let unsent = u32::try_from(socket.unsent.iter().map(Bytes::len).sum::<usize>()).unwrap_or(u32::MAX);
         if let Ok(_room) = self.0.last_bytes.try_acquire_many(unsent) {
-            // The client has had its chance.
+            // If the client does not read the rest in time, it is discarded.
             let _ = tokio::time::timeout(LINGER * (1 + (unsent >> 20)), socket.close()).await;
         }
     }
@@ -179,7 +181,7 @@ impl ZooKeeperServer {
         }
     }
 
-    /// Passes the news of the tree and then one input to the gateway, and carries out the effects.
+    /// Passes the changes of the tree and then one input to the gateway, and carries out the effects.
     fn step_in(&self, state: &mut State, input: Input<'_>) {
         let mut inputs: VecDeque<_> = self.0.feed.take().map(Input::News).into_iter().chain([input]).collect();
         let mut effects = Vec::new();
@@ -195,7 +197,7 @@ impl ZooKeeperServer {
         }
     }
 
-    /// Carries out an effect. Returns the input that follows from it at once.
+    /// Carries out an effect. Returns the input that immediately results from it, if any.
     fn carry_out(&self, state: &mut State, effect: Effect) -> Option<Input<'static>> {
         match effect {
             Effect::Send(id, bytes) => {
@@ -236,8 +238,8 @@ impl State {
 }
 
 impl Socket {
-    /// Sends as much as the system takes at once, and returns that number of bytes. The task of the socket sends the
-    /// rest, and finds an error again.
+    /// Sends as much as the system accepts without blocking, and returns that number of bytes. The task of the socket
+    /// sends the rest, and finds an error again.
     fn send(&mut self, bytes: Bytes) -> Option<usize> {
         self.unsent.push_back(bytes);
         let sent = self.write();
@@ -281,10 +283,10 @@ impl Socket {
     }
 }
 
-/// The greatest number of bytes that one connection brings in one turn.
+/// The greatest number of bytes that one connection may deliver before it yields to the others.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The greatest number of bytes that all closed connections still send: enough for several long answers to `dump`.
+/// The greatest number of bytes that all closed connections still send: enough for several long responses to `dump`.
 const LAST_BYTES: usize = 128 * 1024 * 1024;
 
 /// The time that a client has to take the last bytes of a closed connection, and again for each MiB of them.
@@ -293,7 +295,8 @@ const LINGER: Duration = Duration::from_secs(1);
 /// The pause after the system has refused a connection, usually for lack of files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest wait of the timer. The clock of the gateway also runs while the machine sleeps, and that of tokio does not.
+/// The longest wait of the timer. The clock of the gateway also runs while the machine sleeps, and Tokio's clock does
+/// not.
 const TIMER_MAX: Duration = Duration::from_secs(1);
 
 const NOTES_PER_SECOND: u32 = 10;

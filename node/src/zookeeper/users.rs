@@ -50,7 +50,7 @@ fn read(path: &Path) -> Result<Users, Diagnostic> {
     String::from_utf8_lossy(&parse::text_of_file(&bytes)).parse().map_err(|why: &str| unusable(why.to_owned()))
 }
 
-/// The time between two looks at the file.
+/// The time between two checks of the file.
 const LOOK: Duration = Duration::from_secs(1);
 
 /// The number of bytes that are read of the file.

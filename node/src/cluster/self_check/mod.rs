@@ -1,11 +1,14 @@
-//! The check in which a node looks for [`Symptoms`] of its own disk, process and links, once per second.
+//! The self-check, in which a node looks for [`Symptoms`] of its own disk, process and links once per second.
+//!
+//! Suppose that each commit on a voter's disk takes 700 ms. Gossip still lists the node as alive, so other nodes cannot
+//! tell why writes are slow. The self-check notices the slow commits, logs them, and publishes them as a gossip tag.
 //!
 //! While the disk hangs, the check also keeps commands away from the node, because they need files there.
 //!
 //! # Invariants
 //!
 //! * Durations are counted in checks, so a pause of this process raises no alarm about its disk or its peers.
-//! * The tags of a healthy node never change, and those of a troubled node change at most once in [`PUBLISH_PAUSE`].
+//! * The tags of a healthy node never change, and the tags of a troubled node change at most once in [`PUBLISH_PAUSE`].
 //! * An outage of the master changes only the tags of the voters, however many workers the cluster has.
 
 mod network;
@@ -103,8 +106,8 @@ impl SelfCheck {
     }
 }
 
-/// Returns the figure to publish: the earlier one, unless the new one is more than half as much again, or less than two
-/// thirds of it. A figure that followed every measurement would keep gossip busy.
+/// Returns the value to publish: the earlier value, unless the two differ by more than a factor of 1.5. A value that
+/// followed every measurement would keep gossip busy.
 fn steady(earlier: Option<u32>, new: u32) -> u32 {
     let is_close = |earlier: &u32| u64::from(new.max(*earlier)) * 2 <= u64::from(new.min(*earlier)) * 3;
     earlier.filter(is_close).unwrap_or(new)

@@ -35,8 +35,11 @@ pub(super) struct Observation<'a> {
 
 /// The state between two checks.
 pub(super) struct NetworkCheck {
+    /// Members that gossip lists, but that this node fails to dial.
     undialled: Streaks,
+    /// The master, if it works but this node has no link to it.
     unreached_master: Streaks,
+    /// Nodes that are linked, but that gossip does not reach.
     unheard_by_gossip: Streaks,
     /// The number of checks in a row without a working master.
     leaderless: u32,
@@ -67,7 +70,7 @@ impl NetworkCheck {
         }
     }
 
-    /// Returns the symptoms of the network, and the linked nodes that gossip misses.
+    /// Returns the symptoms of the network, and the linked nodes that gossip does not reach.
     pub(super) fn update(&mut self, seen: &Observation<'_>) -> (Symptoms, WithoutGossip) {
         self.leaderless = if seen.status.master_fresh { 0 } else { self.leaderless.saturating_add(1) };
         let symptoms = Symptoms {
@@ -130,14 +133,14 @@ impl Observation<'_> {
     }
 }
 
-/// Returns the process of a member, and true if gossip vouches for it. A suspected member may be dead.
+/// Returns the process of a member, and true if gossip lists it as alive. A suspected member may be dead.
 fn evidence(member: &Member) -> (VoterProcess, bool) {
     ((member.node, member.incarnation), member.state == MemberState::Alive)
 }
 
 impl Streaks {
-    /// Notes the processes for which the condition holds, and returns the nodes for which it has held long enough. If the
-    /// flag of a process is false, this check neither counts nor ends its streak.
+    /// Records the processes for which the condition holds, and returns the nodes for which it has held long enough. If
+    /// the flag of a process is false, this check neither extends nor ends its streak.
     fn update(&mut self, found: impl IntoIterator<Item = (VoterProcess, bool)>) -> Vec<NodeId> {
         let count = |(process, counts): (VoterProcess, bool)| {
             (process, self.counts.get(&process).copied().unwrap_or(0).saturating_add(counts.into()))

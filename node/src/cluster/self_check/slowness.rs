@@ -43,8 +43,8 @@ impl SlownessCheck {
         }
     }
 
-    /// Notes the commits, and the delay of the timer of this check. Returns the state of the disk, and the delay of the
-    /// timers in milliseconds, each only if it is a symptom.
+    /// Records the commit times, and the delay of the timer of this check. Returns the state of the disk, and the delay
+    /// of the timers in milliseconds, each only if it is a symptom.
     pub(super) fn update(&mut self, times: CommitTimes, lateness: Duration) -> (Option<SlowDisk>, Option<u32>) {
         let has_finished = std::mem::replace(&mut self.times, times).finished != times.finished;
         self.stuck = if times.pending.is_some() && !has_finished { self.stuck.saturating_add(1) } else { 0 };
@@ -76,7 +76,8 @@ impl SlownessCheck {
 }
 
 impl Delays {
-    /// Notes the result of a check, and returns the typical delay in milliseconds while delays are the rule.
+    /// Records the result of a check. Returns the median delay in milliseconds if enough recent checks have found a
+    /// delay.
     fn update(&mut self, delay: Option<Duration>) -> Option<u32> {
         self.recent.rotate_left(1);
         self.recent[WINDOW - 1] = delay;
@@ -91,7 +92,7 @@ impl Delays {
     }
 }
 
-/// The number of checks that count.
+/// The number of recent checks that are considered.
 const WINDOW: usize = 12;
 
 /// The number of those checks that must have found a delay to raise an alarm, and to keep it.

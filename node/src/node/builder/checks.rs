@@ -31,7 +31,7 @@ pub(super) struct Checked {
     pub(super) listen: SocketAddr,
     pub(super) http: Option<SocketAddr>,
     pub(super) zookeeper: Option<SocketAddr>,
-    /// True if links and gossip may leave this machine.
+    /// True if links and gossip may reach other machines.
     pub(super) may_leave: bool,
     advertise: Option<SocketAddr>,
     advertise_http: Option<SocketAddr>,
@@ -90,7 +90,8 @@ impl Builder {
         })
     }
 
-    /// Checks the settings without starting anything. A refusal belongs here, so that `tenure doctor` knows it, too.
+    /// Checks the settings without starting anything. Every check of a setting belongs here, so that `tenure doctor`
+    /// applies it, too.
     pub(super) fn check(&mut self) -> Result<Checked, Diagnostic> {
         self.check_limits()?;
         self.expand_paths()?;
@@ -103,12 +104,12 @@ impl Builder {
         if !may_leave {
             self.check_unprotected(listen, reached)?;
         }
-        // Without this check, the node would first write its data folder.
+        // Without this check, the node would first write its data directory.
         if reached.ip().is_unspecified() {
             return Err(start_errors::not_reachable(reached));
         }
         self.check_join_list(reached)?;
-        // A data folder may hold a cluster or an earlier join list.
+        // A data directory may hold a cluster or an earlier join list.
         if self.never_votes && self.join.is_empty() && !is_worker && !self.folder().is_some_and(Path::exists) {
             return Err(wrong("a node with --never-vote cannot create a cluster".to_owned())
                 .hint("name the voters of its cluster with --join"));
@@ -225,7 +226,7 @@ impl Builder {
         Ok(offer)
     }
 
-    /// Returns the data folder, unless the node is ephemeral.
+    /// Returns the data directory, unless the node is ephemeral.
     pub(super) fn folder(&self) -> Option<&Path> {
         match &self.storage {
             Storage::Folder(folder) => Some(folder),

@@ -153,7 +153,7 @@ impl Builder {
         }
     }
 
-    /// Lets the node speak another newest cluster version than this build does. Only for tests of upgrades.
+    /// Lets the node announce a different newest cluster version than this build supports. Only for tests of upgrades.
     #[doc(hidden)]
     pub fn speaks(mut self, version: Version) -> Self {
         self.build.speaks = version;

@@ -1,7 +1,8 @@
-//! The refusals of a start, without the start. `tenure doctor` and `tenure config show` report them.
+//! A dry run of a node's start, which finds the errors that the start would return. `tenure doctor` and
+//! `tenure config show` report them.
 //!
-//! The settings pass the same function as in a start. Where a start then binds a port or creates a file, this module
-//! asks the system if that can succeed.
+//! The settings are checked by the same function as in a start. Where a start then binds a port or creates a file, this
+//! module asks the system if that can succeed.
 //!
 //! # Invariants
 //!
@@ -25,7 +26,7 @@ use crate::cluster::joining;
 use crate::http::access::protection;
 
 impl Builder {
-    /// Returns the error that a start would return, except for ports in use and for the data in the folder.
+    /// Returns the error that a start would return, except for ports in use and for the data in the directory.
     #[doc(hidden)]
     pub fn rehearse(mut self) -> Result<(), Diagnostic> {
         let Checked { listen, http, zookeeper, may_leave, .. } = self.check()?;
@@ -64,7 +65,7 @@ fn bind_link(addr: SocketAddr) -> Result<TcpListener, Diagnostic> {
     TcpListener::bind(addr).map_err(|source| start::node_runtime(refused(source)).diagnostic().clone())
 }
 
-/// Refuses a data folder that the node can neither write nor create.
+/// Refuses a data directory that the node can neither write nor create.
 fn check_folder(folder: &Path) -> Result<(), Diagnostic> {
     let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     check_writable(existing).map_err(|cause| {
@@ -73,7 +74,7 @@ fn check_folder(folder: &Path) -> Result<(), Diagnostic> {
     })
 }
 
-/// Refuses a path at which the node cannot create its socket. The node creates its data folder before the socket.
+/// Refuses a path at which the node cannot create its socket. The node creates its data directory before the socket.
 fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
     let check = || {
         std::os::unix::net::SocketAddr::from_pathname(socket)?;
@@ -91,8 +92,8 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
     })
 }
 
-/// Returns an error if this process cannot create a file in a folder.
+/// Returns an error if this process cannot create a file in a directory.
 fn check_writable(folder: &Path) -> io::Result<()> {
-    // With the dot, the system refuses a file that is not a folder.
+    // With the dot, the system refuses a file that is not a directory.
     platform::system().check_access(&folder.join("."), AccessFlags::W_OK | AccessFlags::X_OK)
 }

@@ -1,4 +1,4 @@
-//! The resources that a node offers: those that its settings name, and otherwise those of its machine.
+//! The resources that a node offers: the amounts in its settings, and otherwise the amounts that its machine has.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
@@ -95,7 +95,7 @@ const MIB: u64 = 1 << 20;
 const KEPT_MIN: u64 = 256 * MIB;
 const KEPT_MAX: u64 = 4096 * MIB;
 
-/// The labels that the numbered fields of an offer and a failing kind may take.
+/// The number of labels that are kept free for the numbered fields of an offer, and for reporting a failing task type.
 const SPARE_LABELS: usize = 5;
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The kind of task that draws one frame of the demo.
+//! The task type that draws one frame of the demo.
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -17,8 +17,8 @@ impl RawHandler for Render {
         async move {
             let number = std::str::from_utf8(&payload).ok().and_then(|text| text.trim().parse().ok());
             let number: u32 = number.ok_or_else(|| TaskError::fatal("the payload is not a frame number"))?;
-            // A frame is drawn without a break, even if the attempt loses its right meanwhile. The cluster then
-            // refuses the late result, and the demo shows that it does.
+            // A frame is drawn without a break, even if the attempt loses its grant meanwhile. The cluster then refuses
+            // the late result, and the demo shows that it does.
             let frame = tokio::task::block_in_place(|| RenderedFrame::draw(number))
                 .ok_or_else(|| TaskError::fatal(format!("the frame number {number} is not below {FRAMES}")))?;
             Ok(picture::encode(&frame).into())

@@ -1,4 +1,4 @@
-//! The attempts of all HTTP workers of a node, by worker, so that a request visits only those of its own worker.
+//! The attempts of all HTTP workers of a node, by worker, so that a request visits only the attempts of its own worker.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -35,12 +35,12 @@ impl RelayedAttempts {
         self.by_owner.get_mut(&(*self.owners.get(&fence)?, fence))
     }
 
-    /// Returns the attempts of one owner, in the order of their fences.
+    /// Returns the attempts of one owner, in the order of their fencing tokens.
     pub(super) fn of(&self, owner: Option<Address>) -> impl Iterator<Item = &Relayed> {
         self.by_owner.range(keys_of(owner)).map(|(_, relayed)| relayed)
     }
 
-    /// Does the same for a change.
+    /// Returns the attempts of one owner mutably, in the order of their fencing tokens.
     pub(super) fn of_mut(&mut self, owner: Option<Address>) -> impl Iterator<Item = &mut Relayed> {
         self.by_owner.range_mut(keys_of(owner)).map(|(_, relayed)| relayed)
     }

@@ -19,11 +19,11 @@ use super::{HttpWorkerTable, HttpWorkers, Relayed, RelayedAttempt, unknown};
 pub(crate) struct Poll<'a> {
     /// All attempts that the worker has, if it names them.
     pub(crate) held: Option<&'a [Fence]>,
-    /// Those of them that lend their slots.
+    /// The attempts in `held` that are waiting, and lend their slots to other attempts.
     pub(crate) waiting: &'a [Fence],
-    /// Those of these that wait for other tasks.
+    /// The attempts in `waiting` that wait for other tasks.
     pub(crate) parents: &'a [Fence],
-    /// A text that the worker changes whenever it has read an answer.
+    /// A string that the worker changes whenever it has read a response.
     pub(crate) key: Option<&'a str>,
     /// The maximum number of attempts.
     pub(crate) max: usize,
@@ -32,13 +32,14 @@ pub(crate) struct Poll<'a> {
 }
 
 impl<'a> Poll<'a> {
-    /// Returns the attempts at whose end the worker may give up this poll, and lose its answer for good.
+    /// Returns the attempts whose end may make the worker abandon this poll, so that it never reads the response. A
+    /// poll with a key has none, because its response can be repeated.
     fn exposed(self) -> &'a [Fence] {
         self.held.filter(|_| self.key.is_none()).unwrap_or_default()
     }
 }
 
-/// A poll that waits. If it is dropped before its answer, the worker has hung up.
+/// A poll that is waiting for attempts. If it is dropped before it has a response, the worker has disconnected.
 struct OpenPoll<'a> {
     workers: &'a HttpWorkers,
     id: &'a str,
@@ -63,7 +64,7 @@ impl HttpWorkers {
         let mut has_waited = false;
         let fetched = loop {
             let mut news = pin!(open.news.notified());
-            // Nothing that happens after the look at the table may be missed.
+            // Subscribe before checking the table, so that no later change is missed.
             news.as_mut().enable();
             if self.has_offer(id, poll)? {
                 if has_waited {
@@ -132,8 +133,8 @@ impl HttpWorkers {
         Ok(table.attempts.of(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
     }
 
-    /// Returns the answer to the poll with the number `turn`, or `None` if the poll should wait. An outdated poll
-    /// gets no attempts, because the worker may not read its answer.
+    /// Returns the response to the poll with the number `poll_number`, or `None` if the poll should wait. An outdated
+    /// poll gets no attempts, because the worker may not read its response.
     fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<RelayedAttempt>>, Diagnostic> {
         let mut table = self.table.lock();
         let HttpWorkerTable { workers, attempts, .. } = &mut *table;
@@ -145,7 +146,8 @@ impl HttpWorkers {
         let runs = |one: &&Relayed| one.runs_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
         let taken_slots = if poll.prefetch { 0 } else { attempts.of(worker.address()).filter(runs).count() };
         let room = poll.max.min((worker.intake.slots as usize).saturating_sub(taken_slots));
-        // Repeated attempts come first. One that found no room would count as dropped at the next poll.
+        // Attempts from an unread response come first. If one of them did not fit, it would count as dropped at the
+        // next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
             attempts.of_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));
         let free = others.into_iter().filter(|one| one.is_free_for(worker));
@@ -178,5 +180,5 @@ impl Drop for OpenPoll<'_> {
 /// Pause before an outdated poll is answered. The next one may be outdated, too.
 const OUTDATED_PAUSE: Duration = Duration::from_millis(5);
 
-/// Size of the payloads in one answer, in bytes, above which no further attempt is added.
+/// Size of the payloads in one response, in bytes, above which no further attempt is added.
 const FETCHED_MAX: usize = 4 * 1024 * 1024;

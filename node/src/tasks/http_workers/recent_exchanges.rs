@@ -1,21 +1,21 @@
-//! Keeps the answers to a worker's poll and to its reports apart.
+//! Protects attempts from being lost when a worker abandons a poll without reading its response.
 //!
-//! A worker may give up its poll when one of its attempts has ended, and send a new one. `tenure worker exec` of release
-//! 0.3.0 does so. If the poll has no key, attempts in the unread answer would count as dropped, and an at-most-once task
-//! would be lost without any fault. So for polls without a key:
+//! A worker may abandon its poll when one of its attempts has ended, and send a new one. `tenure worker exec` of
+//! release 0.3.0 does so. If the poll has no key, attempts in the unread response would count as dropped, and an
+//! at-most-once task would be lost without any fault. So two rules apply to polls without a key:
 //!
 //! * A poll that names an attempt which was just reported gets no attempts. It ends none either, because the next poll
 //!   may have overtaken it.
-//! * After a poll has got an at-most-once attempt, the answer to a report waits for a moment.
+//! * After a poll has got an at-most-once attempt, the response to a report waits for a moment.
 //!
-//! Both only avoid losses. No attempt runs twice without them.
+//! Both rules only avoid losses. Even without them, no attempt would run twice.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use protocol::Fence;
 
-/// The recent reports and answers of one worker.
+/// The recent reports and responses of one worker.
 #[derive(Default)]
 pub(super) struct RecentExchanges {
     reported: BTreeMap<Fence, Instant>,
@@ -35,26 +35,26 @@ impl RecentExchanges {
         self.reported.insert(fence, now);
     }
 
-    /// Returns true if the worker may give up a poll that names these attempts at any moment.
+    /// Returns true if the worker may abandon a poll that names these attempts at any moment.
     pub(super) fn is_outdated(&self, now: Instant, held: &[Fence]) -> bool {
         held.iter().filter_map(|fence| self.reported.get(fence)).any(|&at| now < at + RECENT)
     }
 
-    /// Notes that an answer is in flight which the worker must read before the answer to a report.
+    /// Notes that a response is in flight which the worker must read before the response to a report.
     pub(super) fn note_answer(&mut self, now: Instant) {
         self.quiet_until = Some(now + HEAD_START);
     }
 
-    /// Returns the time for which the answer to a report must wait.
+    /// Returns the time for which the response to a report must wait.
     pub(super) fn delay(&self, now: Instant) -> Duration {
         self.quiet_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
     }
 }
 
-/// Time for which a report counts as recent. A worker that goes on naming the attempt gets new ones after it.
+/// Time for which a report counts as recent. A worker that keeps listing the attempt gets new ones after it.
 const RECENT: Duration = Duration::from_secs(5);
 
-/// Time that a worker has for reading the answer to its poll.
+/// Time that a worker has for reading the response to its poll.
 const HEAD_START: Duration = Duration::from_millis(50);
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The registration of an HTTP worker at this node, its signs of life, and its end.
+//! The registration of an external worker at this node, the renewal of its lease, and its removal. Each request of the
+//! worker is a *sign of life*, which renews the lease. The parent module defines *share* and *stay*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -44,10 +45,10 @@ pub(crate) struct Move {
     pub(crate) ran: BTreeMap<Fence, Duration>,
 }
 
-/// The stay of a worker with a session at this node.
+/// The state of a worker with a session, for as long as it is connected to this node.
 pub(super) struct Stay {
     pub(super) address: Address,
-    /// The attempts that it has brought along, and the time for which each had run.
+    /// The attempts that it has brought from another node, and the time for which each had run.
     pub(super) brought: BTreeMap<Fence, Duration>,
     /// True if it has allowed prefetching.
     pub(super) prefetches: bool,
@@ -55,14 +56,15 @@ pub(super) struct Stay {
     undeclared: KindDefaults,
     /// The number of its signs of life.
     heard: u64,
-    /// The last of them that may be answered, or the reason why the cluster has refused the worker.
+    /// The number of the last sign of life for which the lease was renewed, or the reason why the cluster has refused
+    /// the worker.
     renewed: watch::Sender<Result<u64, Refused>>,
 }
 
 /// A request of a worker that was passed on to the state machine.
 struct SignOfLife {
     ttl: Duration,
-    /// Its number and the answers of the state machine. `None` for a share.
+    /// Its number and the responses of the state machine. `None` for a share.
     awaited: Option<(u64, Renewals)>,
 }
 
@@ -155,18 +157,18 @@ impl HttpWorkers {
         }
     }
 
-    /// Notes that a worker lives. Returns its time to live.
+    /// Records that a worker is alive. Returns its time to live.
     pub(crate) fn touch(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
         self.note_life(&mut self.table.lock(), id, token).map(|sign| sign.ttl)
     }
 
-    /// Does the same, and waits until the answer may renew the lease of the worker.
+    /// Records that a worker is alive, and waits until the node may send the response that renews the worker's lease.
     pub(crate) async fn renew(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
         let sign = self.note_life(&mut self.table.lock(), id, token)?;
         sign.answered(id).await
     }
 
-    /// Waits until the attempts that a worker has brought along have their handlers here.
+    /// Waits until the attempts that a worker has brought from another node have their handlers here.
     async fn await_brought(&self, id: &str) {
         let Some(news) = self.table.lock().workers.get(id).map(|worker| Arc::clone(&worker.news)) else { return };
         loop {
@@ -206,7 +208,7 @@ impl HttpWorkers {
         self.remove_from(&mut table, &id);
     }
 
-    /// Hands back the attempts up to a fence that a worker has not fetched.
+    /// Hands back the attempts up to a fencing token that a worker has not fetched.
     fn recall(&self, table: &mut HttpWorkerTable, id: &str, through: Fence) {
         if let Some(HttpWorkerRecord { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
             intake.recall(through);
@@ -232,7 +234,7 @@ impl HttpWorkers {
         Ok(SignOfLife { ttl: worker.ttl, awaited })
     }
 
-    /// Refuses a worker that is invalid, or for which this node has no room.
+    /// Refuses a worker that is invalid, or for which this node has no capacity.
     fn check(&self, table: &HttpWorkerTable, offer: &WorkerOffer, gets_session: bool) -> Result<(), Diagnostic> {
         let WorkerOffer { slots, kinds, labels, resources, .. } = offer;
         let wrong = |why: String| Err(Diagnostic::new(Code::Invalid, why));
@@ -295,7 +297,7 @@ impl HttpWorkers {
 }
 
 impl SignOfLife {
-    /// Returns the time to live of the worker, as soon as the answer may renew its lease.
+    /// Returns the time to live of the worker, as soon as the response may renew its lease.
     async fn answered(self, id: &str) -> Result<Duration, Diagnostic> {
         let Some((number, mut renewed)) = self.awaited else { return Ok(self.ttl) };
         let answer = renewed.wait_for(|renewed| !renewed.as_ref().is_ok_and(|&last| last < number)).await;
@@ -312,7 +314,8 @@ impl SignOfLife {
     }
 }
 
-/// Returns the public id of a worker. Only its own secret and its own token lead to it, at any node.
+/// Returns the public id of a worker. It is a hash of the worker's secret id and its token, so every node derives the
+/// same id.
 pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
     let mut bytes = [0; 32];
     bytes.iter_mut().zip(secret.bytes()).for_each(|(byte, of_secret)| *byte = of_secret);
@@ -322,7 +325,7 @@ pub(crate) fn worker_id(secret: &str, token: Option<TokenHash>) -> NodeId {
     NodeId(hash.first_chunk().map_or(1, |first| u64::from_be_bytes(*first).max(1)))
 }
 
-/// Returns the slots of the workers that are shares. Those with a kind in common share their slots.
+/// Returns the slots of the workers that are shares. Workers that have a task type in common are merged into one share.
 pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a HttpWorkerRecord>) -> Vec<Share> {
     let mut shares: Vec<Share> = Vec::new();
     for worker in workers.filter(|worker| worker.intake.slots > 0 && worker.stay.is_none()) {

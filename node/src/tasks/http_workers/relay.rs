@@ -1,4 +1,5 @@
-//! The handler of an attempt that an HTTP worker runs.
+//! The handler of an attempt that an external worker runs. It stands in for the worker on this node: it offers the
+//! attempt to the worker's polls, and returns when the worker has reported the result.
 //!
 //! # Invariants
 //!
@@ -49,7 +50,7 @@ pub(crate) struct RelayedAttempt {
 /// The moments at which the program of a worker learns about an attempt.
 #[derive(Default)]
 pub(crate) struct RelayTiming {
-    /// Set when the program has the attempt: the time for which it had run it before.
+    /// Set when the program has the attempt. The value is how long the attempt had already run at another node.
     pub(crate) began: SetOnce<Duration>,
     /// Cancelled when the program knows that the attempt must stop, or cannot be told.
     pub(crate) is_told: CancellationToken,
@@ -180,7 +181,9 @@ impl RawHandler for Relay {
 }
 
 impl Relay {
-    /// Follows the attempt of a worker with a session. Returns only if it is stopped before the program has it.
+    /// Watches the attempt of a worker with a session: passes it on if it is not fetched in time, and after a stop,
+    /// waits until the program must know of it. Returns only if the attempt is stopped before the program has fetched
+    /// it.
     async fn follow(&self, cx: &TaskCx) {
         let Some(owner) = self.owner else { return std::future::pending().await };
         while !self.pace.began.initialized() && !cx.is_cancelled() {

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * The checks do not use the log. They test whether the answers are possible for a key, a task or a master.
+//! * The checks do not use the log. They test whether the responses are possible for a key, a task or a master.
 //! * A part of the history that cannot be checked is left out, and never reported as right or wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +65,7 @@ impl History {
             };
             tasks.insert(task, view);
         }
-        // The answers to these queries are included.
+        // The responses to these queries are included.
         Ok(Self { seen: recorder.so_far(), tasks, names })
     }
 
@@ -219,7 +219,7 @@ impl History {
                 acts.add(task, timed(call, act));
             }
         }
-        // These tasks were submitted by a call without an answer, or by another client.
+        // These tasks were submitted by a call without a response, or by another client.
         let orphans: Vec<TaskId> = acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
         for task in orphans {
             for delivery in [Delivery::AtLeastOnce, Delivery::AtMostOnce] {
@@ -284,7 +284,7 @@ impl Values {
         *self.0.entry(value.clone()).or_insert(next)
     }
 
-    /// Converts a call into an act on the register of its key. Returns `None` if the call proves nothing.
+    /// Converts a call into an operation on the register of its key. Returns `None` if the call proves nothing.
     fn register_act(&mut self, call: &CheckedCall) -> Option<(String, RegisterAct)> {
         let (key, value, expect) = match &call.work {
             CallWork::Write(Operation::Put(put)) => (&put.key, Some(self.number(&put.value)), put.expect),
@@ -301,7 +301,7 @@ impl Values {
             Some(Answer::Written(revision)) => WriteAnswer::Done(*revision),
             Some(Answer::Refused(Refused::Conflict { current })) => WriteAnswer::Conflict(Some(*current)),
             Some(Answer::Refused(Refused::NotFound)) => WriteAnswer::NotFound,
-            // Certainly not done, whatever the key held.
+            // The write was certainly not applied, whatever the key's value was.
             Some(_) => return None,
         };
         Some((key.clone(), RegisterAct::Write { value, expect, answer }))
@@ -360,7 +360,7 @@ impl Unjudged {
     }
 }
 
-/// Converts a call into acts on tasks.
+/// Converts a call into operations on tasks.
 fn task_acts(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
     match (&call.work, &call.answer) {
         (CallWork::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
@@ -417,7 +417,7 @@ fn is_about(call: &CheckedCall, task: TaskId) -> bool {
     is_named || submitted(call).iter().any(|(made, _)| *made == task)
 }
 
-/// Adds the time to an act. A call without an answer has no end, because it may still be executed.
+/// Adds the time to an operation. A call without a response has no end, because it may still be executed.
 fn timed<A>(call: &CheckedCall, act: A) -> Timed<A> {
     Timed { begin: call.begin, end: call.answer.is_some().then_some(call.end), act }
 }

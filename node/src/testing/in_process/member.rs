@@ -41,7 +41,7 @@ pub(super) struct InProcessNode {
     remains: Option<(DyingThreads, JoinHandle<()>)>,
 }
 
-/// All that would be in the process of a real node. The fields are dropped in this order.
+/// Everything that the process of a real node would contain. The fields are dropped in this order.
 struct NodeProcess {
     threads: Threads,
     hosts: ActorHosts,
@@ -50,7 +50,7 @@ struct NodeProcess {
 }
 
 impl InProcessNode {
-    /// Starts a node with the data that it has left.
+    /// Starts a node with the data that its previous run has left.
     pub(super) async fn start(cluster: &TestCluster, index: usize, own: &NodeSettings) -> Result<Self, StartError> {
         own.check()?;
         let (common, name, clock) = (&cluster.common, names(&[index]), cluster.clock.sibling());

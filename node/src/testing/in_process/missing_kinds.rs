@@ -10,10 +10,10 @@ use sdk::client::Client;
 
 use crate::tasks::registry::{Registry, warn};
 
-/// The watch for kinds without a handler. Each node has a clone, because a test may stop any of them.
+/// Detects task types without a handler. Each node has a clone, because a test may stop any of them.
 #[derive(Clone)]
 pub(super) struct MissingKinds {
-    /// The kinds that have a handler, or have had their warning.
+    /// The task types that have a handler, or about which the warning was already given.
     known: Arc<Mutex<BTreeSet<String>>>,
 }
 

@@ -270,8 +270,8 @@ impl TestCluster {
         }
     }
 
-    /// Tells a node that has started and the others of each other, as far as they are outside of the join list. In a real
-    /// cluster, gossip does that.
+    /// Introduces a node that has started to the other nodes, and them to it, unless the join list names them already.
+    /// In a real cluster, gossip does that.
     fn introduce(&self, index: usize) {
         let others = (0..self.nodes()).filter(|other| *other != index);
         let pairs = others.flat_map(|other| [(index, other), (other, index)]);

@@ -26,7 +26,7 @@ impl Panics {
         Self(Arc::new(Shared { timeline, are_all_fatal, reported: Mutex::default(), fatal: OnceLock::new() }))
     }
 
-    /// Reports the panics of the current thread as those of this node.
+    /// Reports the panics of the current thread as panics of this node.
     pub(super) fn watch_this_thread(&self, node: &str) {
         NODE.with(|cell| drop(cell.set((self.clone(), node.to_owned()))));
     }

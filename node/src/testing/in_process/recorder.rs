@@ -48,7 +48,7 @@ pub(super) struct CheckedCall {
     pub(super) begin: u64,
     pub(super) end: u64,
     pub(super) work: CallWork,
-    /// The answer. It is `None` if the call may have been executed, or may still be executed.
+    /// The response. It is `None` if the call may have been executed, or may still be executed.
     pub(super) answer: Option<Answer>,
 }
 
@@ -60,7 +60,7 @@ pub(super) struct AttemptStart {
     pub(super) run: Run,
 }
 
-/// The end of an attempt that ended by itself. The log decides if its outcome counts.
+/// The end of an attempt that ended without being stopped. The log decides if its outcome counts.
 #[derive(Clone, Debug)]
 pub(super) struct Finish {
     pub(super) index: usize,

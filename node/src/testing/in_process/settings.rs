@@ -42,8 +42,8 @@ pub struct Builder {
     pub(super) fails_on_panic: bool,
 }
 
-/// The settings of one node of a [`TestCluster`], in addition to those of all nodes. A task type or an actor that is
-/// registered here replaces the one with the same name that all nodes have.
+/// The settings of one node of a [`TestCluster`], in addition to the settings of all nodes. A task type or an actor
+/// that is registered here replaces the one with the same name that all nodes have.
 #[must_use = "the closure that gets these settings returns them"]
 pub struct NodeSettings {
     pub(super) slots: u32,

@@ -34,7 +34,7 @@ async fn a_session_outlives_the_master_and_what_was_written_outlives_its_node() 
     session.close().await.unwrap();
 }
 
-/// Ends at once.
+/// Ends immediately.
 struct Quick;
 
 impl TaskHandler for Quick {
@@ -276,7 +276,7 @@ fn leadership(cluster: &TestCluster, index: usize) -> (protocol::Epoch, Option<N
 #[tokio::test(flavor = "multi_thread")]
 async fn a_master_far_from_its_peers_stays_and_nothing_runs_twice() {
     const FAR: Duration = Duration::from_millis(800);
-    // An answer takes more than half of the timeout. The rest is for a slow machine.
+    // A response takes more than half of the timeout. The rest is for a slow machine.
     const PATIENT: Profile = Profile {
         heartbeat: Duration::from_millis(100),
         election_timeout: Duration::from_secs(3),

@@ -1,7 +1,7 @@
 //! The threads that run the application's code on one node: its tasks, its actors, and all that they spawn.
 //!
-//! Each node has a Tokio runtime of its own. To pause the node, every worker thread gets a task that blocks it. Code
-//! that blocks a thread by itself cannot be stopped before its next `await`.
+//! Each node has a Tokio runtime of its own. To pause the node, every worker thread gets a task that blocks it.
+//! Application code that is itself blocking a thread cannot be stopped before its next `await`.
 
 use std::io;
 use std::sync::mpsc;

@@ -104,8 +104,8 @@ fn describe(work: &BTreeSet<DueWork>) -> String {
     Vec::from_iter(described).join(", ")
 }
 
-/// The last part of the way to a timer, which is a step of its own. The cluster takes a long step for an outage, and a
-/// scheduled time at its end would count as missed.
+/// The last second before a timer, which is skipped in a step of its own. The cluster mistakes a long step for an
+/// outage, so a scheduled time at the end of that step would count as missed.
 const APPROACH: Duration = Duration::from_secs(1);
 
 /// The time without progress after which work counts as stuck.

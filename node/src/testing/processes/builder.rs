@@ -61,7 +61,7 @@ impl ProcessBuilder {
         self
     }
 
-    /// Sets the working directory of every process. The default is that of the test.
+    /// Sets the working directory of every process. The default is the test's working directory.
     pub fn current_dir(mut self, directory: impl Into<PathBuf>) -> Self {
         self.application.directory = Some(directory.into());
         self

@@ -10,7 +10,7 @@ use nix::errno::Errno;
 use nix::sys::signal::kill;
 use nix::unistd::Pid;
 
-/// Creates a directory that is named after the running test, and removes those of its earlier runs.
+/// Creates a directory that is named after the running test, and removes the directories of its earlier runs.
 pub(super) fn create() -> io::Result<PathBuf> {
     let is_plain = |letter: char| letter.is_ascii_alphanumeric() || letter == '_';
     let test = std::thread::current().name().unwrap_or("test").replace(|letter| !is_plain(letter), "_");

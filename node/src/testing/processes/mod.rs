@@ -218,7 +218,7 @@ impl ProcessCluster {
 
     /// Starts a node again, with its addresses and its data. A node that is running is [shut down](Self::shutdown) first.
     ///
-    /// If no other fault is left, this waits until all nodes are ready. Otherwise it waits until this node answers.
+    /// If no other fault is left, this waits until all nodes are ready. Otherwise it waits until this node responds.
     ///
     /// # Errors
     ///

@@ -1,4 +1,5 @@
-//! A testbed that is supervised also between the calls of its test, so that each exit is judged when it happens.
+//! Supervises the processes of a test cluster between the calls of its test, too, so that each exit is noticed and
+//! classified when it happens.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
