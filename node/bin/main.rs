@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * Tenure itself uses only the exit codes in [`cli::shell::exit::EXIT_CODES`]. A verb that runs a command also passes on the
-//!   exit code of the command.
+//! * Tenure itself uses only the exit codes in [`cli::shell::exit::EXIT_CODES`]. A verb that runs a command also passes
+//!   on the exit code of the command.
 //! * An error that a verb returns is printed once, by `exit_code` or `step`.
 
 use std::process::ExitCode;
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     }
     let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
     let command = if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() };
-    let form = help::HelpLength::of(std::env::args_os());
+    let form = help::HelpLength::from_arguments(std::env::args_os());
     let mut command = form.apply(words::forgiving(command));
     let mut words = words::arguments(&command, std::env::args_os());
     let settings = config::EffectiveSettings::load(&command, &words);

@@ -15,10 +15,10 @@ pub(crate) fn page(command: Command) -> Result<Vec<u8>, Diagnostic> {
 }
 
 /// Writes the manual pages of a command and of all its subcommands to a directory, which is created if necessary.
-pub(crate) fn write(command: Command, folder: &Path) -> Result<(), Diagnostic> {
+pub(crate) fn write(command: Command, directory: &Path) -> Result<(), Diagnostic> {
     let command = with_examples(command);
-    std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(command, folder)).map_err(|error| {
-        Diagnostic::new(Code::Usage, format!("cannot write manual pages to {}: {error}", folder.display()))
+    std::fs::create_dir_all(directory).and_then(|()| clap_mangen::generate_to(command, directory)).map_err(|error| {
+        Diagnostic::new(Code::Usage, format!("cannot write manual pages to {}: {error}", directory.display()))
             .hint("choose a writable directory")
     })
 }

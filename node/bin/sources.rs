@@ -38,7 +38,7 @@ impl SettingSource {
 
 impl Sources {
     /// Returns the source of a key.
-    pub(crate) fn of(&self, key: &str) -> &SettingSource {
+    pub(crate) fn source_of(&self, key: &str) -> &SettingSource {
         self.given.get(key).map_or(&SettingSource::Default, |(source, _)| source)
     }
 
@@ -54,7 +54,7 @@ impl Sources {
 
     /// Returns the name of a setting as the user has written it, for messages.
     pub(crate) fn name(&self, key: &str) -> String {
-        match self.of(key) {
+        match self.source_of(key) {
             SettingSource::Flag | SettingSource::Default => format!("--{key}"),
             SettingSource::Environment { variable } => variable.clone(),
             SettingSource::File { file, line } => format!("`{key}` in {file}:{line}"),

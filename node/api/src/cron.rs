@@ -159,7 +159,7 @@ impl Cron {
     /// Returns the first matching time after this one. `None` if there is none within eight years, in which every date
     /// comes at least once.
     pub(crate) fn next(&self, after: &Zoned) -> Option<Zoned> {
-        if self.follows_real_time { self.next_minute(after) } else { self.next_on_the_wall(after) }
+        if self.follows_real_time { self.next_minute(after) } else { self.next_wall_clock_time(after) }
     }
 
     /// Goes through the minutes as they really pass.
@@ -186,7 +186,7 @@ impl Cron {
     }
 
     /// Goes through the times that a clock on the wall shows.
-    fn next_on_the_wall(&self, after: &Zoned) -> Option<Zoned> {
+    fn next_wall_clock_time(&self, after: &Zoned) -> Option<Zoned> {
         // A time that does not exist counts up to some hours later.
         let begin = after.datetime().checked_sub(3.hours()).ok()?;
         let (zone, mut date) = (after.time_zone(), begin.date());

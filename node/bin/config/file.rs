@@ -104,7 +104,7 @@ impl ConfigParser<'_> {
             |values, arguments| ConfigEntry { key: key.to_owned(), line: self.position(at).0, values, arguments };
         if is_switch(flag) {
             let DeValue::Boolean(is_on) = *value.get_ref() else {
-                return Err(self.mistyped(key, "true or false", value));
+                return Err(self.wrong_type_error(key, "true or false", value));
             };
             let argument: Option<OsString> = is_on.then(|| format!("--{key}").into());
             return Ok(entry(vec![is_on.to_string().into()], argument.into_iter().collect()));
@@ -115,7 +115,7 @@ impl ConfigParser<'_> {
         };
         let (mut values, mut arguments) = (Vec::new(), Vec::new());
         for value in given {
-            for text in self.texts(flag, value)? {
+            for text in self.flag_values(flag, value)? {
                 let mut argument = OsString::from(format!("--{key}="));
                 argument.push(&text);
                 if let Some(why) = self.refusal(&argument).or_else(|| not_address(flag, &text)) {
@@ -135,7 +135,7 @@ impl ConfigParser<'_> {
     }
 
     /// Returns a value as it is written after the flag. One string may hold several entries of a list.
-    fn texts(&self, flag: &Arg, value: &Spanned<DeValue<'_>>) -> Result<Vec<OsString>, Diagnostic> {
+    fn flag_values(&self, flag: &Arg, value: &Spanned<DeValue<'_>>) -> Result<Vec<OsString>, Diagnostic> {
         let text = match value.get_ref() {
             DeValue::String(text) => text.to_string(),
             DeValue::Integer(number) => number.to_string(),
@@ -143,7 +143,7 @@ impl ConfigParser<'_> {
             DeValue::Boolean(is_on) => is_on.to_string(),
             DeValue::Datetime(time) => time.to_string(),
             DeValue::Array(_) | DeValue::Table(_) => {
-                return Err(self.mistyped(flag.get_long().unwrap_or_default(), "a string or a number", value));
+                return Err(self.wrong_type_error(flag.get_long().unwrap_or_default(), "a string or a number", value));
             }
         };
         if let Some(delimiter) = flag.get_value_delimiter() {
@@ -151,10 +151,10 @@ impl ConfigParser<'_> {
         }
         // An empty path is a mistake, which the flag reports. It does not mean the directory. `-` is standard input.
         let is_local = !text.is_empty() && text != "-" && !text.contains("://");
-        let Some(folder) = self.path.parent().filter(|_| words::is_path(flag) && is_local) else {
+        let Some(directory) = self.path.parent().filter(|_| words::is_path(flag) && is_local) else {
             return Ok(vec![text.into()]);
         };
-        let path = paths::expand_home_in(folder, Path::new(&text)).map_err(|why| {
+        let path = paths::expand_home_in(directory, Path::new(&text)).map_err(|why| {
             let key = flag.get_long().unwrap_or_default();
             self.error(value.span().start, &format!("`{text}` is not a value for `{key}`: {why}"))
         })?;
@@ -189,7 +189,7 @@ impl ConfigParser<'_> {
         }
     }
 
-    fn mistyped(&self, key: &str, wanted: &str, value: &Spanned<DeValue<'_>>) -> Diagnostic {
+    fn wrong_type_error(&self, key: &str, wanted: &str, value: &Spanned<DeValue<'_>>) -> Diagnostic {
         let found = value.get_ref().type_str();
         self.error(value.span().start, &format!("`{key}` takes {wanted}, but this is of type {found}"))
     }
@@ -287,8 +287,8 @@ mod tests {
 
     #[test]
     fn files_are_read_as_editors_save_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("tenure.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("tenure.toml");
         let read = |bytes: &[u8]| {
             std::fs::write(&path, bytes).unwrap();
             ConfigFile::read(&path, &node())
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(lines, [("slots", 1), ("cluster", 3)]);
         assert!(read(b"slots = 1\n# \xff").unwrap_err().message.ends_with("tenure.toml: line 2 is not UTF-8 text"));
         assert!(read(&vec![b'#'; 1024 * 1024 + 1]).unwrap_err().message.contains("longer than"));
-        let missing = folder.path().join("missing.toml");
+        let missing = directory.path().join("missing.toml");
         let error = ConfigFile::read(&missing, &node()).unwrap_err();
         assert!(error.message.contains(&format!("{}: No such file", missing.display())), "{error:?}");
     }

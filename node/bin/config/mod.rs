@@ -139,8 +139,8 @@ impl EffectiveSettings {
     fn overrule(&mut self, is_ephemeral: bool) {
         let (winner, loser, value) =
             if is_ephemeral { ("ephemeral", "data", Value::Null) } else { ("data", "ephemeral", false.into()) };
-        let source = self.sources.of(winner);
-        let is_overruled = self.sources.has(loser) && source.rank() > self.sources.of(loser).rank();
+        let source = self.sources.source_of(winner);
+        let is_overruled = self.sources.has(loser) && source.rank() > self.sources.source_of(loser).rank();
         if let Some(row) = self.rows.iter_mut().find(|row| is_overruled && row.key == loser && row.value != value) {
             (row.value, row.source) = (value, source.clone());
         }

@@ -106,18 +106,20 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut archive = BackupCheck::default();
     while let Some(bytes) = download.next().await? {
         decoder.add(&bytes);
-        while let Some(piece) = decoder.next_piece().map_err(|error| broken(&download.node, &error))? {
+        while let Some(piece) = decoder.next_piece().map_err(|error| damaged_backup_error(&download.node, &error))? {
             match piece {
                 Piece::Description(found) => description = Some(*found),
                 // The description has a fixed format without a count of actors, so they are counted here.
                 Piece::Chunk(chunk) => actors += actors_in_chunk(&chunk),
-                Piece::Archive(part) => drop(archive.add(&part).map_err(|why| broken_by(&download.node, why))?),
+                Piece::Archive(part) => {
+                    drop(archive.add(&part).map_err(|why| incomplete_backup_error(&download.node, why))?)
+                }
                 Piece::End(_) => {}
             }
         }
         target.write(&bytes, output)?;
     }
-    let len = decoder.finish().map_err(|error| broken(&download.node, &error))?;
+    let len = decoder.finish().map_err(|error| damaged_backup_error(&download.node, &error))?;
     let lost = archive.lost();
     let file = &target.finish(file, lost == 0)?;
     let description = description.expect("a whole backup has a description");
@@ -159,15 +161,15 @@ fn warn_of_unexplained(missing: MissingResults, output: &Output) {
 }
 
 /// Returns the error for a backup that arrived damaged, incomplete or in an unknown form.
-fn broken(node: &str, error: &BackupError) -> Diagnostic {
+fn damaged_backup_error(node: &str, error: &BackupError) -> Diagnostic {
     if matches!(error, BackupError::Format { .. } | BackupError::Foreign) {
         return Diagnostic::new(Code::Invalid, format!("cannot check the backup from {node}: {error}"))
             .hint("nothing was saved; upgrade this program to the release of the cluster");
     }
-    broken_by(node, error)
+    incomplete_backup_error(node, error)
 }
 
-fn broken_by(node: &str, cause: impl std::fmt::Display) -> Diagnostic {
+fn incomplete_backup_error(node: &str, cause: impl std::fmt::Display) -> Diagnostic {
     Diagnostic::new(Code::Unreachable, format!("{node} sent an incomplete backup: {cause}"))
         .hint("nothing was saved; try again")
 }

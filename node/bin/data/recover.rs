@@ -66,9 +66,9 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return Ok(Exit::OK);
     }
     if recovery.is_done_already() {
-        return Err(found.unused());
+        return Err(found.already_recovered_error());
     }
-    if !args.yes && !agrees(output)? {
+    if !args.yes && !confirm(output)? {
         return Err(Diagnostic::new(Code::Interrupted, "nothing was changed"));
     }
     let new = RecoveredIdentity {
@@ -192,7 +192,7 @@ impl<'a> DataSummary<'a> {
     }
 
     /// Returns the error for a directory that was recovered already, and was not used since.
-    fn unused(&self) -> Diagnostic {
+    fn already_recovered_error(&self) -> Diagnostic {
         let why = format!("{} was recovered already, and no node has used it since", self.folder);
         let start = format!("start it: `tenure node --cluster {} --data {}`", self.name, self.folder);
         Diagnostic::new(Code::Conflict, why).hint(start)
@@ -223,13 +223,13 @@ impl<'a> DataSummary<'a> {
         if let Some(written) = self.written {
             line("written", format!("{written:.0}"));
         }
-        let held = self.remembered.summary();
-        let tasks = held.pending + held.assigned + held.done + held.failed;
+        let contents = self.remembered.summary();
+        let tasks = contents.pending + contents.assigned + contents.done + contents.failed;
         let counts = [
-            counted(held.keys, "key"),
+            counted(contents.keys, "key"),
             counted(tasks, "task"),
-            counted(held.rights, "primitive"),
-            counted(held.sessions, "session"),
+            counted(contents.rights, "primitive"),
+            counted(contents.sessions, "session"),
         ];
         line("holds", counts.join("  "));
         if self.missing_results > 0 {
@@ -273,7 +273,7 @@ impl<'a> DataSummary<'a> {
 
     fn report<'b>(&'b self, recovered: Option<Recovered<'b>>) -> RecoveryReport<'b> {
         let Remembered { cluster, node, last, committed, epoch, .. } = self.remembered;
-        let held = self.remembered.summary();
+        let contents = self.remembered.summary();
         RecoveryReport {
             folder: &self.folder,
             cluster: &self.name,
@@ -285,14 +285,14 @@ impl<'a> DataSummary<'a> {
             last_entry_epoch: last.epoch.0,
             committed: committed.0,
             epoch: epoch.0,
-            revision: held.revision.0,
+            revision: contents.revision.0,
             written: self.written.map(|time| format!("{time:.0}")),
             damaged: self.damaged.map(|log| Damaged { log, missing_from: last.index.next().0 }),
-            keys: held.keys,
-            tasks: held.pending + held.assigned + held.done + held.failed,
+            keys: contents.keys,
+            tasks: contents.pending + contents.assigned + contents.done + contents.failed,
             missing_results: self.missing_results,
-            rights: held.rights,
-            sessions: held.sessions,
+            rights: contents.rights,
+            sessions: contents.sessions,
             in_doubt: self.in_doubt.clone(),
             recovered,
         }
@@ -327,7 +327,7 @@ fn name(args: &Args) -> Result<String, Diagnostic> {
 }
 
 /// Asks the operator for confirmation. Fails if there is no terminal to ask on.
-fn agrees(output: &Output) -> Result<bool, Diagnostic> {
+fn confirm(output: &Output) -> Result<bool, Diagnostic> {
     if !std::io::stdin().is_terminal() || output.is_json() {
         return Err(Diagnostic::new(
             Code::Usage,

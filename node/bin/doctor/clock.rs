@@ -10,12 +10,12 @@ use super::finding::{Finding, FindingLevel};
 /// The range of the time by which a clock is ahead of this machine's clock, in milliseconds. It is negative for a clock
 /// that is behind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Ahead {
+pub(super) struct ClockOffset {
     least: i64,
     most: i64,
 }
 
-impl Ahead {
+impl ClockOffset {
     /// The clock of this machine.
     pub(super) const NONE: Self = Self { least: 0, most: 0 };
 
@@ -29,7 +29,7 @@ impl Ahead {
 }
 
 /// Judges the greatest difference between two clocks. Returns `None` if there are fewer than two.
-pub(super) fn judge(clocks: &[(String, Ahead)]) -> Option<Finding> {
+pub(super) fn judge(clocks: &[(String, ClockOffset)]) -> Option<Finding> {
     let (first, ahead) = clocks.iter().max_by_key(|(_, clock)| clock.least)?;
     let (last, behind) = clocks.iter().min_by_key(|(_, clock)| clock.most)?;
     if clocks.len() < 2 {
@@ -58,11 +58,11 @@ mod tests {
         let date = "Thu, 01 Jan 1970 00:01:40 GMT";
         assert_eq!(seconds(date), Some(100));
         // Asked at 100.2 s and answered at 100.4 s: the date may be up to 0.4 s behind or 0.8 s ahead.
-        assert_eq!(Ahead::new(date, 100_200, 100_400), Some(Ahead { least: -400, most: 799 }));
-        assert_eq!(Ahead::new("yesterday", 0, 0), None);
+        assert_eq!(ClockOffset::new(date, 100_200, 100_400), Some(ClockOffset { least: -400, most: 799 }));
+        assert_eq!(ClockOffset::new("yesterday", 0, 0), None);
 
         let judged = |clocks: &[(u64, u64)]| {
-            let clock = |(sent, received): &(u64, u64)| Ahead::new(date, *sent, *received).unwrap();
+            let clock = |(sent, received): &(u64, u64)| ClockOffset::new(date, *sent, *received).unwrap();
             let clocks: Vec<_> = clocks.iter().map(|asked| ("n".to_owned(), clock(asked))).collect();
             judge(&clocks).map(|finding| finding.level)
         };

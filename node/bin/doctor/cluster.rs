@@ -10,7 +10,7 @@ use protocol::profile::Profile;
 use protocol::state::majority_zone;
 use protocol::version::Version;
 
-use super::clock::{self, Ahead};
+use super::clock::{self, ClockOffset};
 use super::finding::{Finding, FindingLevel, list, size};
 use super::limits;
 use super::nodes::{NodeResponses, NodeSurvey};
@@ -58,7 +58,7 @@ impl ClusterResponses {
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
         findings.extend(roster.iter().flat_map(|roster| judge_voters(roster, &problems)));
-        findings.extend(roster.iter().flat_map(|roster| judge_seats(&roster.voters, &members)));
+        findings.extend(roster.iter().flat_map(|roster| judge_voter_placement(&roster.voters, &members)));
         findings.extend(judge_members(&members));
         if is_here {
             findings.extend(limits::check_neighbours(members.len() as u64));
@@ -69,7 +69,7 @@ impl ClusterResponses {
         findings.extend(judge_election(&answers));
         findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
         let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
-        let own = is_here.then(|| ("this machine".to_owned(), Ahead::NONE));
+        let own = is_here.then(|| ("this machine".to_owned(), ClockOffset::NONE));
         findings.extend(clock::judge(&clocks.chain(own).collect::<Vec<_>>()));
         findings
     }
@@ -144,7 +144,7 @@ fn judge_voters(roster: &RosterStatus, problems: &[ClusterProblem]) -> Vec<Findi
 }
 
 /// Judges the zones of the voters, and each voter that should have no vote.
-fn judge_seats(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
+fn judge_voter_placement(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
     let zones: Vec<&str> = voters.iter().filter_map(|seat| seat.zone.as_deref()).collect();
     let has_other = |zone: &str| members.iter().filter_map(|member| member.zone.as_deref()).any(|other| other != zone);
     let crowded = majority_zone(&zones, voters.len()).filter(|(zone, _)| has_other(zone)).map(|(zone, count)| {
@@ -200,8 +200,8 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
 }
 
 /// Returns the names of the members for which `matches` returns true.
-fn labels(members: &[Member], is_meant: impl Fn(&Member) -> bool) -> Vec<&str> {
-    members.iter().filter(|member| is_meant(member)).map(|member| member.label.as_str()).collect()
+fn labels(members: &[Member], matches: impl Fn(&Member) -> bool) -> Vec<&str> {
+    members.iter().filter(|member| matches(member)).map(|member| member.label.as_str()).collect()
 }
 
 /// Judges the releases of the nodes, and the version of the cluster if a node has reported it.
@@ -328,10 +328,10 @@ mod tests {
     fn a_majority_in_one_zone_and_an_unwanted_vote_are_warnings() {
         let seat = |zone: &str| Seat { zone: Some(zone.into()), ..Seat::default() };
         let members = ["a", "b"].map(|zone| Member { zone: Some(zone.into()), ..Member::default() });
-        assert!(judge_seats(&["a", "b", "c"].map(seat), &members).is_empty());
-        assert!(judge_seats(&["a"; 3].map(seat), &members[..1]).is_empty(), "all nodes are in one zone");
+        assert!(judge_voter_placement(&["a", "b", "c"].map(seat), &members).is_empty());
+        assert!(judge_voter_placement(&["a"; 3].map(seat), &members[..1]).is_empty(), "all nodes are in one zone");
         let voters = [seat("a"), seat("a"), Seat { never_votes: true, ..Seat::default() }];
-        assert_eq!(levels(&judge_seats(&voters, &members)), [FindingLevel::Warning, FindingLevel::Warning]);
+        assert_eq!(levels(&judge_voter_placement(&voters, &members)), [FindingLevel::Warning, FindingLevel::Warning]);
     }
 
     #[test]

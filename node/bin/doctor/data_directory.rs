@@ -28,7 +28,7 @@ struct DirectoryOwner {
     /// True if the directory belongs to root, and its group may write. This is how a container gets a volume.
     is_volume: bool,
     /// The owner of a file in the directory, if it is another user.
-    stranger: Option<u32>,
+    foreign_owner: Option<u32>,
 }
 
 impl DirectoryOwner {
@@ -37,8 +37,8 @@ impl DirectoryOwner {
     fn new((user, mode): (u32, u32), is_folder: bool, files: &[u32], caller: u32) -> Self {
         let is_volume = user == 0 && mode & 0o020 != 0;
         let user = if is_volume { files.iter().copied().find(|owner| *owner != 0).unwrap_or(caller) } else { user };
-        let stranger = files.iter().copied().find(|owner| *owner != user);
-        Self { user, mode: mode & 0o777, is_folder, is_volume, stranger }
+        let foreign_owner = files.iter().copied().find(|owner| *owner != user);
+        Self { user, mode: mode & 0o777, is_folder, is_volume, foreign_owner }
     }
 }
 
@@ -89,11 +89,11 @@ fn owner(path: &Path) -> io::Result<Option<DirectoryOwner>> {
 /// Judges the owner and the mode. `user` is the user who runs this command.
 fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
     let DirectoryOwner { user: own, mode, .. } = owner;
-    let (level, value, wanted, remedy) = match owner.stranger {
-        Some(stranger) => {
-            let value = format!("user {own}, but some files in it belong to user {stranger}");
+    let (level, value, wanted, remedy) = match owner.foreign_owner {
+        Some(foreign_owner) => {
+            let value = format!("user {own}, but some files in it belong to user {foreign_owner}");
             // The service has a user of its own, and a command of root has left some files.
-            let service = if own == 0 { stranger } else { own };
+            let service = if own == 0 { foreign_owner } else { own };
             (FindingLevel::Warning, value, service, format!("`chown -R {service} {path}`"))
         }
         None if own != user => {
@@ -180,7 +180,7 @@ mod tests {
         std::fs::create_dir(&lost).unwrap();
         // Only root can give it away. For other users, this shows only that the owner is read.
         let _ = std::os::unix::fs::chown(&lost, Some(12_345), None);
-        assert_eq!(owner(disk.path()).unwrap().unwrap().stranger, None);
+        assert_eq!(owner(disk.path()).unwrap().unwrap().foreign_owner, None);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use super::finding::{Finding, FindingLevel, size};
 #[derive(Debug)]
 pub(super) struct DiskMeasurements {
     /// The data directory, or the directory above it in which a node would create it.
-    folder: PathBuf,
+    directory: PathBuf,
     /// The durations of the writes. `None` if the data directory does not exist, because nothing is written outside of
     /// it.
     writes: Option<io::Result<Vec<Duration>>>,
@@ -39,41 +39,41 @@ struct FileSystemSpace {
 impl DiskMeasurements {
     /// Measures the disk. Writes to a temporary file in the data directory, and removes it.
     pub(super) fn measure(data: &Path) -> Self {
-        let folder = existing(data);
-        let place = folder.canonicalize().unwrap_or_else(|_| folder.clone());
+        let directory = nearest_existing(data);
+        let place = directory.canonicalize().unwrap_or_else(|_| directory.clone());
         Self {
-            writes: data.is_dir().then(|| write(data)),
-            space: space(&folder, data),
+            writes: data.is_dir().then(|| measure_writes(data)),
+            space: space(&directory, data),
             file_system: platform::system().file_system(&place),
-            folder,
+            directory,
         }
     }
 
     /// Judges the values. `quota` is the quota of the cluster in bytes.
     pub(super) fn judge(&self, quota: u64, profile: &Profile) -> Vec<Finding> {
-        let folder = self.folder.display().to_string();
+        let directory = self.directory.display().to_string();
         let mut findings = vec![match &self.writes {
-            Some(Ok(durations)) => judge_writes(&format!("small writes to {folder}"), durations, profile),
-            Some(Err(error)) => refused(&folder, error),
+            Some(Ok(durations)) => judge_writes(&format!("small writes to {directory}"), durations, profile),
+            Some(Err(error)) => refused(&directory, error),
             None => Finding::new(FindingLevel::Note, "writes", "small writes to the data directory", "not measured")
                 .should_be("known")
                 .remedy("create the data directory for the user of the node, and run this command again"),
         }];
         match &self.space {
-            Ok(space) => findings.extend(judge_space(&folder, *space, quota)),
+            Ok(space) => findings.extend(judge_space(&directory, *space, quota)),
             Err(error) => findings.push(
-                Finding::new(FindingLevel::Warning, "space", format!("free space in {folder}"), error.to_string())
+                Finding::new(FindingLevel::Warning, "space", format!("free space in {directory}"), error.to_string())
                     .should_be("known")
                     .remedy("check that the disk is mounted"),
             ),
         }
-        findings.extend(self.file_system.as_ref().map(|name| judge_file_system(&folder, name)));
+        findings.extend(self.file_system.as_ref().map(|name| judge_file_system(&directory, name)));
         findings
     }
 }
 
 /// Returns the finding for a directory in which no file can be written.
-fn refused(folder: &str, error: &io::Error) -> Finding {
+fn refused(directory: &str, error: &io::Error) -> Finding {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "make the node's user the owner of the directory, and run this command as that user"
@@ -81,21 +81,22 @@ fn refused(folder: &str, error: &io::Error) -> Finding {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => "free some space",
         _ => "check that the disk is mounted, and that it works",
     };
-    let finding = Finding::new(FindingLevel::Fault, "writes", format!("small writes to {folder}"), error.to_string());
+    let finding =
+        Finding::new(FindingLevel::Fault, "writes", format!("small writes to {directory}"), error.to_string());
     finding.should_be("possible").remedy(remedy)
 }
 
 /// Returns the data directory, or the nearest directory above it that exists.
-fn existing(data: &Path) -> PathBuf {
+fn nearest_existing(data: &Path) -> PathBuf {
     let path = std::path::absolute(data).unwrap_or_else(|_| data.to_owned());
-    path.ancestors().find(|folder| folder.is_dir()).unwrap_or(&path).to_owned()
+    path.ancestors().find(|directory| directory.is_dir()).unwrap_or(&path).to_owned()
 }
 
 /// Writes as the journal of a node does: into a file of fixed length, with one sync for each write. Returns the
 /// durations.
-fn write(folder: &Path) -> io::Result<Vec<Duration>> {
+fn measure_writes(directory: &Path) -> io::Result<Vec<Duration>> {
     // The file has a name, because some file systems do not sync a file without one.
-    let file = tempfile::Builder::new().prefix("tenure-doctor-").tempfile_in(folder)?;
+    let file = tempfile::Builder::new().prefix("tenure-doctor-").tempfile_in(directory)?;
     let disk = file.as_file();
     disk.write_all_at(&[0; WRITES * PAGE], 0)?;
     disk.sync_all()?;
@@ -113,20 +114,20 @@ fn write(folder: &Path) -> io::Result<Vec<Duration>> {
     Ok(durations)
 }
 
-fn space(folder: &Path, data: &Path) -> io::Result<FileSystemSpace> {
-    let found = statvfs(folder)?;
+fn space(directory: &Path, data: &Path) -> io::Result<FileSystemSpace> {
+    let found = statvfs(directory)?;
     let entries = std::fs::read_dir(data).into_iter().flatten().flatten().take(ENTRIES_MAX);
     let taken = entries.filter_map(|entry| entry.metadata().ok()).filter(|file| file.is_file()).map(|file| file.len());
     Ok(FileSystemSpace {
-        free: wide(found.blocks_available()).saturating_mul(wide(found.fragment_size())),
+        free: to_u64(found.blocks_available()).saturating_mul(to_u64(found.fragment_size())),
         taken: taken.sum(),
-        files: wide(found.files()),
-        files_free: wide(found.files_available()),
+        files: to_u64(found.files()),
+        files_free: to_u64(found.files_available()),
     })
 }
 
 /// Converts a number whose type depends on the platform.
-fn wide(number: impl Into<u64>) -> u64 {
+fn to_u64(number: impl Into<u64>) -> u64 {
     number.into()
 }
 
@@ -162,7 +163,7 @@ pub(super) fn slow_writes(
         .remedy("use a local SSD that other programs do not write to heavily")
 }
 
-fn judge_space(folder: &str, space: FileSystemSpace, quota: u64) -> Vec<Finding> {
+fn judge_space(directory: &str, space: FileSystemSpace, quota: u64) -> Vec<Finding> {
     let needed = quota.saturating_mul(COPIES).saturating_sub(space.taken).max(FREE_MIN);
     let level = if space.free < FREE_MIN {
         FindingLevel::Fault
@@ -171,19 +172,19 @@ fn judge_space(folder: &str, space: FileSystemSpace, quota: u64) -> Vec<Finding>
     } else {
         FindingLevel::Ok
     };
-    let free = Finding::new(level, "space", format!("free space in {folder}"), size(space.free))
+    let free = Finding::new(level, "space", format!("free space in {directory}"), size(space.free))
         .should_be(format!("at least {}, for a quota of {}", size(needed), size(quota)))
         .remedy("free some space, or lower the quota: `tenure quota SIZE`");
     let mut findings = vec![free];
     if space.files > 0 {
         let level = if space.files_free < FILES_MIN { FindingLevel::Fault } else { FindingLevel::Ok };
-        let files = Finding::new(level, "inodes", format!("free inodes in {folder}"), space.files_free.to_string());
+        let files = Finding::new(level, "inodes", format!("free inodes in {directory}"), space.files_free.to_string());
         findings.push(files.should_be(format!("at least {FILES_MIN}")).remedy("delete files that are not needed"));
     }
     findings
 }
 
-fn judge_file_system(folder: &str, name: &str) -> Finding {
+fn judge_file_system(directory: &str, name: &str) -> Finding {
     let is_remote = NETWORK.contains(&name) || name.starts_with("fuse.");
     let (level, remedy) = match name {
         "tmpfs" | "ramfs" => {
@@ -195,7 +196,7 @@ fn judge_file_system(folder: &str, name: &str) -> Finding {
         }
         _ => (FindingLevel::Ok, ""),
     };
-    Finding::new(level, "file-system", format!("file system of {folder}"), name)
+    Finding::new(level, "file-system", format!("file system of {directory}"), name)
         .should_be("a local disk")
         .remedy(remedy)
 }
@@ -276,18 +277,18 @@ mod tests {
 
     #[test]
     fn a_measurement_leaves_nothing_behind() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = DiskMeasurements::measure(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = DiskMeasurements::measure(directory.path());
         assert!(disk.writes.is_some_and(|writes| writes.is_ok_and(|durations| !durations.is_empty())));
         assert!(disk.space.is_ok());
-        assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
+        assert_eq!(std::fs::read_dir(directory.path()).unwrap().count(), 0);
     }
 
     #[test]
     fn nothing_is_written_above_a_missing_data_folder() {
-        let folder = tempfile::tempdir().unwrap();
-        let disk = DiskMeasurements::measure(&folder.path().join("not/there"));
-        assert_eq!(disk.folder, folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let disk = DiskMeasurements::measure(&directory.path().join("not/there"));
+        assert_eq!(disk.directory, directory.path());
         assert!(disk.writes.is_none() && disk.space.is_ok());
         let findings = disk.judge(QUOTA, &Profile::LAN);
         let writes = findings.iter().find(|finding| finding.check == "writes").unwrap();

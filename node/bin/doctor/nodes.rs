@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use protocol::profile::Profile;
 use protocol::sorting::{CollectTree as _, OrderBy as _};
 
-use super::clock::Ahead;
+use super::clock::ClockOffset;
 use super::disk::slow_writes;
 use super::finding::{Finding, FindingLevel, list};
 
@@ -33,7 +33,7 @@ pub(super) struct NodeSurvey {
 #[derive(Debug)]
 pub(super) struct NodeResponses {
     pub(super) status: Status,
-    pub(super) clock: Option<Ahead>,
+    pub(super) clock: Option<ClockOffset>,
     /// The durations of its writes, if it has written often enough.
     writes: Option<Histogram>,
     /// The time since it entered its epoch, in seconds.
@@ -115,7 +115,7 @@ async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnosti
     let sent = actors::unix_ms();
     let reply = client.send_to(address, monitoring::OVERVIEW.at(())).await?;
     let received = actors::unix_ms();
-    let clock = reply.header("date").and_then(|date| Ahead::new(date, sent, received));
+    let clock = reply.header("date").and_then(|date| ClockOffset::new(date, sent, received));
     let (status, metrics) = tokio::join!(
         client.send_to(address, status::STATUS.at(())),
         client.send_to(address, monitoring::METRICS.at(())),

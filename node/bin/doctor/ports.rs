@@ -39,15 +39,15 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
         Ok(address) => (bound(TcpListener::bind(address)), Some(bound(UdpSocket::bind(address)))),
         Err(error) => (refused(&error), None),
     };
-    let web = match resolved(http).await {
+    let http_status = match resolved(http).await {
         Ok(address) => bound(TcpListener::bind(address)),
         Err(error) => refused(&error),
     };
     // Each request may take as long as `client` waits.
     let (answering, has_node, serves_http) = tokio::join!(
-        async { if web == PortStatus::Taken { node(http, client).await } else { None } },
+        async { if http_status == PortStatus::Taken { node(http, client).await } else { None } },
         async { link == PortStatus::Taken && identify(listen, client).await == PeerProgram::Node },
-        async { web == PortStatus::Taken && identify(http, client).await == PeerProgram::Http },
+        async { http_status == PortStatus::Taken && identify(http, client).await == PeerProgram::Http },
     );
     let link = if has_node {
         let name = answering.as_ref().and_then(|node| node.name_of(listen));
@@ -55,19 +55,19 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
     } else {
         link
     };
-    let web = match answering {
+    let http_status = match answering {
         Some(node) => PortStatus::Node(node.name),
         // It wants a token or HTTPS, and this command has no credentials for it.
         None if serves_http => PortStatus::Node("a node".to_owned()),
-        None => web,
+        None => http_status,
     };
     let mut findings = vec![judge("listen-tcp", &format!("{listen} (TCP)"), "--listen", &link)];
     // One finding about a node is enough.
     if let Some(gossip) = gossip.filter(|_| !has_node) {
         findings.push(judge("listen-udp", &format!("{listen} (UDP)"), "--listen", &gossip));
     }
-    if !has_node || !matches!(web, PortStatus::Node(_)) {
-        findings.push(judge("http", &format!("{http} (HTTP)"), "--http", &web));
+    if !has_node || !matches!(http_status, PortStatus::Node(_)) {
+        findings.push(judge("http", &format!("{http} (HTTP)"), "--http", &http_status));
     }
     Ports { findings, has_node }
 }
@@ -102,13 +102,13 @@ fn refused(error: &io::Error) -> PortStatus {
 }
 
 /// A node that responds over HTTP.
-struct Answering {
+struct RespondingNode {
     name: String,
     cluster: String,
     members: Members,
 }
 
-impl Answering {
+impl RespondingNode {
     /// Returns the name of the node that has this address for links.
     fn name_of(&self, listen: &str) -> Option<String> {
         let member = self.members.members.iter().find(|member| member.link.as_deref() == Some(listen))?;
@@ -117,7 +117,7 @@ impl Answering {
 }
 
 /// Returns the node that serves HTTP at this address, if there is one.
-async fn node(http: &str, client: &Cluster) -> Option<Answering> {
+async fn node(http: &str, client: &Cluster) -> Option<RespondingNode> {
     let status = client.send_to(http, status::STATUS.at(())).await.ok()?.answer().ok()?;
     // Any JSON object is a status, because all of its fields may be missing.
     if status.node.is_empty() {
@@ -126,7 +126,7 @@ async fn node(http: &str, client: &Cluster) -> Option<Answering> {
     let members = client.send_to(http, status::MEMBERS.at(())).await.ok();
     let members = members.and_then(|members| members.answer().ok()).unwrap_or_default();
     let name = format!("node {} of cluster {}", status.label, status.cluster);
-    Some(Answering { name, cluster: status.cluster, members })
+    Some(RespondingNode { name, cluster: status.cluster, members })
 }
 
 fn judge(check: &'static str, what: &str, flag: &str, port: &PortStatus) -> Finding {

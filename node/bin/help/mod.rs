@@ -48,7 +48,7 @@ pub(crate) enum HelpLength {
 
 impl HelpLength {
     /// Returns the form for these arguments. A search in the output of `--help` finds every option.
-    pub(crate) fn of(words: impl Iterator<Item = OsString>) -> Self {
+    pub(crate) fn from_arguments(words: impl Iterator<Item = OsString>) -> Self {
         let is_long = words.take_while(|word| word != "--").any(|word| word == "--help");
         if is_long { Self::WithOptions } else { Self::Concise }
     }

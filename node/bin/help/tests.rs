@@ -56,7 +56,7 @@ fn the_overview_has_every_command_once_and_fits_a_screen() {
 #[test]
 fn the_long_flag_adds_the_global_options_to_the_overview() {
     for (line, has_options) in [("tenure", false), ("tenure -h", false), ("tenure --help", true)] {
-        let form = HelpLength::of(words(line).into_iter().map(Into::into));
+        let form = HelpLength::from_arguments(words(line).into_iter().map(Into::into));
         let printed = form.apply(Cli::command()).try_get_matches_from(words(line)).unwrap_err();
         let rest = printed.to_string().strip_prefix(&help("", false)).expect("the overview is first").to_owned();
         assert_eq!(rest.contains("--token-file"), has_options, "{line}");

@@ -1,7 +1,7 @@
 //! Settings of `tenure node` that exclude each other, need each other, or have no effect.
 //!
-//! The builder checks the values. This module checks what only the command line knows: where a value comes from, and how
-//! it was written.
+//! The builder checks the values. This module checks what only the command line knows: where a value comes from, and
+//! how it was written.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -16,15 +16,16 @@ impl StartArgs {
     /// Returns true if the node stores nothing on disk. A data directory from a source that takes precedence prevents
     /// that.
     pub(crate) fn is_ephemeral(&self, sources: &Sources) -> bool {
-        self.ephemeral && sources.of("ephemeral").rank() >= sources.of("data").rank()
+        self.ephemeral && sources.source_of("ephemeral").rank() >= sources.source_of("data").rank()
     }
 
-    /// Decides between settings that exclude each other. Returns warnings about settings that do not do what they seem to.
+    /// Decides between settings that exclude each other. Returns warnings about settings that do not do what they seem
+    /// to.
     pub(super) fn resolve(&mut self, sources: &Sources) -> Result<Vec<Diagnostic>, Diagnostic> {
         self.check_certificate(sources)?;
         let mut warnings = Vec::from_iter(self.choose_storage(sources)?);
         self.check_paths(sources)?;
-        parse::amounts_by_name(&self.resource).map_err(|why| wrong(why).hint("name each resource once"))?;
+        parse::amounts_by_name(&self.resource).map_err(|why| config_error(why).hint("name each resource once"))?;
         warnings.extend(self.without_zookeeper(sources));
         warnings.extend(self.odd_labels());
         warnings.extend(without_unit(sources));
@@ -38,17 +39,20 @@ impl StartArgs {
             return Ok(None);
         }
         let (ephemeral, data) = (sources.name("ephemeral"), sources.name("data"));
-        if sources.of("ephemeral").rank() == sources.of("data").rank() {
-            return Err(wrong(format!("{ephemeral} and {data} exclude each other"))
+        if sources.source_of("ephemeral").rank() == sources.source_of("data").rank() {
+            return Err(config_error(format!("{ephemeral} and {data} exclude each other"))
                 .cause("an ephemeral node stores nothing on disk")
                 .hint("remove the first to keep the data, or the second to lose it at each restart"));
         }
         self.ephemeral = self.is_ephemeral(sources);
         Ok(Some(if self.ephemeral {
-            wrong(format!("{data} has no effect, because {ephemeral} takes precedence: nothing is stored on disk"))
-                .hint(format!("remove {ephemeral} to keep the data"))
+            config_error(format!(
+                "{data} has no effect, because {ephemeral} takes precedence: nothing is stored on disk"
+            ))
+            .hint(format!("remove {ephemeral} to keep the data"))
         } else {
-            wrong(format!("{ephemeral} has no effect, because {data} takes precedence")).hint("remove one of them")
+            config_error(format!("{ephemeral} has no effect, because {data} takes precedence"))
+                .hint("remove one of them")
         }))
     }
 
@@ -72,7 +76,7 @@ impl StartArgs {
             let is_same = |(other, its): &(&str, _)| *other != one && place(*its).as_ref() == Some(&path);
             if let Some((other, _)) = written.into_iter().chain(others).find(is_same) {
                 let (one, other) = (sources.name(one), sources.name(other));
-                return Err(wrong(format!("{one} and {other} both name {}", path.display()))
+                return Err(config_error(format!("{one} and {other} both name {}", path.display()))
                     .hint("give each of them its own path"));
             }
         }
@@ -84,14 +88,14 @@ impl StartArgs {
         let files = [("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key), ("tls-ca", &self.tls_ca)];
         let first = |is_given: bool| files.iter().find(|(_, file)| file.is_some() == is_given).map(|(key, _)| *key);
         let Some((given, missing)) = first(true).zip(first(false)) else { return Ok(()) };
-        Err(wrong(format!("{} needs --{missing}", sources.name(given)))
+        Err(config_error(format!("{} needs --{missing}", sources.name(given)))
             .hint("set --tls-cert, --tls-key and --tls-ca, or none of them"))
     }
 
     fn without_zookeeper(&self, sources: &Sources) -> Vec<Diagnostic> {
         let idle = sources.given.keys().filter(|key| key.starts_with("zookeeper-") && self.port.zookeeper.is_none());
         let warning = |key: &String| {
-            wrong(format!("{} has no effect without --zookeeper", sources.name(key)))
+            config_error(format!("{} has no effect without --zookeeper", sources.name(key)))
                 .hint("set the address for ZooKeeper clients with --zookeeper")
         };
         idle.map(warning).collect()
@@ -102,22 +106,25 @@ impl StartArgs {
         for (key, value) in &self.label {
             if let Some(earlier) = seen.insert(key, value).filter(|earlier| *earlier != value) {
                 let why = format!("the label `{key}={earlier}` has no effect, because `{key}={value}` follows it");
-                warnings.push(wrong(why).hint("a label can have only one value; remove one, or use two label names"));
+                warnings.push(
+                    config_error(why).hint("a label can have only one value; remove one, or use two label names"),
+                );
             }
             if key.trim() != key || value.trim() != value {
                 let why = format!("the blanks in the label `{key}={value}` are a part of its name or value");
-                warnings.push(wrong(why).hint(format!("write {}={}", key.trim(), value.trim())));
+                warnings.push(config_error(why).hint(format!("write {}={}", key.trim(), value.trim())));
             }
         }
         warnings
     }
 }
 
-/// Returns warnings about numbers that were probably meant in another unit. ZooKeeper's own settings are in milliseconds.
+/// Returns warnings about numbers that were probably meant in another unit. ZooKeeper's own settings are in
+/// milliseconds.
 fn without_unit(sources: &Sources) -> Vec<Diagnostic> {
     let number = |key: &str| sources.text(key)?.trim().parse::<u64>().ok();
     let warning = |key: &str, number: u64, unit: &str, example: &str| {
-        wrong(format!("{} has no unit, so it means {number} {unit}", sources.name(key)))
+        config_error(format!("{} has no unit, so it means {number} {unit}", sources.name(key)))
             .hint(format!("add a unit, as in {number}{example}"))
     };
     let times = ["drain", "zookeeper-min-session", "zookeeper-max-session"].into_iter().filter_map(|key| {
@@ -139,7 +146,7 @@ fn for_clients(sources: &Sources) -> impl Iterator<Item = Diagnostic> {
             "token-file" => "--join-token names the file with a join token",
             _ => return None,
         };
-        Some(wrong(format!("--{flag} is for clients, and has no effect on a node")).hint(similar))
+        Some(config_error(format!("--{flag} is for clients, and has no effect on a node")).hint(similar))
     })
 }
 
@@ -147,11 +154,12 @@ fn for_clients(sources: &Sources) -> impl Iterator<Item = Diagnostic> {
 fn misnamed_variables() -> impl Iterator<Item = Diagnostic> {
     let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let warning = |name| {
-        wrong(format!("{name} has no effect")).hint(format!("put the value in a file, and set {name}_FILE to its path"))
+        config_error(format!("{name} has no effect"))
+            .hint(format!("put the value in a file, and set {name}_FILE to its path"))
     };
     ["TENURE_SECRET", "TENURE_JOIN_TOKEN"].into_iter().filter(is_set).map(warning)
 }
 
-fn wrong(message: String) -> Diagnostic {
+fn config_error(message: String) -> Diagnostic {
     Diagnostic::new(Code::Config, message)
 }

@@ -20,12 +20,12 @@ pub(crate) async fn leaves_reads(node: &Node) -> bool {
 
 /// Serves reads until the disk of this directory has free space, and then replaces this process by a new one. Returns
 /// only if that fails.
-pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
+pub(crate) async fn serve_reads(node: &Node, directory: &Path, why: &str) {
     node.serve_only_reads();
     tracing::error!("{why}; this node serves only reads, until there is free space on its disk");
-    tokio::time::sleep(LOOK).await;
-    while try_to_write(folder).is_err() {
-        tokio::time::sleep(LOOK).await;
+    tokio::time::sleep(CHECK_INTERVAL).await;
+    while try_to_write(directory).is_err() {
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
     tracing::info!("there is free space on the disk, so this node starts again");
     super::log::flush();
@@ -36,23 +36,23 @@ pub(crate) async fn serve_reads(node: &Node, folder: &Path, why: &str) {
     tracing::error!(%error, "this node cannot start again");
 }
 
-/// Returns an error unless the directory has space for another copy of its largest file, or for [`ROOM`] bytes. The
-/// number of free bytes would not show a quota or a lack of inodes.
-fn try_to_write(folder: &Path) -> io::Result<()> {
-    let sizes = fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
-    let size = sizes.max().unwrap_or(ROOM).min(ROOM);
-    let mut file = tempfile::tempfile_in(folder)?;
+/// Returns an error unless the directory has space for another copy of its largest file, or for [`ENOUGH_SPACE`] bytes.
+/// The number of free bytes would not show a quota or a lack of inodes.
+fn try_to_write(directory: &Path) -> io::Result<()> {
+    let sizes = fs::read_dir(directory)?.filter_map(|entry| Some(entry.ok()?.metadata().ok()?.len()));
+    let size = sizes.max().unwrap_or(ENOUGH_SPACE).min(ENOUGH_SPACE);
+    let mut file = tempfile::tempfile_in(directory)?;
     platform::system().allocate(&file, size)?;
     // On a full thin volume, the file system reports free space, and only a real write fails.
-    io::copy(&mut io::repeat(1).take(size.min(WRITTEN)), &mut file)?;
+    io::copy(&mut io::repeat(1).take(size.min(TEST_WRITE_BYTES)), &mut file)?;
     file.sync_all()
 }
 
 /// The bytes that are written as a test. They are few, because a thin volume may never get their space back.
-const WRITTEN: u64 = 4 << 20;
+const TEST_WRITE_BYTES: u64 = 4 << 20;
 
 /// The free space that is enough for data of any size, in bytes.
-const ROOM: u64 = 64 << 20;
+const ENOUGH_SPACE: u64 = 64 << 20;
 
 /// Interval between two checks of the disk.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);

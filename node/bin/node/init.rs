@@ -25,7 +25,7 @@ pub(crate) fn run() -> Option<ExitCode> {
     let (next_signal, own_program) = (platform::system().signals(&all).ok()?, platform::system().own_program().ok()?);
     // The second process unblocks the signals for itself (see `main`).
     all.thread_block().ok()?;
-    heed_children();
+    enable_child_signals();
     let started = Command::new(own_program).arg0("tenure").args(std::env::args_os().skip(1)).spawn();
     let program = started.ok().and_then(|child| i32::try_from(child.id()).ok()).map(Pid::from_raw);
     let Some(program) = program else {
@@ -33,7 +33,7 @@ pub(crate) fn run() -> Option<ExitCode> {
         return None;
     };
     loop {
-        if let Some(code) = collect(program) {
+        if let Some(code) = reap_children(program) {
             return Some(ExitCode::from(code));
         }
         // The program itself gets the signals that a terminal sends.
@@ -46,7 +46,7 @@ pub(crate) fn run() -> Option<ExitCode> {
 /// Makes the kernel report the end of children. It does not while SIGCHLD is ignored, and some programs pass this
 /// setting on to the processes that they start. A handler changes it. The handler is never called, because the signal
 /// is blocked.
-fn heed_children() {
+fn enable_child_signals() {
     if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() {
         let _entered = runtime.enter();
         let _ = signal(SignalKind::child());
@@ -54,7 +54,7 @@ fn heed_children() {
 }
 
 /// Collects all children that have ended. Returns the exit code of the program if it is among them.
-fn collect(program: Pid) -> Option<u8> {
+fn reap_children(program: Pid) -> Option<u8> {
     loop {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
             Ok(WaitStatus::Exited(child, code)) if child == program => return Some(u8::try_from(code).unwrap_or(1)),

@@ -109,8 +109,8 @@ pub(crate) fn filter(default: &str) -> Result<EnvFilter, Diagnostic> {
         return Err(invalid(format!("`{word}` is none of the levels off, error, warn, info, debug and trace")));
     }
     // The spans that the actor library opens around every message do not help an operator. The events of `membership`
-    // are logged by `gossip`, under the names of the members. ractor_cluster warns of a single late ping, and of a write to
-    // a peer that has just left. The links judge both themselves, and log the reason when one goes down.
+    // are logged by `gossip`, under the names of the members. ractor_cluster warns of a single late ping, and of a
+    // write to a peer that has just left. The links judge both themselves, and log the reason when one goes down.
     // object_store logs each retry, and the store logs a fault once.
     EnvFilter::try_new(format!("ractor=warn,ractor_cluster=error,membership=error,object_store=warn,{given}"))
         .map_err(|error| invalid(error.to_string()))

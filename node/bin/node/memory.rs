@@ -25,7 +25,7 @@ pub(crate) fn return_freed() {
         loop {
             std::thread::sleep(pause);
             let before = resident();
-            if before >= WORTHWHILE {
+            if before >= COLLECT_FROM_BYTES {
                 mimalloc::collect(true);
             }
             let is_useful = before.saturating_sub(resident()) > before / USEFUL_PART;
@@ -46,7 +46,7 @@ fn resident() -> u64 {
 const PIECE_KIB: u8 = 64;
 
 /// The resident memory from which the allocator is asked, in bytes. A node at rest has less.
-const WORTHWHILE: u64 = 48 * 1024 * 1024;
+const COLLECT_FROM_BYTES: u64 = 48 * 1024 * 1024;
 
 /// If a request to the allocator returns more than the resident memory divided by this number, the next request follows
 /// soon.

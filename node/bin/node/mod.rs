@@ -338,15 +338,16 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
             Ok(Exit::OK)
         }
         () = notifier.started(report_ready(&node), async || describe(&node).await) => unreachable!("it never ends"),
-        () = read_again(&node, &mut hangups, has_secret, audit_log.as_ref()) => unreachable!("it never ends"),
+        () = reload_on_hangup(&node, &mut hangups, has_secret, audit_log.as_ref()) => unreachable!("it never ends"),
     };
     let exit = match exit {
         Ok(_) => Exit::OK,
         Err(why) => {
             // The data that the node has promised to keep may be in doubt. It stops immediately and sends nothing.
             let status = node.status().await;
-            let is_lost = status.is_some_and(|status| status.cluster == ClusterId::NONE && status.role != Role::Halted);
-            log::print_error(&frame.output, obituary(&why, is_lost));
+            let never_joined =
+                status.is_some_and(|status| status.cluster == ClusterId::NONE && status.role != Role::Halted);
+            log::print_error(&frame.output, fatal_error(&why, never_joined));
             return Ok(Exit::FAILED);
         }
     };
@@ -364,8 +365,8 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
 }
 
 /// Returns the error for a node that has stopped because of a fatal error.
-fn obituary(why: &str, is_lost: bool) -> Diagnostic {
-    if is_lost {
+fn fatal_error(why: &str, never_joined: bool) -> Diagnostic {
+    if never_joined {
         return Diagnostic::new(Code::WrongCluster, format!("the node stopped before it joined a cluster: {why}"))
             .hint("--cluster, --join and --voters must be the same on every node");
     }
@@ -398,7 +399,7 @@ fn forbid_core_files() {
 }
 
 /// Opens the audit log and reads the secret again at each SIGHUP.
-async fn read_again(node: &Node, hangups: &mut Option<Signal>, has_secret: bool, audit_log: Option<&AuditLog>) {
+async fn reload_on_hangup(node: &Node, hangups: &mut Option<Signal>, has_secret: bool, audit_log: Option<&AuditLog>) {
     loop {
         arrival(hangups).await;
         if let Some(audit_log) = audit_log {

@@ -36,10 +36,10 @@ impl Cluster {
         let node = self.send(Request::get(probe)).await?.node;
         let timeout = self.timeout;
         // The node gives up first, because its error says more than a missing response.
-        let share = timeout - MARGIN_MAX.min(timeout / 4);
+        let node_timeout = timeout - MARGIN_MAX.min(timeout / 4);
         let way = self.local_way(&node).await;
         let request = Request::get(path);
-        let message = self.message(&request, way.as_deref().unwrap_or(&node), share)?;
+        let message = self.message(&request, way.as_deref().unwrap_or(&node), node_timeout)?;
         let response = match tokio::time::timeout(timeout, self.http.request(message)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),

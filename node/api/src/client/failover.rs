@@ -49,7 +49,7 @@ impl Cluster {
         maybe_applied: &mut bool,
     ) -> Result<Reply, Diagnostic> {
         let mut begin = Instant::now();
-        let mut answered: Option<Diagnostic> = None;
+        let mut last_node_error: Option<Diagnostic> = None;
         let mut failing_since = None;
         let is_plain_write = request.is_repeatable && !request.method.is_safe() && request.wait.is_zero();
         // True once a node has said that a try was not committed in time.
@@ -58,24 +58,24 @@ impl Cluster {
             let mut unreached = Vec::with_capacity(self.nodes.len());
             let first = self.preferred.load(Ordering::Relaxed);
             for step in 0..self.nodes.len() {
-                let place = (first + step) % self.nodes.len();
+                let index = (first + step) % self.nodes.len();
                 let left = self.timeout.saturating_sub(begin.elapsed());
                 if left.is_zero() {
                     break;
                 }
-                let (node, mut is_repeatable) = (&self.nodes[place], request.is_repeatable);
+                let (node, mut is_repeatable) = (&self.nodes[index], request.is_repeatable);
                 let answer = match identity.as_deref_mut() {
-                    Some(identity) => self.ask_with_key(place, (&request, identity), left, &mut is_repeatable).await,
+                    Some(identity) => self.ask_with_key(index, (&request, identity), left, &mut is_repeatable).await,
                     None if round == 0 && step == 0 && self.nodes.len() > 1 && is_long_poll(&request) => {
                         self.ask_briefly(node, &request, left).await
                     }
                     None if is_plain_write && is_slow => self.ask_patiently(node, &request, left).await,
-                    None => self.ask_if_up(place, &request, left).await,
+                    None => self.ask_if_up(index, &request, left).await,
                 };
                 *maybe_applied |= answer.as_ref().is_err_and(NodeFailure::maybe_applied);
                 match answer {
                     Ok(reply) => {
-                        self.preferred.store(place, Ordering::Relaxed);
+                        self.preferred.store(index, Ordering::Relaxed);
                         self.is_preferred_up.store(true, Ordering::Relaxed);
                         self.silence.iter().for_each(Silence::end);
                         return Ok(reply);
@@ -84,7 +84,7 @@ impl Cluster {
                     // Another node may be on the side of a network partition that has a quorum.
                     Err(NodeFailure::Later(diagnostic)) => {
                         is_slow |= diagnostic.code == Code::NoQuorum;
-                        answered = Some(diagnostic);
+                        last_node_error = Some(diagnostic);
                     }
                     Err(NodeFailure::Unreached(why)) => {
                         // Only in the first round, so that a connection that breaks again and again ends the request.
@@ -94,14 +94,14 @@ impl Cluster {
                         // The next request begins with another node, because it may have less time than this one. But
                         // a node is not at fault if it had less time than it was asked to wait.
                         let is_at_fault = !(why.is_late && left <= request.wait);
-                        self.preferred.store((place + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
+                        self.preferred.store((index + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
                         self.is_preferred_up.store(false, Ordering::Relaxed);
                         let is_final = why.sent && !is_repeatable;
                         // The last try may have had little time, and an earlier response then says more.
                         let outage =
-                            answered.as_ref().filter(|it| is_final && why.is_late && it.code == Code::NoQuorum);
+                            last_node_error.as_ref().filter(|it| is_final && why.is_late && it.code == Code::NoQuorum);
                         let outage = outage.map(|it| with_total_wait(it.clone(), begin.elapsed()).maybe_applied(true));
-                        unreached.push((&*self.nodes[place], why));
+                        unreached.push((&*self.nodes[index], why));
                         if is_final {
                             return Err(outage.unwrap_or_else(|| self.unanswered(&unreached)));
                         }
@@ -109,7 +109,7 @@ impl Cluster {
                 }
                 let silent = failing_since.get_or_insert_with(Instant::now).elapsed();
                 if let Some(silence) = &self.silence {
-                    let why = answered.as_ref().map(|why| why.message.clone());
+                    let why = last_node_error.as_ref().map(|why| why.message.clone());
                     let why = why.unwrap_or_else(|| self.unreachable(&unreached).message);
                     silence.lasts(silent, &why, self.timeout.saturating_sub(begin.elapsed()));
                 }
@@ -119,13 +119,13 @@ impl Cluster {
             let is_hopeless = !gets_more_time
                 && unreached.iter().filter(|(_, why)| (self.gives_up_at)(why)).count() == self.nodes.len();
             let pause = backoff(round);
-            let is_over = is_hopeless || begin.elapsed() + pause >= self.timeout;
-            if !is_over {
+            let is_last_round = is_hopeless || begin.elapsed() + pause >= self.timeout;
+            if !is_last_round {
                 tokio::time::sleep(pause).await;
             }
             // A last round without enough time would give a less useful error than this round.
-            if is_over || begin.elapsed() + ROUND_MIN >= self.timeout {
-                let Some(mut why) = answered else { return Err(self.unreachable(&unreached)) };
+            if is_last_round || begin.elapsed() + ROUND_MIN >= self.timeout {
+                let Some(mut why) = last_node_error else { return Err(self.unreachable(&unreached)) };
                 // The last error may be from the read that precedes a try.
                 why.maybe_applied |= is_plain_write && is_slow && *maybe_applied;
                 return Err(with_total_wait(why, begin.elapsed()));
@@ -139,12 +139,12 @@ impl Cluster {
     /// be unknown.
     pub(super) async fn ask_if_up(
         &self,
-        place: usize,
+        index: usize,
         request: &Request,
         left: Duration,
     ) -> Result<Reply, NodeFailure> {
-        let (node, begin) = (&self.nodes[place], Instant::now());
-        let is_up = self.is_preferred_up.load(Ordering::Relaxed) && self.preferred.load(Ordering::Relaxed) == place;
+        let (node, begin) = (&self.nodes[index], Instant::now());
+        let is_up = self.is_preferred_up.load(Ordering::Relaxed) && self.preferred.load(Ordering::Relaxed) == index;
         if !request.is_repeatable && !is_up && self.nodes.len() > 1 {
             let mut probed = self.ask(node, &Request::get(monitoring::LIVE.path(())), left).await;
             // A proxy may pass on only the paths of the API.

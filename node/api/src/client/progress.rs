@@ -45,7 +45,7 @@ impl ExchangeProgress {
             if left.is_zero() {
                 return;
             }
-            let next = tokio::time::Instant::now() + left.min(limit / LOOKS).min(LOOK_MAX);
+            let next = tokio::time::Instant::now() + left.min(limit / READINGS).min(READING_INTERVAL_MAX);
             if left <= limit / 4 * 3
                 && self.may_be_buffered(begin.elapsed())
                 && tokio::time::timeout(left, is_alive()).await == Ok(true)
@@ -93,8 +93,8 @@ const BUFFERED_RATE_MIN: u64 = 8 * 1024;
 const BUFFERED_MAX: Duration = Duration::from_secs(60);
 
 /// Number of readings within a time limit, and the longest time between two.
-const LOOKS: u32 = 8;
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const READINGS: u32 = 8;
+const READING_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
