@@ -79,9 +79,9 @@
 //! ## Use actors
 //!
 //! A [durable actor](actor::DurableActor) has a key, a mailbox and a state that the cluster stores. Define it with
-//! [`#[actor]`](macro@actor), host it with [`Builder::actor`], and call it with [`Client::to`]. A *singleton* is a ractor
-//! actor that runs on one node of the cluster at a time: see `Builder::singleton` and `Client::singleton`. *Sharded actors*
-//! are ractor actors that run once for each key: see `Builder::sharded` and `Client::sharded`.
+//! [`#[actor]`](macro@actor), host it with [`Builder::actor`], and call it with [`Client::to`]. A *singleton* is a
+//! ractor actor that runs on one node of the cluster at a time: see `Builder::singleton` and `Client::singleton`.
+//! *Sharded actors* are ractor actors that run once for each key: see `Builder::sharded` and `Client::sharded`.
 //!
 //! ## Operate a cluster
 //!

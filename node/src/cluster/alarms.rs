@@ -60,7 +60,7 @@ pub(crate) struct DiskUse {
 
 impl Alarms {
     /// Reads the alarms in the tags of a node.
-    pub(crate) fn of(tags: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn from_tags(tags: &BTreeMap<String, String>) -> Self {
         let number = |tag| tags.get(tag)?.parse().ok();
         let nodes_down = tags.get(DOWN).and_then(|count| count.parse().ok());
         let unheard_voters =
@@ -76,7 +76,7 @@ impl Alarms {
             store: tags.get(STORE).and_then(|fault| StoreFault::parse(fault)),
             is_archive_failing: tags.contains_key(ARCHIVE),
             lacks_scratch_space: tags.contains_key(SCRATCH),
-            symptoms: Symptoms::of(tags),
+            symptoms: Symptoms::from_tags(tags),
         }
     }
 
@@ -117,11 +117,11 @@ fn parse_lost(text: &str) -> Option<LostOutputs> {
 }
 
 /// Checks the data directory and the certificate at intervals, as long as the node runs.
-pub(crate) async fn watch(folder: Option<PathBuf>, keyring: Option<Arc<Keyring>>, alarms: watch::Sender<Alarms>) {
+pub(crate) async fn watch(directory: Option<PathBuf>, keyring: Option<Arc<Keyring>>, alarms: watch::Sender<Alarms>) {
     // A worker that has joined with a token renews its short-lived certificate automatically.
     let keyring = keyring.filter(|keyring| keyring.worker().is_none());
     let check = move || {
-        let (disk_use, disk_percent) = folder.as_deref().and_then(measure_disk).unzip();
+        let (disk_use, disk_percent) = directory.as_deref().and_then(measure_disk).unzip();
         (disk_use, disk_percent.flatten(), keyring.as_deref().and_then(certificate_days))
     };
     // A stalled disk must not stall the other services of the node.
@@ -156,7 +156,7 @@ pub(crate) async fn watch_files(files: Arc<Files>, alarms: watch::Sender<Alarms>
 
 /// Returns the number that this node publishes as [`Alarms::sole_outputs`].
 pub(crate) fn shown_sole_outputs(membership: &Membership) -> usize {
-    Alarms::of(&membership.members().me.tags).sole_outputs.map_or(0, |count| count as usize)
+    Alarms::from_tags(&membership.members().me.tags).sole_outputs.map_or(0, |count| count as usize)
 }
 
 /// Waits for gossip to spread the number of outputs that only this node has, if that number has changed. This must
@@ -165,16 +165,16 @@ pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, 
     let shown = [shown_before, shown_sole_outputs(membership)];
     let has_others = membership.members().active().any(|it| it.node != membership.members().me.node);
     if has_others && shown != [files.sole_outputs(); 2] {
-        tokio::time::sleep(SPREAD).await;
+        tokio::time::sleep(GOSSIP_SPREAD_TIME).await;
     }
 }
 
 /// Returns the use of the disk of a directory, and the value for [`Alarms::disk_percent`].
-fn measure_disk(folder: &Path) -> Option<(DiskUse, Option<u8>)> {
-    let disk = platform::conditions::measure_disk(folder).ok()?;
+fn measure_disk(directory: &Path) -> Option<(DiskUse, Option<u8>)> {
+    let disk = platform::conditions::measure_disk(directory).ok()?;
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
     let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
-    let is_short = DiskShortage::of(folder, 0).exists() || spare::is_short(folder);
+    let is_short = DiskShortage::of(directory, 0).exists() || spare::is_short(directory);
     let alarm = (is_tight || is_short).then(|| percent.max(used_percent(disk.f_favail, disk.f_files)));
     Some((DiskUse { percent, total_mib: disk.f_blocks.saturating_mul(disk.f_frsize) >> 20 }, alarm))
 }
@@ -218,7 +218,7 @@ const SCRATCH: &str = "scratch";
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
 
 /// Time in which gossip spreads a tag.
-const SPREAD: Duration = Duration::from_secs(1);
+const GOSSIP_SPREAD_TIME: Duration = Duration::from_secs(1);
 
 /// The used part from which a disk is nearly full, unless it has [`AMPLE_BYTES`] free.
 const FULL_PERCENT: u8 = 90;
@@ -247,7 +247,7 @@ mod tests {
         let (disk, _) = measure_disk(&std::env::temp_dir()).unwrap();
         assert!(disk.percent <= 100 && disk.total_mib > 0, "{disk:?}");
         let alarms = Alarms { disk_use: Some(disk), ..Alarms::default() };
-        assert_eq!(Alarms::of(&alarms.clone().tags().collect()), alarms);
+        assert_eq!(Alarms::from_tags(&alarms.clone().tags().collect()), alarms);
     }
 
     #[test]

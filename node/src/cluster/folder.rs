@@ -22,18 +22,18 @@ pub struct NameFile(PathBuf);
 
 impl NameFile {
     /// Returns the path in this directory. The directory need not exist yet.
-    pub fn new(folder: &Path) -> Self {
-        Self(folder.join("cluster"))
+    pub fn new(directory: &Path) -> Self {
+        Self(directory.join("cluster"))
     }
 
     /// Refuses a directory that belongs to a cluster of another name.
     pub fn check(&self, cluster: &str) -> Result<(), Diagnostic> {
         let Some(found) = self.read().filter(|found| found != cluster) else { return Ok(()) };
-        let folder = self.0.parent().unwrap_or(&self.0).display();
+        let directory = self.0.parent().unwrap_or(&self.0).display();
         Err(Diagnostic::new(
             Code::WrongCluster,
             format!(
-                "the data directory {folder} belongs to the cluster named `{}`, not `{cluster}`",
+                "the data directory {directory} belongs to the cluster named `{}`, not `{cluster}`",
                 found.escape_debug()
             ),
         )
@@ -72,8 +72,8 @@ mod tests {
 
     #[test]
     fn a_folder_belongs_to_one_cluster() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = NameFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let file = NameFile::new(directory.path());
         assert_eq!(file.check("photos"), Ok(()), "nobody's yet");
         file.note("photos").write().unwrap();
         file.restore("music");
@@ -85,13 +85,13 @@ mod tests {
 
     #[test]
     fn a_torn_name_is_nobodys_and_is_written_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = NameFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let file = NameFile::new(directory.path());
         for torn in ["", "\0\0\0\0\0\0\0", "pho", "\n"] {
-            std::fs::write(folder.path().join("cluster"), torn).unwrap();
+            std::fs::write(directory.path().join("cluster"), torn).unwrap();
             assert_eq!(file.check("photos"), Ok(()), "{torn:?}");
             file.restore("photos");
-            assert_eq!(std::fs::read_to_string(folder.path().join("cluster")).unwrap(), "photos\n");
+            assert_eq!(std::fs::read_to_string(directory.path().join("cluster")).unwrap(), "photos\n");
         }
     }
 }

@@ -109,14 +109,14 @@ pub(crate) fn tags(
 }
 
 /// Passes membership events to the actors and to the log.
-pub(crate) async fn pass_on(
+pub(crate) async fn forward_events(
     mut events: EventStream,
     membership: Membership,
     membership_feed: MembershipFeed,
     mut mastership: watch::Receiver<KnownMaster>,
     sightings: Arc<Sightings>,
 ) {
-    let mut reporter = MemberEventForwarder {
+    let mut forwarder = MemberEventForwarder {
         membership_feed,
         cluster: mastership.borrow_and_update().cluster,
         foreigners: BTreeSet::new(),
@@ -128,13 +128,13 @@ pub(crate) async fn pass_on(
                 let Some(event) = event else { return };
                 log(&event);
                 sightings.note(&event);
-                reporter.tell(event);
+                forwarder.forward(event);
             }
             // Members can be recognised as foreign only when this node is in a cluster itself.
             Ok(()) = mastership.changed() => {
                 let cluster = mastership.borrow_and_update().cluster;
-                if std::mem::replace(&mut reporter.cluster, cluster) != cluster {
-                    membership.members().active().for_each(|member| reporter.here(member));
+                if std::mem::replace(&mut forwarder.cluster, cluster) != cluster {
+                    membership.members().active().for_each(|member| forwarder.report_present(member));
                 }
             }
         }
@@ -153,13 +153,13 @@ struct MemberEventForwarder {
 }
 
 impl MemberEventForwarder {
-    fn tell(&mut self, event: Event) {
+    fn forward(&mut self, event: Event) {
         match event {
             Event::Snapshot(view) => self.catch_up(&view),
             Event::Joined(member)
             | Event::Rejoined(member)
             | Event::Restarted { new: member, .. }
-            | Event::TagsChanged(member) => self.here(&member),
+            | Event::TagsChanged(member) => self.report_present(&member),
             Event::Suspected(node) => self.membership_feed.tell(MemberUpdate::Suspected(node)),
             Event::Failed(member) => {
                 self.membership_feed.tell(MemberUpdate::Down { node: member.node, incarnation: member.incarnation });
@@ -180,17 +180,17 @@ impl MemberEventForwarder {
     fn catch_up(&mut self, view: &View) {
         for node in self.reported.clone() {
             match view.members.get(&node) {
-                None if node != view.me.node => self.tell(Event::Forgotten(node)),
-                Some(member) if member.state == MemberState::Left => self.tell(Event::Left(member.clone())),
-                Some(member) if member.state == MemberState::Unreachable => self.tell(Event::Failed(member.clone())),
+                None if node != view.me.node => self.forward(Event::Forgotten(node)),
+                Some(member) if member.state == MemberState::Left => self.forward(Event::Left(member.clone())),
+                Some(member) if member.state == MemberState::Unreachable => self.forward(Event::Failed(member.clone())),
                 _ => {}
             }
         }
-        view.active().for_each(|member| self.here(member));
+        view.active().for_each(|member| self.report_present(member));
     }
 
     /// Reports to the actors that a member is present, or that it belongs to another cluster.
-    fn here(&mut self, member: &membership::Member) {
+    fn report_present(&mut self, member: &membership::Member) {
         self.reported.insert(member.node);
         if let Some(theirs) = foreign_cluster(member, self.cluster) {
             if self.foreigners.insert(member.node) {
@@ -237,7 +237,7 @@ pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
     let others =
         view.members.values().filter(|member| member.node != view.me.node && foreign_cluster(member, ours).is_none());
     let all = std::iter::once(&view.me).chain(others).map(|member| {
-        let alarms = Alarms::of(&member.tags);
+        let alarms = Alarms::from_tags(&member.tags);
         let is_absent = matches!(member.state, MemberState::Left | MemberState::Unreachable);
         (member, if is_absent { Alarms { sole_outputs: alarms.sole_outputs, ..Alarms::default() } } else { alarms })
     });
@@ -246,14 +246,14 @@ pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
 
 /// Sends the cluster, the role, the secrets and the alarms of this node to the other members, and announces the master
 /// if it is this node.
-pub(crate) async fn show(
+pub(crate) async fn publish_tags(
     identity: NodeIdentity,
     mut mastership: watch::Receiver<KnownMaster>,
     mut keys: Option<watch::Receiver<Arc<KeySet>>>,
     mut alarms: watch::Receiver<Alarms>,
     membership: Membership,
 ) {
-    let mut shown = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
+    let mut published = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
     let mut announced = None;
     loop {
         let now = *mastership.borrow_and_update();
@@ -264,8 +264,8 @@ pub(crate) async fn show(
         // Thousands of workers would keep gossip busy with the use of their disks.
         let disk_use = own.disk_use.filter(|_| now.part != Part::Outside || own.disk_percent.is_some());
         tags.extend(Alarms { nodes_down, disk_use, ..own }.tags());
-        if tags != shown {
-            shown.clone_from(&tags);
+        if tags != published {
+            published.clone_from(&tags);
             if let Err(error) = membership.set_tags(tags) {
                 tracing::warn!(%error, "cannot tell the other members the cluster of this node");
             }
@@ -317,7 +317,7 @@ fn hash(name: &str) -> u64 {
 
 fn log(event: &Event) {
     let name = |member: &membership::Member| row(member).name;
-    record(event);
+    record_in_audit_log(event);
     match event {
         Event::Failed(member) => tracing::warn!(node = %member.node, "{} does not answer any more", name(member)),
         Event::Left(member) => tracing::info!(node = %member.node, "{} left", name(member)),
@@ -330,19 +330,19 @@ fn log(event: &Event) {
 }
 
 /// Writes the members that join, leave or fail to the audit log.
-fn record(event: &Event) {
-    let facts = |member: &membership::Member| (member.node.to_string(), row(member).name);
+fn record_in_audit_log(event: &Event) {
+    let id_and_name = |member: &membership::Member| (member.node.to_string(), row(member).name);
     let event = match event {
         Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
-            let ((node, name), address) = (facts(member), member.link.to_string());
+            let ((node, name), address) = (id_and_name(member), member.link.to_string());
             audit::AuditEvent::NodeJoined { node, name, address }
         }
         Event::Left(member) => {
-            let (node, name) = facts(member);
+            let (node, name) = id_and_name(member);
             audit::AuditEvent::NodeLeft { node, name }
         }
         Event::Failed(member) => {
-            let (node, name) = facts(member);
+            let (node, name) = id_and_name(member);
             audit::AuditEvent::NodeLost { node, name }
         }
         _ => return,

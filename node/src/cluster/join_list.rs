@@ -41,8 +41,8 @@ pub(crate) struct StartupJoinList {
 
 impl StartupJoinList {
     /// Selects the join list for a start with this data directory. The directory need not exist yet.
-    pub(crate) fn new(folder: Option<&Path>, given: JoinList) -> Self {
-        let Some(path) = folder.map(file) else { return Self { list: given, ..Self::default() } };
+    pub(crate) fn new(directory: Option<&Path>, given: JoinList) -> Self {
+        let Some(path) = directory.map(file) else { return Self { list: given, ..Self::default() } };
         if !given.addresses.is_empty() {
             let text = serde_json::to_string(&given).expect("a list of texts can be written") + "\n";
             return Self { list: given, note: Some(NoteFile { path, text }), ..Self::default() };
@@ -70,8 +70,8 @@ impl StartupJoinList {
 }
 
 /// Returns the path of the file `join`.
-fn file(folder: &Path) -> PathBuf {
-    folder.join("join")
+fn file(directory: &Path) -> PathBuf {
+    directory.join("join")
 }
 
 /// Reads the list; `None` if there is no file.
@@ -96,10 +96,10 @@ mod tests {
     }
 
     #[test]
-    fn a_start_without_a_list_goes_by_that_of_the_last_one() {
-        let folder = tempfile::tempdir().unwrap();
+    fn a_start_without_a_list_uses_the_previous_list() {
+        let directory = tempfile::tempdir().unwrap();
         let start = |given: &JoinList| {
-            let beginning = StartupJoinList::new(Some(folder.path()), given.clone());
+            let beginning = StartupJoinList::new(Some(directory.path()), given.clone());
             beginning.note.iter().for_each(|note| note.write().unwrap());
             (beginning.list, beginning.is_recalled)
         };
@@ -114,16 +114,16 @@ mod tests {
 
     #[test]
     fn no_part_of_a_list_is_taken_for_the_whole() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let given = list(&["a:1", "b:1"], Some(1));
-        let NoteFile { path, text } = StartupJoinList::new(Some(folder.path()), given.clone()).note.unwrap();
+        let NoteFile { path, text } = StartupJoinList::new(Some(directory.path()), given.clone()).note.unwrap();
         for len in 0..text.trim_end().len() {
             for torn in [text[..len].to_owned(), text[..len].to_owned() + &"\0".repeat(text.len() - len)] {
                 std::fs::write(&path, torn).unwrap();
-                let found = StartupJoinList::new(Some(folder.path()), JoinList::default());
+                let found = StartupJoinList::new(Some(directory.path()), JoinList::default());
                 assert_eq!(found, StartupJoinList { is_damaged: true, ..StartupJoinList::default() }, "{len}");
             }
         }
-        assert_eq!(StartupJoinList::new(Some(folder.path()), given.clone()).list, given, "what is given counts");
+        assert_eq!(StartupJoinList::new(Some(directory.path()), given.clone()).list, given, "what is given counts");
     }
 }

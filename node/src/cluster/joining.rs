@@ -59,19 +59,19 @@ struct Stored {
 
 /// Returns true if the data directory belongs to a worker.
 #[doc(hidden)]
-pub fn is_worker(folder: &Path) -> bool {
-    path(folder).exists()
+pub fn is_worker(directory: &Path) -> bool {
+    path(directory).exists()
 }
 
 /// Returns the credentials of a worker: those in the data directory, or new ones for a join token. `None` if this node
 /// is not such a worker.
 pub(crate) async fn open(
     cluster: &str,
-    folder: Option<&Path>,
+    directory: Option<&Path>,
     token_file: Option<PathBuf>,
     name: &str,
 ) -> Result<Option<JoinCredentials>, Diagnostic> {
-    let file = folder.map(path);
+    let file = directory.map(path);
     let (pair, grant, used) = match file.as_deref().map(read).transpose()?.flatten() {
         Some(Stored { pair, grant, used }) => (Some(pair), grant, used),
         None => (None, None, None),
@@ -84,7 +84,8 @@ pub(crate) async fn open(
     let mut earlier = None;
     if let (Some(pair), Some(grant)) = (pair.clone(), grant) {
         // Another token replaces credentials that cannot be renewed: they are too old, or the worker was removed.
-        let is_other = |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(mark(token)));
+        let is_other =
+            |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(token_fingerprint(token)));
         let is_needed = token.as_ref().is_ok_and(is_other);
         let (file, name) = (file.clone(), name.clone());
         let credentials = JoinCredentials { pair, grant, used, file, name, addresses: Vec::new() };
@@ -94,10 +95,10 @@ pub(crate) async fn open(
         earlier = Some(credentials);
     }
     let Some(token) = token? else {
-        return if pair.is_none() { Ok(None) } else { Err(incomplete(file.as_deref())) };
+        return if pair.is_none() { Ok(None) } else { Err(incomplete_credentials_error(file.as_deref())) };
     };
-    if let Some(folder) = folder.filter(|folder| pair.is_none() && actors::store::has_log(folder)) {
-        return Err(other_folder(folder));
+    if let Some(directory) = directory.filter(|directory| pair.is_none() && actors::store::has_log(directory)) {
+        return Err(directory_of_member_error(directory));
     }
     let pair = match pair {
         Some(pair) => pair,
@@ -109,7 +110,7 @@ pub(crate) async fn open(
     };
     let has_fallback = earlier.as_ref().is_some_and(|earlier| earlier.grant.knows(&token));
     let timeout = if has_fallback { SHORT_TIMEOUT } else { TIMEOUT };
-    let grant = match (buy(cluster, &pair, &token, &name, timeout).await, earlier) {
+    let grant = match (exchange_token(cluster, &pair, &token, &name, timeout).await, earlier) {
         (Ok(grant), _) => grant,
         (Err(error), Some(earlier)) if has_fallback => {
             tracing::warn!("the join token was not used, and the earlier certificate stays in use: {}", error.message);
@@ -117,7 +118,7 @@ pub(crate) async fn open(
         }
         (Err(error), _) => return Err(error),
     };
-    let used = Some(mark(&token));
+    let used = Some(token_fingerprint(&token));
     store(file.as_deref(), &pair, Some(&grant), used.as_deref())?;
     tracing::info!("the cluster has admitted this node as a worker; it needs no token any more");
     let addresses = token.addresses().to_vec();
@@ -126,36 +127,38 @@ pub(crate) async fn open(
 
 /// Returns the error that [`open`] would return before it asks a member. A token on standard input or in a pipe is not
 /// read.
-pub(crate) fn rehearse(folder: Option<&Path>, token_file: Option<&Path>) -> Result<(), Diagnostic> {
-    let file = folder.map(path);
+pub(crate) fn rehearse(directory: Option<&Path>, token_file: Option<&Path>) -> Result<(), Diagnostic> {
+    let file = directory.map(path);
     let stored = file.as_deref().map(read).transpose()?.flatten();
     if stored.as_ref().is_some_and(|stored| stored.grant.is_some()) {
         return Ok(());
     }
     let Some(token_file) = token_file else {
-        return if stored.is_none() { Ok(()) } else { Err(incomplete(file.as_deref())) };
+        return if stored.is_none() { Ok(()) } else { Err(incomplete_credentials_error(file.as_deref())) };
     };
     let is_pipe = token_file.metadata().is_ok_and(|file| !file.is_file() && !file.is_dir());
     if token_file != Path::new(STDIN) && !is_pipe {
         read_token(token_file)?;
     }
-    let other = folder.filter(|folder| stored.is_none() && actors::store::has_log(folder));
-    other.map_or(Ok(()), |folder| Err(other_folder(folder)))
+    let other = directory.filter(|directory| stored.is_none() && actors::store::has_log(directory));
+    other.map_or(Ok(()), |directory| Err(directory_of_member_error(directory)))
 }
 
 impl JoinCredentials {
     /// Returns the keys for links and gossip.
     pub(crate) fn keyring(&self, cluster: &str) -> Result<Arc<Keyring>, Diagnostic> {
-        Keyring::of_worker(cluster, self.pair.clone(), &self.grant).map_err(|_| incomplete(self.file.as_deref()))
+        Keyring::of_worker(cluster, self.pair.clone(), &self.grant)
+            .map_err(|_| incomplete_credentials_error(self.file.as_deref()))
     }
 
     /// Returns true if the credentials should be renewed: because of their age, because members have other secrets, or
     /// because this worker hears no member. In the last case, the members may have replaced the secret while it was
     /// away, so that they drop its gossip.
-    fn are_due(&self, keyring: &Keyring, heard: &GossipedSecrets) -> bool {
+    fn need_renewal(&self, keyring: &Keyring, gossiped: &GossipedSecrets) -> bool {
         let own = keyring.keys().ids().join(",");
-        let is_other = heard.said.iter().any(|ids| *ids != own) || heard.silent >= SILENT_LOOKS;
-        self.grant.is_due(unix_time()) || is_other && heard.answered.as_ref() != Some(&heard.said)
+        let is_other =
+            gossiped.current.iter().any(|ids| *ids != own) || gossiped.checks_without_members >= SILENT_CHECKS;
+        self.grant.is_due(unix_time()) || is_other && gossiped.accepted.as_ref() != Some(&gossiped.current)
     }
 
     async fn renew(&mut self, keyring: &Keyring, members: &[SocketAddr]) -> Result<(), String> {
@@ -182,38 +185,39 @@ impl JoinCredentials {
 #[derive(Default)]
 struct GossipedSecrets {
     /// The current values of the tag [`secrets::TAG`] of the members that hold the log.
-    said: BTreeSet<String>,
+    current: BTreeSet<String>,
     /// The values of that tag when the worker last got credentials, or last had no reason to renew them.
-    answered: Option<BTreeSet<String>>,
+    accepted: Option<BTreeSet<String>>,
     /// The number of consecutive checks that found no such member.
-    silent: u32,
+    checks_without_members: u32,
 }
 
 impl GossipedSecrets {
-    fn look(&mut self, said: BTreeSet<String>) {
-        self.silent = if said.is_empty() { self.silent.saturating_add(1) } else { 0 };
-        self.said = said;
+    fn update(&mut self, current: BTreeSet<String>) {
+        self.checks_without_members =
+            if current.is_empty() { self.checks_without_members.saturating_add(1) } else { 0 };
+        self.current = current;
     }
 
-    fn answer(&mut self) {
-        self.answered = Some(self.said.clone());
+    fn accept_current(&mut self) {
+        self.accepted = Some(self.current.clone());
     }
 }
 
 /// Renews the credentials as long as the node runs. `known` has addresses of nodes for a worker that hears no member.
-pub(crate) async fn keep(
+pub(crate) async fn keep_renewed(
     mut credentials: JoinCredentials,
     keyring: Arc<Keyring>,
     membership: Membership,
     known: Vec<SocketAddr>,
 ) {
-    let mut heard = GossipedSecrets::default();
-    let mut told = String::new();
+    let mut gossiped = GossipedSecrets::default();
+    let mut last_warning = String::new();
     loop {
         let view = membership.members();
         let holders = || view.active().filter(|member| member_tags::part(member) != Part::Outside);
-        heard.look(holders().filter_map(|member| member.tags.get(secrets::TAG).cloned()).collect());
-        if credentials.are_due(&keyring, &heard) {
+        gossiped.update(holders().filter_map(|member| member.tags.get(secrets::TAG).cloned()).collect());
+        if credentials.need_renewal(&keyring, &gossiped) {
             let mut members: Vec<SocketAddr> = holders().map(|member| member.link).collect();
             if members.is_empty() {
                 members.extend(known.iter().take(KNOWN_MAX));
@@ -221,24 +225,24 @@ pub(crate) async fn keep(
             match credentials.renew(&keyring, &members).await {
                 Ok(()) => {
                     tracing::info!("the certificate of this worker was renewed");
-                    told.clear();
-                    heard.answer();
+                    last_warning.clear();
+                    gossiped.accept_current();
                 }
-                Err(why) if why != told => {
+                Err(why) if why != last_warning => {
                     tracing::warn!("the certificate of this worker was not renewed: {why}");
-                    told = why;
+                    last_warning = why;
                 }
                 Err(_) => {}
             }
-        } else if heard.silent == 0 {
-            heard.answer();
+        } else if gossiped.checks_without_members == 0 {
+            gossiped.accept_current();
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
 /// Asks the members that the token names for credentials, until one responds.
-async fn buy(
+async fn exchange_token(
     cluster: &str,
     pair: &KeyPair,
     token: &JoinToken,
@@ -338,12 +342,12 @@ fn line(path: &Path) -> io::Result<String> {
 }
 
 /// Returns the path of the credentials in a data directory.
-fn path(folder: &Path) -> PathBuf {
-    folder.join("worker")
+fn path(directory: &Path) -> PathBuf {
+    directory.join("worker")
 }
 
 /// Returns a hash that identifies a join token. No worker can join with the hash.
-fn mark(token: &JoinToken) -> String {
+fn token_fingerprint(token: &JoinToken) -> String {
     hex(&token_hash(&token.secret()))
 }
 
@@ -382,10 +386,10 @@ fn store(
 
 /// Writes a string durably into a file that only its owner can read.
 fn write(path: &Path, text: &str) -> Result<(), Diagnostic> {
-    let folder = directory_of(path);
+    let directory = directory_of(path);
     let replace = || -> io::Result<()> {
-        if !folder.exists() {
-            private_folder(folder)?;
+        if !directory.exists() {
+            create_private_directory(directory)?;
         }
         let mut draft = Draft::beside(path, PRIVATE)?;
         draft.write_all(text.as_bytes())?;
@@ -394,23 +398,23 @@ fn write(path: &Path, text: &str) -> Result<(), Diagnostic> {
     replace().map_err(|error| Diagnostic::new(Code::DataFolder, format!("cannot write {}: {error}", path.display())))
 }
 
-fn private_folder(folder: &Path) -> io::Result<()> {
+fn create_private_directory(directory: &Path) -> io::Result<()> {
     use std::os::unix::fs::DirBuilderExt as _;
-    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)
+    std::fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
 /// Returns the error for a worker whose credentials are incomplete.
-fn incomplete(file: Option<&Path>) -> Diagnostic {
+fn incomplete_credentials_error(file: Option<&Path>) -> Diagnostic {
     let place = file.map_or_else(String::new, |file| format!(" in {}", file.display()));
     Diagnostic::new(Code::DataFolder, format!("the credentials of this worker{place} are not complete"))
         .hint("start it again with --join-token")
 }
 
 /// Returns the error for a data directory that belongs to a node with the secret.
-fn other_folder(folder: &Path) -> Diagnostic {
+fn directory_of_member_error(directory: &Path) -> Diagnostic {
     Diagnostic::new(
         Code::DataFolder,
-        format!("the data directory {} belongs to a node that did not join with a token", folder.display()),
+        format!("the data directory {} belongs to a node that did not join with a token", directory.display()),
     )
     .hint("a worker needs a data directory of its own: choose another one with --data")
 }
@@ -422,10 +426,10 @@ pub const STDIN: &str = "/dev/stdin";
 const USED: &str = "used ";
 
 /// Interval between two checks of whether the credentials must be renewed.
-const LOOK: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The number of checks without any member after which the worker suspects that the secret was replaced.
-const SILENT_LOOKS: u32 = 3;
+const SILENT_CHECKS: u32 = 3;
 
 /// Maximum number of known addresses that a worker asks if it hears no member.
 const KNOWN_MAX: usize = 16;
@@ -456,14 +460,14 @@ mod tests {
     use super::*;
     use crate::fixtures::keyring;
 
-    async fn open(folder: &Path, token: Option<&Path>) -> Result<Option<JoinCredentials>, Diagnostic> {
-        super::open("photos", Some(folder), token.map(Path::to_owned), "w").await
+    async fn open(directory: &Path, token: Option<&Path>) -> Result<Option<JoinCredentials>, Diagnostic> {
+        super::open("photos", Some(directory), token.map(Path::to_owned), "w").await
     }
 
     #[tokio::test]
     async fn a_key_is_private_and_needs_credentials() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("new/data");
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("new/data");
         assert!(open(&data, None).await.unwrap().is_none());
         let pair = KeyPair::generate();
         write(&path(&data), &pair.to_text(None)).unwrap();
@@ -482,15 +486,16 @@ mod tests {
 
     #[tokio::test]
     async fn a_used_token_is_not_sent_again_and_another_one_is() {
-        let folder = tempfile::tempdir().unwrap();
-        let (data, file) = (folder.path().join("data"), folder.path().join("worker.token"));
+        let directory = tempfile::tempdir().unwrap();
+        let (data, file) = (directory.path().join("data"), directory.path().join("worker.token"));
         let member = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let token = |keyring: &Keyring| keyring.join_token(vec![member.local_addr().unwrap().to_string()]).unwrap();
         // The secret was replaced after the worker joined, so it does not know the certificate authority of its token
         // any more.
         let (before, after) = (keyring("photos"), keyring("photos"));
         let (first, second) = (token(&before), token(&after));
-        store(Some(&path(&data)), &KeyPair::generate(), Some(&grant(&after)), Some(&mark(&first))).unwrap();
+        store(Some(&path(&data)), &KeyPair::generate(), Some(&grant(&after)), Some(&token_fingerprint(&first)))
+            .unwrap();
         std::fs::write(&file, first.to_text().as_str()).unwrap();
         assert!(open(&data, Some(&file)).await.unwrap().is_some());
         std::fs::write(&file, second.to_text().as_str()).unwrap();
@@ -505,12 +510,12 @@ mod tests {
         let photos = keyring("photos");
         let (pair, grant, name) = (KeyPair::generate(), grant(&photos), String::new());
         let credentials = JoinCredentials { pair, grant, used: None, file: None, name, addresses: Vec::new() };
-        let mut heard = GossipedSecrets::default();
-        let mut is_due = |said: &[&str], is_answered: bool| {
-            heard.look(said.iter().map(|ids| (*ids).to_owned()).collect());
-            let is_due = credentials.are_due(&photos, &heard);
+        let mut gossiped = GossipedSecrets::default();
+        let mut is_due = |current: &[&str], is_answered: bool| {
+            gossiped.update(current.iter().map(|ids| (*ids).to_owned()).collect());
+            let is_due = credentials.need_renewal(&photos, &gossiped);
             if is_answered {
-                heard.answer();
+                gossiped.accept_current();
             }
             is_due
         };
@@ -524,9 +529,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_token_that_cannot_be_used_is_not_shown() {
-        let folder = tempfile::tempdir().unwrap();
-        let data = folder.path().join("data");
-        let file = folder.path().join("worker.token");
+        let directory = tempfile::tempdir().unwrap();
+        let data = directory.path().join("data");
+        let file = directory.path().join("worker.token");
         let missing = open(&data, Some(&file)).await.err().unwrap();
         assert!(missing.message.contains("worker.token"), "{}", missing.message);
         for content in ["", "# a comment\n\n", "tenure-join-c2VjcmV0@a:1", "tenure-secret-c2VjcmV0"] {

@@ -48,8 +48,8 @@ pub struct SavedMember {
 
 impl MemberFile {
     /// Returns the path in this directory. The directory need not exist yet.
-    pub fn new(folder: &Path) -> Self {
-        Self(folder.join("members"))
+    pub fn new(directory: &Path) -> Self {
+        Self(directory.join("members"))
     }
 
     /// Reads the list. It is empty if the file is missing or cannot be read.
@@ -77,7 +77,7 @@ impl SavedMember {
 }
 
 /// Updates the file when the members change, as soon as this node is in a cluster.
-pub(crate) async fn keep(
+pub(crate) async fn keep_updated(
     member_file: MemberFile,
     membership: Membership,
     mut changes: Members,
@@ -86,7 +86,7 @@ pub(crate) async fn keep(
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE).await.is_err() {
         return;
     }
-    let mut list = SavedMembers { lines: member_file.read(), outside: BTreeSet::new() };
+    let mut list = SavedMembers { lines: member_file.read(), without_log: BTreeSet::new() };
     loop {
         let cluster = mastership.borrow().cluster;
         let seen: Vec<GossipedMember> =
@@ -99,9 +99,9 @@ pub(crate) async fn keep(
             let _ = tokio::task::spawn_blocking(move || member_file.write(&lines)).await;
         }
         if has_changed || seen.len() > SAMPLE {
-            tokio::time::sleep(REST).await;
+            tokio::time::sleep(UPDATE_PAUSE).await;
         }
-        if matches!(tokio::time::timeout(LOOK_AGAIN, changes.next()).await, Ok(None)) {
+        if matches!(tokio::time::timeout(UPDATE_INTERVAL_MAX, changes.next()).await, Ok(None)) {
             return;
         }
         // One update covers all changes that have arrived.
@@ -113,7 +113,7 @@ pub(crate) async fn keep(
 struct SavedMembers {
     lines: Vec<SavedMember>,
     /// The listed members that were last seen in this cluster and without the log.
-    outside: BTreeSet<NodeId>,
+    without_log: BTreeSet<NodeId>,
 }
 
 /// A member that gossip knows.
@@ -161,7 +161,7 @@ impl SavedMembers {
                     active += 1;
                     lines.push(seen.known);
                 }
-                None if self.outside.contains(&line.node) => {}
+                None if self.without_log.contains(&line.node) => {}
                 _ if is_taken(line.link) => {}
                 _ => lines.push(*line),
             }
@@ -174,8 +174,8 @@ impl SavedMembers {
             lines.extend(self.lines.iter().find(|line| find(line.node).is_none()));
         }
         lines.truncate(LINES_MAX);
-        let is_outside = |node: &NodeId| find(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
-        self.outside = lines.iter().map(|line| line.node).filter(is_outside).collect();
+        let is_without_log = |node: &NodeId| find(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
+        self.without_log = lines.iter().map(|line| line.node).filter(is_without_log).collect();
         let has_changed = lines != self.lines;
         self.lines = lines;
         has_changed
@@ -186,13 +186,13 @@ impl SavedMembers {
 const SAMPLE: usize = 16;
 
 /// The longest pause between two updates. Not every change of a member's tags is an event.
-const LOOK_AGAIN: Duration = Duration::from_secs(5);
+const UPDATE_INTERVAL_MAX: Duration = Duration::from_secs(5);
 
 /// Maximum number of lines. A part of a large cluster is enough to find the other nodes.
 const LINES_MAX: usize = 256;
 
 /// Pause between two updates, so that the start of a large cluster keeps neither the disk nor the CPU busy.
-const REST: Duration = Duration::from_millis(100);
+const UPDATE_PAUSE: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -205,8 +205,8 @@ mod tests {
 
     #[test]
     fn what_was_written_is_read_again() {
-        let folder = tempfile::tempdir().unwrap();
-        let member_file = MemberFile::new(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let member_file = MemberFile::new(directory.path());
         assert_eq!(member_file.read(), []);
         member_file.write(&[known(1), known(2)]);
         member_file.write(&[known(2), known(3)]);
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn a_voter_stays_until_it_is_replaced_and_a_worker_until_it_is_forgotten() {
-        let mut list = SavedMembers { lines: vec![known(1), known(2)], outside: BTreeSet::new() };
+        let mut list = SavedMembers { lines: vec![known(1), known(2)], without_log: BTreeSet::new() };
         assert!(!list.update(&[]));
         assert!(list.update(&[alive(2, Part::Voter), alive(3, Part::Outside)]));
         assert_eq!(list.lines, [known(2), known(1), known(3)]);
@@ -234,7 +234,7 @@ mod tests {
 
     #[test]
     fn the_joins_of_a_large_cluster_cause_few_writes_and_displace_no_voter() {
-        let mut list = SavedMembers { lines: Vec::new(), outside: BTreeSet::new() };
+        let mut list = SavedMembers { lines: Vec::new(), without_log: BTreeSet::new() };
         let mut seen: Vec<GossipedMember> = (1..500).map(|number| alive(number, Part::Outside)).collect();
         seen.push(alive(500, Part::Voter));
         let writes = (0..seen.len()).rev().filter(|&first| list.update(&seen[first..])).count();
@@ -242,12 +242,12 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_makes_no_sense_is_passed_over() {
-        let folder = tempfile::tempdir().unwrap();
-        let member_file = MemberFile::new(folder.path());
-        std::fs::write(folder.path().join("members"), "\nzz 1 2\n00000000000000ff 127.0.0.1:1\n").unwrap();
+    fn an_invalid_line_is_skipped() {
+        let directory = tempfile::tempdir().unwrap();
+        let member_file = MemberFile::new(directory.path());
+        std::fs::write(directory.path().join("members"), "\nzz 1 2\n00000000000000ff 127.0.0.1:1\n").unwrap();
         assert_eq!(member_file.read(), []);
-        std::fs::write(folder.path().join("members"), [0xff, 0xfe]).unwrap();
+        std::fs::write(directory.path().join("members"), [0xff, 0xfe]).unwrap();
         assert_eq!(member_file.read(), []);
     }
 }

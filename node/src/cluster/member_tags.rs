@@ -60,8 +60,8 @@ pub(crate) fn foreign_cluster(member: &membership::Member, ours: ClusterId) -> O
 
 /// Returns the role that a member reports.
 pub(crate) fn part(member: &membership::Member) -> Part {
-    let said = member.tags.get(PART).map(String::as_str);
-    [Part::Learner, Part::Voter].into_iter().find(|part| said == part_word(*part)).unwrap_or_default()
+    let reported = member.tags.get(PART).map(String::as_str);
+    [Part::Learner, Part::Voter].into_iter().find(|part| reported == part_word(*part)).unwrap_or_default()
 }
 
 /// Returns the tag value for a role; `None` for a member without the log.

@@ -122,7 +122,7 @@ impl std::fmt::Debug for Members {
 impl Sightings {
     /// Begins with the current member list.
     pub(crate) fn new(membership: &Membership) -> Self {
-        Self { view: Mutex::new(View::clone(&membership.members())), events: broadcast::Sender::new(EVENTS) }
+        Self { view: Mutex::new(View::clone(&membership.members())), events: broadcast::Sender::new(EVENT_BACKLOG_MAX) }
     }
 
     /// Applies an event and sends it to all streams.
@@ -130,7 +130,7 @@ impl Sightings {
         let mut view = self.view.lock();
         let is_wanted = self.events.receiver_count() > 0 && is_visible(event, &view);
         event.apply(&mut view);
-        if is_wanted && let Some(event) = told(event, &view) {
+        if is_wanted && let Some(event) = to_member_event(event, &view) {
             // The last stream may just have ended.
             let _ = self.events.send(event);
         }
@@ -138,8 +138,8 @@ impl Sightings {
 
     /// Returns a new stream, which begins with a snapshot.
     pub(crate) fn members(self: &Arc<Self>, membership: &Membership) -> Members {
-        let state = Listening { sightings: Arc::downgrade(self), ready: VecDeque::new(), events: None };
-        let events = futures_util::stream::unfold(state, Listening::next);
+        let state = StreamState { sightings: Arc::downgrade(self), ready: VecDeque::new(), events: None };
+        let events = futures_util::stream::unfold(state, StreamState::next);
         Members { membership: membership.clone(), events: Box::pin(events) }
     }
 
@@ -151,23 +151,23 @@ impl Sightings {
 }
 
 /// The state of a stream. It holds the [`Sightings`] weakly, so that the stream ends with the node.
-struct Listening {
+struct StreamState {
     sightings: std::sync::Weak<Sightings>,
     ready: VecDeque<MemberEvent>,
     events: Option<broadcast::Receiver<MemberEvent>>,
 }
 
-impl Listening {
+impl StreamState {
     async fn next(mut self) -> Option<(MemberEvent, Self)> {
         loop {
             if let Some(event) = self.ready.pop_front() {
                 return Some((event, self));
             }
-            let told = match &mut self.events {
+            let received = match &mut self.events {
                 Some(events) => events.recv().await,
                 None => Err(RecvError::Lagged(0)),
             };
-            match told {
+            match received {
                 Ok(event) => return Some((event, self)),
                 Err(RecvError::Closed) => return None,
                 Err(RecvError::Lagged(_)) => {
@@ -192,7 +192,7 @@ fn is_visible(event: &Event, view: &View) -> bool {
 }
 
 /// Converts a membership event for the application. `view` already contains the change.
-fn told(event: &Event, view: &View) -> Option<MemberEvent> {
+fn to_member_event(event: &Event, view: &View) -> Option<MemberEvent> {
     let listed = |node: &NodeId| view.members.get(node).map(member_tags::row);
     Some(match event {
         Event::Snapshot(view) => MemberEvent::Snapshot(member_tags::rows(view)),
@@ -218,7 +218,7 @@ fn told(event: &Event, view: &View) -> Option<MemberEvent> {
 }
 
 /// Number of events that a reader may be behind before it gets a new snapshot.
-const EVENTS: usize = 256;
+const EVENT_BACKLOG_MAX: usize = 256;
 
 #[cfg(test)]
 mod tests {
@@ -267,7 +267,7 @@ mod tests {
         let mut members = sightings.members(&membership);
         assert!(matches!(members.next().await, Some(MemberEvent::Snapshot(_))));
         sightings.note(&Event::Joined(other(&membership, MemberState::Alive)));
-        for _ in 0..EVENTS {
+        for _ in 0..EVENT_BACKLOG_MAX {
             sightings.note(&Event::Suspected(NodeId(2)));
             sightings.note(&Event::Refuted(NodeId(2)));
         }

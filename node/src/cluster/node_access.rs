@@ -98,7 +98,8 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     }
     /// Returns true if the node is shutting down.
     fn is_leaving(&self) -> bool;
-    /// Returns the time since which the node cannot write, and answers from the data that it has. `None` if it can write.
+    /// Returns the time since which the node cannot write, and answers from the data that it has. `None` if it can
+    /// write.
     fn read_only_since(&self) -> Option<Instant> {
         None
     }

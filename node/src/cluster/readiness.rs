@@ -47,7 +47,7 @@ impl ReadinessCheck {
         Self { name, failure }
     }
 
-    fn that(name: &'static str, is_good: bool, why: &str) -> Self {
+    fn require(name: &'static str, is_good: bool, why: &str) -> Self {
         Self::new(name, (!is_good).then(|| Diagnostic::new(Code::NoQuorum, why)))
     }
 }
@@ -55,31 +55,31 @@ impl ReadinessCheck {
 /// Checks all conditions. The check of the disk takes at most `timeout`. The disk counts as healthy until it has not
 /// responded for [`DISK_MAX`](crate::cluster::readiness_state::DISK_MAX).
 pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<ReadinessCheck> {
-    let mut checks = vec![ReadinessCheck::that("staying", !node.is_leaving(), "this node is shutting down")];
+    let mut checks = vec![ReadinessCheck::require("staying", !node.is_leaving(), "this node is shutting down")];
     let status = node.status().await;
-    checks.push(ReadinessCheck::that("control", status.is_some(), "the control plane does not answer"));
+    checks.push(ReadinessCheck::require("control", status.is_some(), "the control plane does not answer"));
     if let Some(status) = status {
         let waits = status.waits_for.as_ref().map(|wait| waiting::in_words(wait).message);
         let is_joined = status.cluster != ClusterId::NONE;
-        checks.push(ReadinessCheck::that("joined", is_joined, waits.as_deref().unwrap_or("not in a cluster yet")));
+        checks.push(ReadinessCheck::require("joined", is_joined, waits.as_deref().unwrap_or("not in a cluster yet")));
         let why = match (status.leader, &waits) {
             (Some(_), _) => "the master does not answer",
             (None, Some(why)) if is_joined => why,
             (None, _) => "no master is known",
         };
-        let is_led = status.leader.is_some() && status.master_fresh;
+        let has_master = status.leader.is_some() && status.master_fresh;
         let why = if node.suspects_clock_skew() { format!("{why}; {}", waiting::CLOCKS) } else { why.to_owned() };
         let why = if node.suspects_wrong_secret() { format!("{why}; {}", waiting::SECRET) } else { why };
-        checks.push(ReadinessCheck::that("master", is_led, &why));
+        checks.push(ReadinessCheck::require("master", has_master, &why));
         checks.push(quorum(&status));
-        if is_joined && is_led {
-            checks.push(ReadinessCheck::new("seat", seat(node, &status).await));
+        if is_joined && has_master {
+            checks.push(ReadinessCheck::new("seat", missing_role(node, &status).await));
             checks.push(ReadinessCheck::new("files", missing_files(node)));
             checks.extend(
-                node.identity().is_observer.then(|| ReadinessCheck::new("zookeeper", zookeeper(node, &status))),
+                node.identity().is_observer.then(|| ReadinessCheck::new("zookeeper", zookeeper_failure(node, &status))),
             );
             if let Some(joining) = &node.readiness().actors {
-                checks.push(ReadinessCheck::that(
+                checks.push(ReadinessCheck::require(
                     "actors",
                     joining.has_ended(),
                     "this node does not host its actors yet",
@@ -90,7 +90,7 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
     checks.push(ReadinessCheck::new("disk", node.readiness().disk_failure(timeout).await));
     let own = node.identity().node;
     let sees_itself = node.members().iter().any(|member| member.node == own && member.presence == Presence::Alive);
-    checks.push(ReadinessCheck::that("gossip", sees_itself, "membership has stopped"));
+    checks.push(ReadinessCheck::require("gossip", sees_itself, "membership has stopped"));
     checks
 }
 
@@ -98,7 +98,7 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
 /// whether the disks of the voters keep up, so it counts the responding voters itself.
 fn quorum(status: &Status) -> ReadinessCheck {
     if status.role != Role::Leader {
-        return ReadinessCheck::that(
+        return ReadinessCheck::require(
             "quorum",
             status.master_fresh,
             "no master confirms to this node that there is a quorum",
@@ -106,16 +106,16 @@ fn quorum(status: &Status) -> ReadinessCheck {
     }
     let (heard, need) = (status.heard.len(), status.voters.len() / 2 + 1);
     let why = format!("{heard} of {} voters answer and keep up; need {need}", status.voters.len());
-    ReadinessCheck::that("quorum", heard >= need, &why)
+    ReadinessCheck::require("quorum", heard >= need, &why)
 }
 
 /// Returns the reason why this node does not have its final role and the data, or `None` if it has both. The caller has
 /// checked that there is a working master.
-async fn seat(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
+async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     let has_been_ready = &node.readiness().has_been_ready;
     let is_member = status.part == Part::Outside || (status.part == Part::Learner && node.identity().is_observer);
-    let is_settled = if is_member { has_been_ready.load(Ordering::Relaxed) } else { status.is_seated };
-    if is_settled {
+    let has_final_role = if is_member { has_been_ready.load(Ordering::Relaxed) } else { status.is_seated };
+    if has_final_role {
         has_been_ready.store(true, Ordering::Relaxed);
         return None;
     }
@@ -171,7 +171,7 @@ fn missing_files(node: &dyn NodeAccess) -> Option<Diagnostic> {
 }
 
 /// Returns the reason why this node does not serve the ZooKeeper clients, if so.
-fn zookeeper(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
+fn zookeeper_failure(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     if node.readiness().serves_zookeeper.load(Ordering::Relaxed) {
         return None;
     }
@@ -195,15 +195,15 @@ fn vacancy(
     members: &[Member],
 ) -> Option<Diagnostic> {
     let roster = &view.roster;
-    let here: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
+    let present: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
     let staying: BTreeSet<NodeId> = roster.voters.difference(&roster.excluded).copied().collect();
-    let silent: Vec<NodeId> = staying.difference(&here).copied().collect();
+    let silent: Vec<NodeId> = staying.difference(&present).copied().collect();
     let missing = usize::from(roster.target).saturating_sub(staying.len() - silent.len());
-    let is_promised = roster.preferred.contains(&own.node);
+    let is_preferred = roster.preferred.contains(&own.node);
     // If all voters store data on disk, a node that does not can become a voter only if an operator promotes it.
-    let is_fit = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
-    let may_come = is_fit && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
-    if own.never_votes || (!is_promised && !may_come) {
+    let is_eligible = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
+    let may_fill_vacancy = is_eligible && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
+    if own.never_votes || (!is_preferred && !may_fill_vacancy) {
         return None;
     }
     let unready = Diagnostic::new(Code::NoQuorum, "this node may have to become a voter: not all voters are available");

@@ -29,7 +29,7 @@ impl Readiness {
             has_been_ready: AtomicBool::new(false),
             serves_zookeeper: AtomicBool::new(false),
             actors,
-            disk: DiskProbe { store, signs: Mutex::default() },
+            disk: DiskProbe { store, checks: Mutex::default() },
         }
     }
 
@@ -43,12 +43,12 @@ impl Readiness {
 struct DiskProbe {
     /// `None` in tests of HTTP alone.
     store: Option<StoreHandle>,
-    signs: Mutex<Signs>,
+    checks: Mutex<DiskChecks>,
 }
 
 /// The latest checks of the disk. Each check is one small write to the store.
 #[derive(Default)]
-struct Signs {
+struct DiskChecks {
     /// The time of the last successful check.
     last: Option<Instant>,
     /// The pending check, with the time of its start.
@@ -60,18 +60,18 @@ impl DiskProbe {
     async fn failure(&self, timeout: Duration) -> Option<Diagnostic> {
         let store = self.store.as_ref()?;
         let (since, sign) = {
-            let mut signs = self.signs.lock();
-            if signs.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
+            let mut checks = self.checks.lock();
+            if checks.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
                 return None;
             }
             let ask = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
-            signs.next.get_or_insert_with(ask).clone()
+            checks.next.get_or_insert_with(ask).clone()
         };
-        let rest = DISK_MAX.saturating_sub(since.elapsed()).min(timeout);
-        match tokio::time::timeout(rest, sign).await {
+        let time_left = DISK_MAX.saturating_sub(since.elapsed()).min(timeout);
+        match tokio::time::timeout(time_left, sign).await {
             Ok(true) => {
-                let mut signs = self.signs.lock();
-                *signs = Signs { last: Some(Instant::now()), next: None };
+                let mut checks = self.checks.lock();
+                *checks = DiskChecks { last: Some(Instant::now()), next: None };
                 None
             }
             Ok(false) => Some(Diagnostic::new(Code::Fatal, "the node has stopped writing to its disk")),
@@ -121,7 +121,7 @@ mod tests {
     async fn a_node_is_not_ready_while_its_disk_hangs() {
         let (hanging, commits) = std::sync::mpsc::channel();
         let store = StoreThread::start(Box::new(Hanging(commits)), Box::new(drop)).unwrap();
-        let disk = DiskProbe { store: Some(store.handle()), signs: Mutex::default() };
+        let disk = DiskProbe { store: Some(store.handle()), checks: Mutex::default() };
         let failure = disk.failure(2 * DISK_MAX).await;
         drop(hanging);
         assert!(failure.unwrap().message.contains("has not finished a write"));

@@ -18,13 +18,13 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
         .filter(|member| member.state != MemberState::Left && member_tags::foreign_cluster(member, cluster).is_none());
     let others: Vec<&membership::Member> = others.collect();
     let ids = keyring.keys().ids().into_iter().enumerate();
-    let secret = |(place, id): (usize, String)| {
+    let secret = |(position, id): (usize, String)| {
         let knows = |member: &membership::Member| {
             member.tags.get(TAG).is_some_and(|known| known.split(',').any(|known| known == id))
         };
         let unknown_to: Vec<String> =
             others.iter().filter(|member| !knows(member)).map(|member| member_tags::row(member).name).collect();
-        Secret { is_sending: place == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
+        Secret { is_sending: position == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
     };
     ids.map(secret).collect()
 }
@@ -36,11 +36,11 @@ pub(crate) fn tag(keys: Option<&mut watch::Receiver<Arc<KeySet>>>) -> Option<Str
 
 /// Waits until the secrets of this node have changed.
 pub(crate) async fn changed(keys: Option<&mut watch::Receiver<Arc<KeySet>>>) {
-    let is_over = match keys {
+    let will_never_change = match keys {
         Some(keys) => keys.changed().await.is_err(),
         None => true,
     };
-    if is_over {
+    if will_never_change {
         std::future::pending().await
     }
 }

@@ -40,7 +40,7 @@ pub(crate) enum SlowDisk {
 
 impl Symptoms {
     /// Reads the symptoms in the tags of a node.
-    pub(crate) fn of(tags: &BTreeMap<String, String>) -> Self {
+    pub(crate) fn from_tags(tags: &BTreeMap<String, String>) -> Self {
         let pair = |tag: &str| {
             let (node, rest) = tags.get(tag)?.split_once('.')?;
             Some((parse_node(node)?, rest))
@@ -163,7 +163,7 @@ mod tests {
                 cut_off_from: Some(node),
                 is_leaderless: true,
             };
-            assert_eq!(Symptoms::of(&symptoms.tags().collect()), symptoms);
+            assert_eq!(Symptoms::from_tags(&symptoms.tags().collect()), symptoms);
         }
         assert_eq!(Symptoms::default().tags().count(), 0);
     }
@@ -172,7 +172,7 @@ mod tests {
     fn values_of_a_later_release_are_ignored() {
         for value in ["", ".", "x", "a.new-fault", "a.999", "-1", "99999999999999999999"] {
             let tags = [SLOW, LATE, LINK, LOSS, CUT].map(|tag| (tag.to_owned(), value.to_owned()));
-            assert_eq!(Symptoms::of(&tags.into()), Symptoms::default(), "{value}");
+            assert_eq!(Symptoms::from_tags(&tags.into()), Symptoms::default(), "{value}");
         }
     }
 }

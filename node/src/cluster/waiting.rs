@@ -61,8 +61,8 @@ pub(crate) fn in_words(wait: &BootstrapWait) -> Diagnostic {
 impl dyn NodeAccess {
     /// Returns the reason why there is no working master, as this node sees it. `otherwise` is the message if no other
     /// problem is visible.
-    pub(crate) fn unled(&self, status: &Status, otherwise: &str) -> Diagnostic {
-        let why = self.missing(status, otherwise);
+    pub(crate) fn explain_no_master(&self, status: &Status, otherwise: &str) -> Diagnostic {
+        let why = self.explain_missing_master(status, otherwise);
         let why = if self.suspects_wrong_secret() { with_secret(why) } else { why };
         if self.suspects_clock_skew() { with_clocks(why) } else { why }
     }
@@ -70,7 +70,7 @@ impl dyn NodeAccess {
     /// Explains which nodes or data the cluster lacks to elect a master, according to the log, gossip and the links. It
     /// tries the causes in turn: this node is cut off, the bootstrap is waiting, no voter is known, enough voters
     /// respond but none leads, and finally that there is no quorum.
-    fn missing(&self, status: &Status, otherwise: &str) -> Diagnostic {
+    fn explain_missing_master(&self, status: &Status, otherwise: &str) -> Diagnostic {
         if let Some(cut_off) = self.cut_off().filter(|_| !status.master_fresh) {
             return cut_off;
         }
@@ -90,25 +90,29 @@ impl dyn NodeAccess {
                 "check that the voters are running, and that TCP and UDP reach their --listen ports; {MOVED}"
             ));
         }
-        let (here, gone): (Vec<NodeId>, Vec<NodeId>) = voters.iter().partition(|node| reach.answers(**node, &members));
-        let need = voters.len() / 2 + 1;
+        let (responding, silent_voters): (Vec<NodeId>, Vec<NodeId>) =
+            voters.iter().partition(|node| reach.answers(**node, &members));
+        let quorum_size = voters.len() / 2 + 1;
         let master = status.leader.map(|node| name_of(&members, node));
-        if let Some(index) = status.lacks.filter(|_| here.len() >= need && master.is_none() && !gone.is_empty()) {
+        if let Some(index) =
+            status.lacks.filter(|_| responding.len() >= quorum_size && master.is_none() && !silent_voters.is_empty())
+        {
             let message = format!("{otherwise}; this node lacks the committed entry {index}");
             let hint = "an election takes a moment; if none succeeds, start the last master with its data \
                         directory; if its data is lost";
             return Diagnostic::new(Code::NoQuorum, message).hint(format!("{hint}: {RECOVER}")).master(master);
         }
-        if here.len() >= need {
-            let message = format!("{otherwise}; {} of {} voters are alive", here.len(), voters.len());
+        if responding.len() >= quorum_size {
+            let message = format!("{otherwise}; {} of {} voters are alive", responding.len(), voters.len());
             let causes = self.symptoms_of(&voters, &members);
             let hint = if causes.is_empty() { "an election takes a moment; try again" } else { SEE_PROBLEMS };
             let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
             return causes.into_iter().fold(diagnostic, Diagnostic::cause);
         }
-        let names: Vec<_> = here.iter().map(|node| name_of(&members, *node)).collect();
+        let names: Vec<_> = responding.iter().map(|node| name_of(&members, *node)).collect();
         let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-        let message = format!("no quorum: {} of {} voters answer{names}; need {need}", here.len(), voters.len());
+        let message =
+            format!("no quorum: {} of {} voters answer{names}; need {quorum_size}", responding.len(), voters.len());
         let is_beside_another = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
         // This node looks for the others at the addresses of its last run.
         let is_unseen = |node: &NodeId| !members.iter().any(|member| member.node == *node);
@@ -119,7 +123,7 @@ impl dyn NodeAccess {
         };
         let hint = if is_beside_another {
             format!("{IF_RECOVERED}; if not: {remedy}")
-        } else if gone.iter().any(is_unseen) {
+        } else if silent_voters.iter().any(is_unseen) {
             format!(
                 "if their addresses changed, start this node again with `--join` and the new ones; otherwise {remedy}"
             )
@@ -127,9 +131,9 @@ impl dyn NodeAccess {
             remedy
         };
         let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
-        let mut gone: Vec<_> = gone.into_iter().map(|node| (name_of(&members, node), node)).collect();
-        gone.sort();
-        let diagnostic = gone.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
+        let mut silent_voters: Vec<_> = silent_voters.into_iter().map(|node| (name_of(&members, node), node)).collect();
+        silent_voters.sort();
+        let diagnostic = silent_voters.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
             let seen = members.iter().find(|member| member.node == node);
             diagnostic.cause(match seen {
                 Some(member) => format!("{name} {}  {}", member.link, member.presence.as_str()),
@@ -167,13 +171,13 @@ impl dyn NodeAccess {
     /// Returns the symptoms of the voters and of this node, in words.
     fn symptoms_of(&self, voters: &[NodeId], members: &[Member]) -> Vec<String> {
         let own = self.identity().node;
-        let is_meant = |member: &&Member| {
+        let is_relevant = |member: &&Member| {
             member.presence == Presence::Alive && (member.node == own || voters.contains(&member.node))
         };
         let in_words = |member: &Member| {
             self.last_alarms(member.node).symptoms.in_words(&member.name, |node| name_of(members, node))
         };
-        members.iter().filter(is_meant).flat_map(in_words).flatten().collect()
+        members.iter().filter(is_relevant).flat_map(in_words).flatten().collect()
     }
 }
 
@@ -215,8 +219,8 @@ const RECOVER: &str = "compare the data directories with `tenure node recover --
      the newest last entry, and let the other nodes join it with new directories";
 
 /// Logs the reason of a wait, once for each reason, until the node is in a working cluster.
-pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
-    let mut told = String::new();
+pub(crate) async fn log_until_ready(node: Weak<dyn NodeAccess>) {
+    let mut last_logged = String::new();
     loop {
         tokio::time::sleep(PAUSE).await;
         let Some(node) = node.upgrade().filter(|node| !node.is_leaving()) else { return };
@@ -231,10 +235,10 @@ pub(crate) async fn say(node: Weak<dyn NodeAccess>) {
         if status.waits_for.is_none() && status.cluster == ClusterId::NONE {
             continue;
         }
-        let wait = node.unled(&status, "there is no master at the moment");
-        if wait.message != told {
+        let wait = node.explain_no_master(&status, "there is no master at the moment");
+        if wait.message != last_logged {
             tracing::warn!("not ready: {}", wait.in_a_line());
-            told = wait.message;
+            last_logged = wait.message;
         }
     }
 }
@@ -256,7 +260,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_waits_says_what_helps() {
+    fn every_wait_has_a_remedy() {
         let hint = |wait| in_words(&wait).hint.expect("something helps");
         assert!(
             in_words(&BootstrapWait::Answers(vec!["b:1".into(), "c:1".into()]))

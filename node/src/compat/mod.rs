@@ -57,8 +57,8 @@ pub(crate) async fn has_idempotent_writes(client: &Client) -> Result<bool, Error
 
 /// Returns true if an idempotency key of such a write is ignored, as the older nodes of the cluster do.
 ///
-/// A new cluster has the first version until all its voters have been up together. That is no reason to ignore a key, so
-/// the write waits for the version, or fails.
+/// A new cluster has the first version until all its voters have been up together. That is no reason to ignore a key,
+/// so the write waits for the version, or fails.
 pub(crate) async fn ignores_idempotency_keys(client: &Client) -> Result<bool, Error> {
     if has_idempotent_writes(client).await? {
         return Ok(false);

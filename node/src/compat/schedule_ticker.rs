@@ -24,7 +24,7 @@ use tokio::sync::watch;
 /// Does this work whenever `node` is the master, until the node has stopped or the cluster has version 4.
 pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
     while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
-        let mut ticker = ScheduleTicker { client: client.clone(), told: None, refused: HashMap::new() };
+        let mut ticker = ScheduleTicker { client: client.clone(), last_written: None, refused: HashMap::new() };
         // The clock of the cluster may stand still between two terms of this node, so each term writes the date again.
         let epoch = mastership.borrow().epoch;
         let is_same_term = |now: &KnownMaster| now.epoch == epoch && now.is_master(node);
@@ -32,7 +32,7 @@ pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Rec
             if client.has_reached(Version::V4).await == Ok(true) {
                 return;
             }
-            let pause = ticker.work().await.unwrap_or(LOOK);
+            let pause = ticker.run_due_work().await.unwrap_or(CHECK_INTERVAL);
             tokio::time::sleep(pause).await;
         }
     }
@@ -42,17 +42,17 @@ pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Rec
 struct ScheduleTicker {
     client: Client,
     /// The date that was written last, and when.
-    told: Option<(UnixTime, Instant)>,
+    last_written: Option<(UnixTime, Instant)>,
     /// Schedules whose ticks were refused, for example because the cluster is full, and when.
     refused: HashMap<String, Instant>,
 }
 
 impl ScheduleTicker {
     /// Does everything that is due. Returns the time until the next check.
-    async fn work(&mut self) -> Result<Duration, Error> {
+    async fn run_due_work(&mut self) -> Result<Duration, Error> {
         let Agenda { has_dates, ticks } = self.client.read_if_known::<Agenda>(Query::Agenda).await?.unwrap_or_default();
         if has_dates {
-            self.tell_date().await?;
+            self.write_date().await?;
         }
         self.refused.retain(|_, at| at.elapsed() < REFUSED_PAUSE);
         let now = unix_time(SystemTime::now());
@@ -82,33 +82,33 @@ impl ScheduleTicker {
         }
         let now = unix_time(SystemTime::now());
         let next = ticks.iter().map(|tick| tick.next).find(|next| *next > now);
-        Ok(next.map_or(LOOK, |next| Duration::from_millis(next.0 - now.0).min(LOOK)))
+        Ok(next.map_or(CHECK_INTERVAL, |next| Duration::from_millis(next.0 - now.0).min(CHECK_INTERVAL)))
     }
 
     /// Writes the date to the log, unless the cluster can still compute it from the date that was written last.
-    async fn tell_date(&mut self) -> Result<(), Error> {
+    async fn write_date(&mut self) -> Result<(), Error> {
         let date = unix_time(SystemTime::now());
-        if let Some((told, at)) = self.told {
-            let computed = told.0.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
-            if computed.abs_diff(date.0) <= ERROR_MS && at.elapsed() < TELL_AGAIN {
+        if let Some((last_written, at)) = self.last_written {
+            let computed = last_written.0.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
+            if computed.abs_diff(date.0) <= ERROR_MS && at.elapsed() < REWRITE_INTERVAL {
                 return Ok(());
             }
         }
         let at = Instant::now();
         self.client.write(Operation::SetDate(date)).await?;
-        self.told = Some((date, at));
+        self.last_written = Some((date, at));
         Ok(())
     }
 }
 
 /// The longest time between two checks of the schedules. A new schedule or date is noticed after this time.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The error of the stored date that is corrected, in milliseconds.
 const ERROR_MS: u64 = 100;
 
 /// The time after which the date is written again, because clocks drift.
-const TELL_AGAIN: Duration = Duration::from_secs(60);
+const REWRITE_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The time after which a refused tick is proposed again.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);

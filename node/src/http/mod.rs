@@ -130,11 +130,11 @@ impl HttpServer {
         keyring: Option<Arc<Keyring>>,
         runtime: &Handle,
     ) -> Result<Self, StartError> {
-        Self::within(listening::ConnectionLimits::of_this_process(), settings, node, keyring, runtime)
+        Self::start_with_limits(listening::ConnectionLimits::of_this_process(), settings, node, keyring, runtime)
     }
 
     /// Like [`HttpServer::start`], with these limits.
-    fn within(
+    fn start_with_limits(
         bounds: listening::ConnectionLimits,
         settings: protection::HttpSettings,
         node: Arc<dyn NodeAccess>,
@@ -144,7 +144,7 @@ impl HttpServer {
         settings.listener.set_nonblocking(true).map_err(start_errors::thread)?;
         let address = settings.listener.local_addr().map_err(start_errors::thread)?;
         let protection = settings.protection(address.ip(), &node, keyring).map_err(StartError::new)?;
-        let socket = Socket::of(&settings).map_err(StartError::new)?;
+        let socket = Socket::from_settings(&settings).map_err(StartError::new)?;
         let stopping = CancellationToken::new();
         let is_private = address.ip().is_loopback() || protection.https.is_some();
         let state = HttpState::new(node, bounds.streams, stopping.clone(), is_private);

@@ -120,29 +120,29 @@ impl Node {
         let zone = plan.offer.zone().map(str::to_owned);
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
-        let (attachments, orders) = SessionWatcher::new();
+        let (attachments, attachment_requests) = SessionWatcher::new();
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
-        let log_folder = match &plan.storage {
-            Storage::Folder(folder) => Some(folder.join(spare::OUTPUT)),
+        let log_directory = match &plan.storage {
+            Storage::Folder(directory) => Some(directory.join(spare::OUTPUT)),
             Storage::Memory => None,
         };
-        let task_logs = TaskLogs::start(log_folder, plan.task_logs, fatal.clone()).map_err(start_errors::thread)?;
+        let task_logs = TaskLogs::start(log_directory, plan.task_logs, fatal.clone()).map_err(start_errors::thread)?;
         let handlers = handlers.attached(attachments);
         let handlers = handlers.relaying_to(Arc::clone(&http_workers), service_thread.handle().clone());
         let handlers = Arc::new(handlers.logging_to(task_logs.clone()));
-        if let Storage::Folder(folder) = &plan.storage {
-            actors::store::complete_recovery(folder).map_err(|error| start::node_runtime(error.into()))?;
+        if let Storage::Folder(directory) = &plan.storage {
+            actors::store::complete_recovery(directory).map_err(|error| start::node_runtime(error.into()))?;
         }
-        let folder = match &plan.storage {
-            Storage::Folder(folder) => Some(folder.as_path()),
+        let directory = match &plan.storage {
+            Storage::Folder(directory) => Some(directory.as_path()),
             Storage::Memory => None,
         };
-        let name_file = folder.map(NameFile::new);
+        let name_file = directory.map(NameFile::new);
         name_file.as_ref().map_or(Ok(()), |file| file.check(&plan.cluster)).map_err(StartError::new)?;
         let credentials = match plan.keyring {
             Some(_) => None,
-            None => joining::open(&plan.cluster, folder, plan.join_token.take(), &plan.offer.label)
+            None => joining::open(&plan.cluster, directory, plan.join_token.take(), &plan.offer.label)
                 .await
                 .map_err(StartError::new)?,
         };
@@ -153,11 +153,11 @@ impl Node {
             }
         }
         let (alarm_sender, alarms) = watch::channel(Alarms::default());
-        let alarm_checks = alarms::watch(folder.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
-        let member_file = folder.map(MemberFile::new);
+        let alarm_checks = alarms::watch(directory.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
+        let member_file = directory.map(MemberFile::new);
         let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
-        let beginning = StartupJoinList::new(folder, JoinList { addresses: plan.join, voters: plan.voters });
-        let JoinList { addresses: join, voters } = beginning.list;
+        let startup_join_list = StartupJoinList::new(directory, JoinList { addresses: plan.join, voters: plan.voters });
+        let JoinList { addresses: join, voters } = startup_join_list.list;
         // Gossip must use the same port as the links, because other nodes expect it there. If the port is 0, one free
         // port is reserved for both, until membership binds it.
         let (listen, reserved) = if plan.listen.port() == 0 {
@@ -172,11 +172,11 @@ impl Node {
             storage: plan.storage,
             transport: Transport::Tcp { listen, advertise, keyring: plan.keyring.clone(), insecure: plan.is_insecure },
             join: join.clone(),
-            is_join_recalled: beginning.is_recalled,
-            had_others: !known.is_empty() || beginning.is_damaged,
+            is_join_recalled: startup_join_list.is_recalled,
+            had_others: !known.is_empty() || startup_join_list.is_damaged,
             known: known.iter().map(|known| known.link).collect(),
             notes: NoteFiles {
-                at_start: beginning.note.into_iter().collect(),
+                at_start: startup_join_list.note.into_iter().collect(),
                 at_genesis: name_file.iter().map(|file| file.note(&plan.cluster)).collect(),
             },
             voters,
@@ -228,14 +228,14 @@ impl Node {
         let (membership, events) = gossip::start(&identity, &settings, tags)?;
         if let (Some(credentials), Some(keyring)) = (credentials, &plan.keyring) {
             let links = found.addresses.iter().copied().chain(known.iter().map(|known| known.link)).collect();
-            let keep = joining::keep(credentials, Arc::clone(keyring), membership.clone(), links);
+            let keep = joining::keep_renewed(credentials, Arc::clone(keyring), membership.clone(), links);
             service_thread.spawn("the renewal of the certificate", keep);
         }
         let membership_feed = node_runtime.membership_feed();
         known.iter().for_each(|known| membership_feed.tell(MemberUpdate::Was { node: known.node, link: known.link }));
         service_thread.spawn("the watch of the join list", gossip::follow_names(names, known, membership.clone()));
         let sightings = Arc::new(Sightings::new(&membership));
-        let gossip = gossip::pass_on(
+        let gossip = gossip::forward_events(
             events,
             membership.clone(),
             node_runtime.membership_feed(),
@@ -246,7 +246,7 @@ impl Node {
             let changes = sightings.members(&membership);
             service_thread.spawn(
                 "the writer of the member file",
-                member_file::keep(member_file, membership.clone(), changes, node_runtime.mastership()),
+                member_file::keep_updated(member_file, membership.clone(), changes, node_runtime.mastership()),
             );
         }
         service_thread.spawn("the checks of the disk and the certificate", alarm_checks);
@@ -258,12 +258,12 @@ impl Node {
             alarm_sender.clone(),
         );
         service_thread.spawn("the checks of the voters", voter_checks);
-        let show = gossip::show(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
+        let show = gossip::publish_tags(identity.clone(), node_runtime.mastership(), keys, alarms, membership.clone());
         service_thread.spawn("the update of the gossip tags", show);
         if let Some(file) = name_file {
             service_thread.spawn(
                 "the writer of the cluster's name",
-                sign(file, identity.cluster.clone(), node_runtime.mastership()),
+                restore_cluster_name(file, identity.cluster.clone(), node_runtime.mastership()),
             );
         }
         let (peers, mastership) = (peers_of(&node_runtime, &membership, plan.profile), node_runtime.mastership());
@@ -294,10 +294,10 @@ impl Node {
         service_thread.spawn("the check of the disk's speed and of the links", self_check.run());
         file_thread.spawn("the checks of the outputs", alarms::watch_files(files.clone(), alarm_sender));
         files_of_handlers.set(Arc::downgrade(&files)).expect("a node starts once");
-        let local = LocalBackend::of(&node_runtime).watched(&node_runtime).reading(&files);
+        let local = LocalBackend::new(&node_runtime).watched(&node_runtime).reading(&files);
         let client = Client::new(Arc::new(local), plan.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
-        service_thread.spawn("the watch of attached tasks", orders.serve(client.clone()));
+        service_thread.spawn("the watch of attached tasks", attachment_requests.serve(client.clone()));
         service_thread.spawn(
             "the schedule ticker",
             schedule_ticker::run(client.clone(), identity.node, node_runtime.mastership()),
@@ -348,7 +348,7 @@ impl Node {
             read_only_since: OnceLock::new(),
         });
         let node: Arc<dyn NodeAccess> = inside.clone();
-        service_thread.spawn("the report of a waiting node", waiting::say(Arc::downgrade(&node)));
+        service_thread.spawn("the report of a waiting node", waiting::log_until_ready(Arc::downgrade(&node)));
         service_thread.spawn("the reader of gossip", until_leaving(gossip, Arc::downgrade(&node), fatal.clone()));
         let certificate = plan.keyring.clone().map(|keyring| (keyring, &plan.hosts));
         let zookeeper = plan
@@ -392,7 +392,7 @@ fn archive_settings(retention: Duration, history: HistorySettings) -> ArchiveSet
 /// Returns the handle through which the file service reaches other nodes. It has a client of its own, because the
 /// node's client in turn uses the file service.
 fn peers_of(node_runtime: &NodeRuntime, membership: &Membership, profile: Profile) -> Peers {
-    let client = Client::new(Arc::new(LocalBackend::of(node_runtime)), profile);
+    let client = Client::new(Arc::new(LocalBackend::new(node_runtime)), profile);
     let (traces, mastership) = (node_runtime.traces(), node_runtime.mastership());
     let directory = MemberDirectory { membership: membership.clone(), traces, mastership };
     Peers::new(node_runtime.node(), client, Arc::new(directory), node_runtime.output())
@@ -400,7 +400,7 @@ fn peers_of(node_runtime: &NodeRuntime, membership: &Membership, profile: Profil
 
 /// Restores the cluster's name in the data directory if it is missing there, once the node has heard from a master of
 /// that cluster.
-async fn sign(file: NameFile, cluster: String, mut mastership: watch::Receiver<KnownMaster>) {
+async fn restore_cluster_name(file: NameFile, cluster: String, mut mastership: watch::Receiver<KnownMaster>) {
     if mastership.wait_for(|now| now.cluster != ClusterId::NONE && now.leader.is_some()).await.is_ok() {
         // This fails only if the node is stopping.
         let _ = tokio::task::spawn_blocking(move || file.restore(&cluster)).await;

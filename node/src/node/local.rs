@@ -35,12 +35,12 @@ pub(crate) struct LocalBackend {
 }
 
 impl LocalBackend {
-    pub(crate) fn of(node_runtime: &NodeRuntime) -> Self {
-        let run = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
+    pub(crate) fn new(node_runtime: &NodeRuntime) -> Self {
+        let host = protocol::state::Host { node: node_runtime.node(), incarnation: node_runtime.incarnation() };
         Self {
             client: node_runtime.client(),
             router: node_runtime.router(),
-            host: run,
+            host,
             probe: node_runtime.probe(),
             watch_client: None,
             files: Weak::new(),

@@ -188,7 +188,7 @@ impl Node {
     pub async fn seated(&self) {
         let began = std::time::Instant::now();
         while readiness::checks(&*self.inside, DISK_MAX).await.iter().any(|check| check.failure.is_some()) {
-            polling::pause(began.elapsed(), SEAT_POLL).await;
+            polling::pause(began.elapsed(), READINESS_POLL).await;
         }
     }
 
@@ -227,8 +227,8 @@ impl Node {
     }
 
     /// Reads the files of [`Builder::secret_file`](crate::Builder::secret_file) and
-    /// [`Builder::certificates`](crate::Builder::certificates) again. New connections and datagrams use the new content,
-    /// and links to other nodes stay open.
+    /// [`Builder::certificates`](crate::Builder::certificates) again. New connections and datagrams use the new
+    /// content, and links to other nodes stay open.
     ///
     /// # Errors
     ///
@@ -261,15 +261,15 @@ impl Node {
     ///
     /// Not cancellation safe: if the future is dropped, the node stops without a leave message.
     pub async fn shutdown(self, drain: Duration) {
-        self.ending(drain).await;
+        self.boxed_shutdown(drain).await;
     }
 
     /// Returns the work of [`Node::shutdown`], boxed for the same reason as in [`Node::start`].
-    fn ending(self, drain: Duration) -> BoxFuture<'static, ()> {
-        self.end(drain).boxed()
+    fn boxed_shutdown(self, drain: Duration) -> BoxFuture<'static, ()> {
+        self.run_shutdown(drain).boxed()
     }
 
-    async fn end(self, drain: Duration) {
+    async fn run_shutdown(self, drain: Duration) {
         let Self { hosts, inside, node_runtime, server, zookeeper, .. } = self;
         // ZooKeeper clients move their sessions to other nodes.
         drop(zookeeper);
@@ -277,21 +277,21 @@ impl Node {
         let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
-        drain_actors(hosts, &inside.client, &node_runtime, drain, || inside.is_last()).await;
+        drain_actors(hosts, &inside.client, &node_runtime, drain, || inside.is_cluster_stopping()).await;
         let time_left = || drain.saturating_sub(began.elapsed());
-        let last_files = async {
+        let hand_over_files = async {
             inside.files.finish_shutdown(time_left()).await;
             alarms::spread_sole_outputs(&inside.files, &inside.membership, sole_outputs).await;
         };
-        let last_answers = async {
+        let stop_http = async {
             if let Some(server) = server {
                 server.stop().await;
             }
         };
-        node_runtime.shutdown_after(time_left(), inside.is_last(), last_files, last_answers).await;
+        node_runtime.shutdown_after(time_left(), inside.is_cluster_stopping(), hand_over_files, stop_http).await;
         // Membership ends last, because the other nodes must keep their links to this node until the last result is
         // recorded.
-        inside.membership.leave(FAREWELL).await;
+        inside.membership.leave(LEAVE_TIMEOUT).await;
         inside.files.remove_temporary().await;
     }
 }
@@ -313,38 +313,39 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
     client: &Client,
     node_runtime: &NodeRuntime,
     drain: Duration,
-    is_last: impl Fn() -> F,
+    is_cluster_stopping: impl Fn() -> F,
 ) {
     let began = std::time::Instant::now();
     let time_left = || drain.saturating_sub(began.elapsed());
     if hosts.joining().is_some() {
-        node_runtime.finish_attempts(drain, is_last()).await;
+        node_runtime.finish_attempts(drain, is_cluster_stopping()).await;
         // The second half is kept for `post_stop`.
         #[cfg(feature = "ractor-0-16")]
-        sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_last())).await;
-        let time = time_left().max(drain.min(LAST_TURNS));
+        sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_cluster_stopping()))
+            .await;
+        let time = time_left().max(drain.min(LAST_TURNS_TIME));
         #[cfg(feature = "ractor-0-16")]
-        let hurry = sdk::actors::sharded::hurry_after(client, time / 2, is_last());
+        let hurry = sdk::actors::sharded::hurry_after(client, time / 2, is_cluster_stopping());
         #[cfg(not(feature = "ractor-0-16"))]
         let hurry = std::future::pending::<std::convert::Infallible>();
         tokio::select! {
-            () = hosts.drain(time, is_last()) => {}
+            () = hosts.drain(time, is_cluster_stopping()) => {}
             never = hurry => match never {},
         }
     }
     #[cfg(feature = "ractor-0-16")]
-    sdk::actors::sharded::flush_all(client, tokio::time::timeout(time_left(), is_last())).await;
+    sdk::actors::sharded::flush_all(client, tokio::time::timeout(time_left(), is_cluster_stopping())).await;
 }
 
 /// Time for the last turns of actors, if the attempts have used up the drain time.
-const LAST_TURNS: Duration = Duration::from_secs(2);
+const LAST_TURNS_TIME: Duration = Duration::from_secs(2);
 
 /// Interval between two checks while the node is not ready.
 const POLL: Duration = Duration::from_millis(10);
 
 /// Interval between two checks while the node waits for its final role and the data. Each check may send a query to the
 /// master.
-const SEAT_POLL: Duration = Duration::from_millis(100);
+const READINESS_POLL: Duration = Duration::from_millis(100);
 
 /// Time limit for the leave message to the members.
-const FAREWELL: Duration = Duration::from_secs(1);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -54,16 +54,16 @@ impl NodeInternals {
     /// Waits until so many voters have left that a quorum is no longer possible, which means that the whole cluster is
     /// stopping. An unreachable voter counts only if another voter has left on purpose, because a broken network can
     /// recover.
-    pub(super) async fn is_last(&self) {
+    pub(super) async fn is_cluster_stopping(&self) {
         loop {
-            tokio::time::sleep(LAST_POLL).await;
+            tokio::time::sleep(DEPARTURE_POLL).await;
             let Some(status) = self.status().await else { continue };
             let members = self.members();
-            let is = |voter: &NodeId, presence: Presence| {
+            let has_presence = |voter: &NodeId, presence: Presence| {
                 members.iter().any(|member| member.node == *voter && member.presence == presence)
             };
-            let left = status.voters.iter().filter(|voter| is(voter, Presence::Left)).count();
-            let missing = status.voters.iter().filter(|voter| is(voter, Presence::Unreachable)).count();
+            let left = status.voters.iter().filter(|voter| has_presence(voter, Presence::Left)).count();
+            let missing = status.voters.iter().filter(|voter| has_presence(voter, Presence::Unreachable)).count();
             if left > 0 && 2 * (status.voters.len() - left - missing) <= status.voters.len() {
                 return;
             }
@@ -110,7 +110,7 @@ impl NodeAccess for NodeInternals {
 
     fn last_alarms(&self, node: NodeId) -> Alarms {
         let view = self.membership.members();
-        member_tags::member_in(&view, node).map(|member| Alarms::of(&member.tags)).unwrap_or_default()
+        member_tags::member_in(&view, node).map(|member| Alarms::from_tags(&member.tags)).unwrap_or_default()
     }
 
     fn reach(&self) -> Reachability {
@@ -192,4 +192,4 @@ impl NodeAccess for NodeInternals {
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between two checks for voters that have left.
-const LAST_POLL: Duration = Duration::from_millis(20);
+const DEPARTURE_POLL: Duration = Duration::from_millis(20);

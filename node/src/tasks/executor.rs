@@ -91,7 +91,7 @@ struct HandlerRun {
     handler: Arc<dyn RawHandler>,
     slot: Slot,
     /// `None` unless an external worker runs the attempt.
-    pace: Option<Arc<RelayTiming>>,
+    timing: Option<Arc<RelayTiming>>,
     /// True if that worker began the attempt while it was connected to another node.
     is_brought: bool,
 }
@@ -102,7 +102,7 @@ struct StopSignals {
     ending: StopSignal,
     /// Cancelled if another node may begin the task. The attempt then ends within [`GRACE`], even if it was given more
     /// time before.
-    at_once: CancellationToken,
+    stop_immediately: CancellationToken,
 }
 
 impl Handlers {
@@ -169,7 +169,7 @@ impl Handlers {
             finish(failed(TaskError::fatal(format!("this node has no handler for `{}`", run.grant.kind))));
             return;
         };
-        self.spawn(run, HandlerRun { handler, slot, pace: None, is_brought: false }, finish);
+        self.spawn(run, HandlerRun { handler, slot, timing: None, is_brought: false }, finish);
     }
 
     /// Spawns the Tokio task of one attempt. The task waits for the node's client, runs the handler, waits until the
@@ -181,8 +181,8 @@ impl Handlers {
         let fence = run.grant.fence;
         work.slot = work.slot.held_by(Some(Parent { task: run.grant.attempt.task, fence }));
         let ending = StopSignal::from(self.cancel.child_token());
-        let stop = StopSignals { ending: ending.clone(), at_once: self.cancel.child_token() };
-        let at_once = stop.at_once.clone();
+        let stop = StopSignals { ending: ending.clone(), stop_immediately: self.cancel.child_token() };
+        let stop_immediately = stop.stop_immediately.clone();
         self.running.lock().insert(fence, stop);
         let entry = RemoveAttemptOnDrop { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
@@ -192,12 +192,12 @@ impl Handlers {
         let log = self.logs.as_ref().map(|logs| logs.begin_for(run.grant.attempt, log_owner));
         let reports = Reports::new(log.unwrap_or_default());
         let until_end = reports.until_end();
-        let (files, began, is_relayed) = (self.files(), Instant::now(), work.pace.is_some());
+        let (files, began, is_relayed) = (self.files(), Instant::now(), work.timing.is_some());
         let lease = self.lease.clone();
         // The future is large, and without the box tokio would copy it several times.
         let attempt = Box::pin(async move {
             // The program of an external worker may have the attempt already, so only its handler can report the end.
-            let cancel = if is_relayed { &at_once } else { ending.token() };
+            let cancel = if is_relayed { &stop_immediately } else { ending.token() };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
             let client = client.lending(work.slot.clone());
@@ -215,7 +215,7 @@ impl Handlers {
             let end = {
                 let is_brought = work.is_brought;
                 // Each future that takes the work by value would make this task larger by the size of the work.
-                let work = pin!(attend(work, &cx, run.grant.payload, run.grant.timeout, at_once));
+                let work = pin!(supervise_handler(work, &cx, run.grant.payload, run.grant.timeout, stop_immediately));
                 match owner {
                     Some((session, attachments)) if is_brought => {
                         Some(Box::pin(attachments.resume((session, cx.task()), span.around(work))).await)
@@ -254,14 +254,14 @@ impl Handlers {
 
     /// Stops an attempt that has lost its grant.
     pub(crate) fn abort(&self, fence: Fence, why: AbortCause) {
-        if let Some(StopSignals { ending, at_once }) = self.running.lock().get(&fence) {
-            let has_time = match why {
+        if let Some(StopSignals { ending, stop_immediately }) = self.running.lock().get(&fence) {
+            let has_grace_period = match why {
                 AbortCause::Cancelled | AbortCause::TimedOut | AbortCause::Leaving => true,
                 AbortCause::SessionLost => false,
             };
-            ending.begin(has_time);
-            if !has_time {
-                at_once.cancel();
+            ending.begin(has_grace_period);
+            if !has_grace_period {
+                stop_immediately.cancel();
             }
         }
     }
@@ -274,38 +274,38 @@ impl Drop for Handlers {
 }
 
 /// Runs the handler until it returns, or until shortly after it lost its grant or exceeded its time limit.
-async fn attend(
-    HandlerRun { handler, slot, pace, .. }: HandlerRun,
+async fn supervise_handler(
+    HandlerRun { handler, slot, timing, .. }: HandlerRun,
     cx: &TaskCx,
     payload: Bytes,
     limit: Duration,
-    at_once: CancellationToken,
+    stop_immediately: CancellationToken,
 ) -> HandlerEnd {
-    let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, pace.is_some()));
+    let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
     let deadline = async {
         cx.cancelled().await;
-        let hurry = async {
-            at_once.cancelled().await;
+        let forced_stop = async {
+            stop_immediately.cancelled().await;
             tokio::time::sleep(GRACE).await;
         };
         let grace = async {
-            if let Some(pace) = &pace {
+            if let Some(timing) = &timing {
                 if !cx.resources().is_empty() {
                     // Dropping the handler would free the resources, but would not end the program.
                     std::future::pending::<()>().await;
                 }
-                pace.is_told.cancelled().await;
+                timing.is_told.cancelled().await;
             }
             tokio::time::sleep(cx.grace()).await;
         };
         tokio::select! {
             () = grace => {}
-            () = hurry => {}
+            () = forced_stop => {}
         }
     };
     let late = async {
-        let ran = match &pace {
-            Some(pace) => *pace.began.wait().await,
+        let ran = match &timing {
+            Some(timing) => *timing.began.wait().await,
             None => Duration::ZERO,
         };
         tokio::time::sleep(limit.saturating_sub(ran)).await;
@@ -411,9 +411,9 @@ impl actors::Executor for Handlers {
 
     fn relay(&self, worker: Address, run: Run, done: actors::ResultReporter) {
         let Some(workers) = &self.http_workers else { return };
-        let (handler, pace) = workers.handler(&run.grant, Some(worker));
+        let (handler, timing) = workers.handler(&run.grant, Some(worker));
         let is_brought = workers.is_brought(worker, run.grant.fence);
-        let work = HandlerRun { handler, slot: Slot::default(), pace: Some(pace), is_brought };
+        let work = HandlerRun { handler, slot: Slot::default(), timing: Some(timing), is_brought };
         self.spawn(run, work, move |outcome| done.finish(outcome));
     }
 
@@ -624,7 +624,7 @@ mod tests {
             cx.need_time(); // as commands do
             std::future::pending().boxed()
         });
-        for (causes, has_time) in [
+        for (causes, has_grace_period) in [
             (&[AbortCause::Leaving][..], true),
             (&[AbortCause::SessionLost], false),
             (&[AbortCause::Leaving, AbortCause::SessionLost], false),
@@ -633,7 +633,7 @@ mod tests {
             let start = std::time::Instant::now();
             causes.iter().for_each(|why| handlers.abort(Fence(7), *why));
             assert!(outcome.await.is_err(), "nothing is reported");
-            assert_eq!(start.elapsed() >= LAST_WORDS, has_time, "{causes:?}");
+            assert_eq!(start.elapsed() >= LAST_WORDS, has_grace_period, "{causes:?}");
         }
     }
 

@@ -1,9 +1,9 @@
 //! External workers: programs in any language that are not nodes, and that fetch and run attempts over HTTP.
 //! Identifiers call them `HttpWorker` or `Outside`.
 //!
-//! This module translates their requests (`http::workers`) for the state machines in `protocol::worker`. `Workers` decides
-//! about sessions and leases, [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about each
-//! attempt.
+//! This module translates their requests (`http::workers`) for the state machines in `protocol::worker`. `Workers`
+//! decides about sessions and leases, [`PollFacts`] about the attempts that a program may fetch, and [`Handout`] about
+//! each attempt.
 //!
 //! 1. A program registers for task types at any node, and gets a session of its own (`registration`). In cluster
 //!    version 3, it gets no session. The node then offers the program's task types and slots together with its own, and
@@ -46,7 +46,7 @@ use self::attempts::RelayedAttempts;
 pub(crate) use self::polls::Poll;
 use self::recent_exchanges::RecentExchanges;
 pub(crate) use self::registration::{Move, RegistrationRequest, worker_id};
-use self::registration::{Stay, shares};
+use self::registration::{WorkerStay, shares};
 pub(crate) use self::relay::{RelayTiming, RelayedAttempt};
 
 /// The HTTP workers of a node, and the attempts that they run or will fetch.
@@ -86,13 +86,13 @@ struct HttpWorkerRecord {
     token: Option<TokenHash>,
     /// The number of its polls that listed its attempts. The worker has abandoned all but the last one.
     polls: u64,
-    overlap: RecentExchanges,
+    recent_exchanges: RecentExchanges,
     /// Wakes it while it waits for attempts.
     news: Arc<Notify>,
     /// True if it sends heartbeats, and so learns which attempts must stop.
     has_heartbeats: bool,
     /// `None` for a share of the node.
-    stay: Option<Stay>,
+    stay: Option<WorkerStay>,
 }
 
 /// An attempt for an HTTP worker.
@@ -100,7 +100,7 @@ struct Relayed {
     attempt: RelayedAttempt,
     /// The worker to which it is granted. `None` if any share may fetch it.
     owner: Option<Address>,
-    pace: Arc<RelayTiming>,
+    timing: Arc<RelayTiming>,
     loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
@@ -159,9 +159,10 @@ impl HttpWorkers {
     /// wait for the stop begins anew. It does so only once, because a worker may ignore the order.
     fn note_stop_order(&self, id: &str, fence: Fence) {
         let mut table = self.table.lock();
-        if let Some(relayed) = table.attempts.get_mut(fence).filter(|one| one.runs_at(id) && !one.has_stop_order) {
+        if let Some(relayed) = table.attempts.get_mut(fence).filter(|one| one.is_running_at(id) && !one.has_stop_order)
+        {
             relayed.has_stop_order = true;
-            relayed.pace.still_runs.notify_one();
+            relayed.timing.still_runs.notify_one();
         }
     }
 
@@ -171,11 +172,11 @@ impl HttpWorkers {
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.has_heartbeats = true;
         let owner = worker.address();
-        for one in table.attempts.of(owner).filter(|one| one.attempt.cx.is_cancelled() && one.runs_at(id)) {
+        for one in table.attempts.of_owner(owner).filter(|one| one.attempt.cx.is_cancelled() && one.is_running_at(id)) {
             if stopping.contains(&one.fence()) {
-                one.pace.still_runs.notify_one();
+                one.timing.still_runs.notify_one();
             } else if one.handout.has_begun() && !held.contains(&one.fence()) {
-                one.pace.is_told.cancel();
+                one.timing.is_told.cancel();
             }
         }
     }
@@ -188,7 +189,7 @@ impl HttpWorkers {
     /// Returns an attempt that a worker has named, if the worker has it.
     pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<RelayedAttempt> {
         let mut table = self.table.lock();
-        let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
+        let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.is_running_at(id))?;
         self.step(relayed, HandoutInput::Named);
         Some(relayed.attempt.clone())
     }
@@ -200,9 +201,9 @@ impl HttpWorkers {
     pub(crate) fn refuse(&self, id: &str, fence: Option<Fence>, why: &str) {
         let mut table = self.table.lock();
         let owner = table.workers.get(id).and_then(HttpWorkerRecord::address);
-        let own = table.attempts.of_mut(owner).filter(|relayed| relayed.runs_at(id));
-        let mut meant = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
-        if let (Some(relayed), None) = (meant.next(), meant.next()) {
+        let own = table.attempts.of_owner_mut(owner).filter(|relayed| relayed.is_running_at(id));
+        let mut matching = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
+        if let (Some(relayed), None) = (matching.next(), matching.next()) {
             self.step(relayed, HandoutInput::Refused(why));
         }
     }
@@ -224,7 +225,7 @@ impl HttpWorkers {
 
     /// Waits until the node may respond to a report of this worker. `recent_exchanges` explains the delay.
     pub(crate) async fn before_answer(&self, id: &str) {
-        let delay = self.table.lock().workers.get(id).map(|worker| worker.overlap.delay(Instant::now()));
+        let delay = self.table.lock().workers.get(id).map(|worker| worker.recent_exchanges.delay(Instant::now()));
         if let Some(delay) = delay.filter(|delay| !delay.is_zero()) {
             tokio::time::sleep(delay).await;
         }
@@ -279,7 +280,7 @@ impl HttpWorkers {
 
     /// Hands back the attempts that no worker runs, after a change of this worker or of a share.
     fn update(&self, table: &mut HttpWorkerTable, changed: Option<Address>) {
-        self.call_off(table, changed);
+        self.hand_back_unserved(table, changed);
         if changed.is_none() {
             self.tell(Input::Shares(shares(table.workers.values())));
             self.news.notify_waiters();
@@ -287,8 +288,8 @@ impl HttpWorkers {
     }
 
     /// Hands back the attempts of an owner that no worker has or may fetch.
-    fn call_off(&self, table: &mut HttpWorkerTable, owner: Option<Address>) {
-        let unserved = table.attempts.of(owner).filter(|one| !one.handout.has_ended() && !table.serves(one));
+    fn hand_back_unserved(&self, table: &mut HttpWorkerTable, owner: Option<Address>) {
+        let unserved = table.attempts.of_owner(owner).filter(|one| !one.handout.has_ended() && !table.serves(one));
         let fences: Vec<Fence> = unserved.map(Relayed::fence).collect();
         fences.into_iter().for_each(|fence| self.abandon(table, fence));
     }
@@ -327,9 +328,9 @@ impl HttpWorkerTable {
 
     /// Notes that a worker reports the end of an attempt. Returns the attempt, if the worker has it.
     fn note_report(&mut self, id: &str, fence: Fence) -> Option<&mut Relayed> {
-        let relayed = self.attempts.get_mut(fence).filter(|relayed| relayed.runs_at(id))?;
+        let relayed = self.attempts.get_mut(fence).filter(|relayed| relayed.is_running_at(id))?;
         if let Some(worker) = self.workers.get_mut(id) {
-            worker.overlap.note_report(Instant::now(), fence);
+            worker.recent_exchanges.note_report(Instant::now(), fence);
         }
         Some(relayed)
     }
@@ -361,14 +362,14 @@ impl Relayed {
     }
 
     /// Returns true if this worker has fetched the attempt, and its result has not come.
-    fn runs_at(&self, id: &str) -> bool {
+    fn is_running_at(&self, id: &str) -> bool {
         self.holder.as_deref() == Some(id) && !self.handout.has_ended()
     }
 
     /// Returns true if the poll repeats the one that has fetched the attempt. So the worker has not read the response
     /// to that poll.
     fn is_unanswered(&self, id: &str, poll: Poll<'_>) -> bool {
-        self.runs_at(id) && self.handout.is_unanswered(poll.key)
+        self.is_running_at(id) && self.handout.is_unanswered(poll.key)
     }
 
     /// Lets the handler return. Returns false if it was stopped meanwhile.

@@ -1,7 +1,8 @@
 //! The handlers that an application gives to a builder, and the rules for two of them with one name.
 //!
 //! A `#[task]` function is named without its module, so two of them may collide by accident. That is refused. A handler
-//! that is given as a value may be meant as a replacement, for example in a test. There the last one runs, with a warning.
+//! that is given as a value may be meant as a replacement, for example in a test. There the last one runs, with a
+//! warning.
 
 use std::any::{TypeId, type_name};
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ pub(crate) struct Registry {
 struct HandlerOrigin {
     id: TypeId,
     name: &'static str,
-    given: HandlerSource,
+    source: HandlerSource,
 }
 
 /// The way in which the application has given a handler.
@@ -63,11 +64,11 @@ impl Registry {
         &self.handlers
     }
 
-    fn insert<H: 'static>(&mut self, kind: String, given: HandlerSource, handler: Arc<dyn RawHandler>) {
-        let new = HandlerOrigin { id: TypeId::of::<H>(), name: type_name::<H>(), given };
+    fn insert<H: 'static>(&mut self, kind: String, source: HandlerSource, handler: Arc<dyn RawHandler>) {
+        let new = HandlerOrigin { id: TypeId::of::<H>(), name: type_name::<H>(), source };
         self.handlers.insert(kind.clone(), handler);
         let Some(old) = self.origins.insert(kind.clone(), new) else { return };
-        let are_types = (old.given, given) == (HandlerSource::AsType, HandlerSource::AsType);
+        let are_types = (old.source, source) == (HandlerSource::AsType, HandlerSource::AsType);
         if old.id == new.id && (are_types || size_of::<H>() == 0) {
             return;
         }

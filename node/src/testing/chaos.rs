@@ -1,7 +1,7 @@
 //! Runs a workload beside a schedule of faults, on either kind of test cluster.
 //!
-//! The schedule has a thread of its own, because a workload may block the test's thread in a call to a frozen node. That
-//! thread owns the cluster until the run ends.
+//! The schedule has a thread of its own, because a workload may block the test's thread in a call to a frozen node.
+//! That thread owns the cluster until the run ends.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,12 +24,12 @@ pub(super) async fn run<T: Target + Send + 'static>(
     let (timeline, is_over) = (cluster.timeline().clone(), Arc::new(AtomicBool::new(false)));
     let ((report, mut verdict), (cancel, cancelled)) = (oneshot::channel(), oneshot::channel());
     let (end_workload, workload_ended) = oneshot::channel::<()>();
-    let over = is_over.clone();
+    let is_over_flag = is_over.clone();
     timeline.set_call(0);
     let thread = std::thread::spawn(move || {
         harness::runtime().block_on(async {
             tokio::select! {
-                outcome = inject(&mut cluster, &chaos, &over, workload_ended) => drop(report.send(outcome)),
+                outcome = inject(&mut cluster, &chaos, &is_over_flag, workload_ended) => drop(report.send(outcome)),
                 _ = cancelled => {}
             }
         });

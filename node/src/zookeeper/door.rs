@@ -12,7 +12,7 @@ use tokio::net::TcpStream;
 
 /// The conditions under which a connection reaches the gateway.
 #[derive(Debug)]
-pub(super) struct Door {
+pub(super) struct PortAdmission {
     /// The networks of the clients. If there are none, all are allowed.
     pub(super) allowed: Vec<Network>,
     pub(super) tls: Option<PortServer>,
@@ -22,7 +22,7 @@ pub(super) struct Door {
     pub(super) takes_plain: bool,
 }
 
-impl Door {
+impl PortAdmission {
     pub(super) fn allows(&self, peer: IpAddr) -> bool {
         self.allowed.is_empty() || self.allowed.iter().any(|network| network.contains(peer))
     }

@@ -20,16 +20,16 @@ use crate::compat;
 /// Clients keep their connections during an election. Only a node that has had no master for longer than a slow
 /// failover takes turns them away, so that they try the other nodes.
 pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: ZooKeeperServer) {
-    let (failover, mut led_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
+    let (failover, mut master_seen_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
     loop {
         if let Some(status) = node.status().await {
             if status.master_fresh {
-                led_at = Instant::now();
+                master_seen_at = Instant::now();
             }
             let service = match status.part {
                 Part::Outside => Service::None,
                 _ if compat::lacks_tree(&status) => Service::None,
-                _ if led_at.elapsed() > failover => Service::ReadOnly,
+                _ if master_seen_at.elapsed() > failover => Service::ReadOnly,
                 // A new learner has a master long before it has the data.
                 _ if status.part == Part::Learner && !status.has_caught_up => Service::None,
                 _ if status.master_fresh || has_served => Service::Full,
@@ -39,7 +39,7 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
             server.step(Input::Ensemble(ensemble(&*node, &status, service)));
             node.readiness().serves_zookeeper.store(service == Service::Full, Ordering::Relaxed);
         }
-        tokio::time::sleep(if has_served { LOOK } else { profile.heartbeat }).await;
+        tokio::time::sleep(if has_served { CHECK_INTERVAL } else { profile.heartbeat }).await;
     }
 }
 
@@ -70,4 +70,4 @@ fn ensemble(node: &dyn NodeAccess, status: &Status, service: Service) -> Ensembl
 }
 
 /// The time between two checks of the node.
-const LOOK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);

@@ -25,7 +25,7 @@ use security::{HttpsServer, KeyFiles, Keyring, PortFiles, PortServer};
 use zookeeper::Config;
 use zookeeper::acl::AuthIdentity;
 
-use self::door::Door;
+use self::door::PortAdmission;
 use self::server::ZooKeeperServer;
 use self::users::UserFile;
 use crate::cluster::node_access::NodeAccess;
@@ -58,7 +58,7 @@ pub struct ZooKeeperPort {
 #[derive(Debug)]
 pub(crate) struct Bound {
     listener: TcpListener,
-    door: Door,
+    door: PortAdmission,
     users: Option<UserFile>,
     config: Config,
 }
@@ -183,21 +183,21 @@ impl ZooKeeperPort {
         &self.address
     }
 
-    /// Checks the settings and binds the port. `is_guarded` is true if the node's HTTP server would ask a client at such
-    /// an address for a token.
+    /// Checks the settings and binds the port. `is_guarded` is true if the node's HTTP server would ask a client at
+    /// such an address for a token.
     pub(crate) fn bind(self, address: SocketAddr, is_guarded: bool) -> Result<Bound, Diagnostic> {
         let config = self.checked_config()?;
         let allowed: Vec<Network> =
-            self.allowed.iter().map(|text| text.parse()).collect::<Result<_, _>>().map_err(wrong)?;
+            self.allowed.iter().map(|text| text.parse()).collect::<Result<_, _>>().map_err(config_error)?;
         if is_guarded && allowed.is_empty() && !self.knows_each_client() {
-            return Err(wrong(format!("every client that reaches {address} could read and change all keys"))
+            return Err(config_error(format!("every client that reaches {address} could read and change all keys"))
                 .cause("ZooKeeper's protocol has no tokens")
                 .hint(
                     "name the networks of the clients with --zookeeper-allow, for example 10.0.0.0/16; or admit only \
                      known ones, with --zookeeper-tls-ca or --zookeeper-require-sasl",
                 ));
         }
-        let tls = self.tls.map(PortServer::open).transpose().map_err(|error| wrong(error.to_string()))?;
+        let tls = self.tls.map(PortServer::open).transpose().map_err(|error| config_error(error.to_string()))?;
         let users = self.users.as_deref().map(UserFile::open).transpose()?;
         let listener = ports::listen(address).and_then(|listener| {
             // All clients of a failed node arrive at the same time.
@@ -212,7 +212,12 @@ impl ZooKeeperPort {
         })?;
         let files = usize::try_from(open_files::for_zookeeper()).unwrap_or(usize::MAX);
         let config = Config { address, max_connections: config.max_connections.min(files), ..config };
-        Ok(Bound { listener, door: Door { allowed, tls, node: None, takes_plain: self.takes_plain }, users, config })
+        Ok(Bound {
+            listener,
+            door: PortAdmission { allowed, tls, node: None, takes_plain: self.takes_plain },
+            users,
+            config,
+        })
     }
 
     /// Returns true if every client has to show a certificate or to log in.
@@ -224,24 +229,24 @@ impl ZooKeeperPort {
     fn checked_config(&self) -> Result<Config, Diagnostic> {
         let Config { min_timeout: min, max_timeout: max, max_request, max_reply, needs_sasl, .. } = self.config;
         if min < TIMEOUT_MIN || min > max || max > MAX_TTL {
-            return Err(wrong(format!("session timeouts from {min:?} to {max:?} are invalid"))
+            return Err(config_error(format!("session timeouts from {min:?} to {max:?} are invalid"))
                 .hint("choose times from 100ms to 24h, the shorter one for --zookeeper-min-session"));
         }
         if !(SIZE_MIN..=MAX_TREE_VALUE).contains(&max_request) {
-            return Err(wrong(format!("a limit of {max_request} bytes for requests is out of range"))
+            return Err(config_error(format!("a limit of {max_request} bytes for requests is out of range"))
                 .hint("choose a size from 1KiB to 8MiB with --zookeeper-max-request"));
         }
         if !(SIZE_MIN..=REPLY_MAX).contains(&max_reply) {
-            return Err(wrong(format!("a limit of {max_reply} bytes for replies is out of range"))
+            return Err(config_error(format!("a limit of {max_reply} bytes for replies is out of range"))
                 .hint("choose a size from 1KiB to 256MiB with --zookeeper-max-reply"));
         }
         if needs_sasl && self.users.is_none() {
-            return Err(wrong("SASL is required, but no users are configured".into())
+            return Err(config_error("SASL is required, but no users are configured".into())
                 .hint("name the users with --zookeeper-jaas"));
         }
         let stored = |text: &String| {
             AuthIdentity::parse(text).map(AuthIdentity::stored).ok_or_else(|| {
-                wrong(format!("`{}` is not an identity", text.escape_debug()))
+                config_error(format!("`{}` is not an identity", text.escape_debug()))
                     .hint("give --zookeeper-super as sasl:NAME, x509:SUBJECT or digest:USER:HASH")
             })
         };
@@ -249,7 +254,7 @@ impl ZooKeeperPort {
     }
 }
 
-fn wrong(message: String) -> Diagnostic {
+fn config_error(message: String) -> Diagnostic {
     Diagnostic::new(Code::Config, message)
 }
 

@@ -23,7 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
 use zookeeper::{Config, ConnectionId, Effect, Gateway, Input};
 
-use super::door::Door;
+use super::door::PortAdmission;
 
 /// The gateway with its sockets. Cheap to clone.
 #[derive(Clone)]
@@ -34,11 +34,11 @@ struct Shared {
     feed: TreeFeed,
     client: ClientHandle,
     /// Signals that the gateway has an earlier deadline than the timer.
-    is_sooner: Notify,
+    deadline_moved_up: Notify,
     /// One permit for each socket, also for one that is being closed.
     files: Arc<Semaphore>,
     /// One permit for each byte that closed connections may still send.
-    last_bytes: Semaphore,
+    closing_bytes: Semaphore,
 }
 
 struct State {
@@ -72,15 +72,16 @@ impl ZooKeeperServer {
             buffer: vec![0; READ_BYTES],
             notes: (Instant::now(), 0),
         };
-        let (is_sooner, last_bytes) = (Notify::new(), Semaphore::new(LAST_BYTES));
-        let server = Self(Arc::new(Shared { state: Mutex::new(state), feed, client, is_sooner, files, last_bytes }));
+        let (deadline_moved_up, closing_bytes) = (Notify::new(), Semaphore::new(CLOSING_BYTES_MAX));
+        let server =
+            Self(Arc::new(Shared { state: Mutex::new(state), feed, client, deadline_moved_up, files, closing_bytes }));
         spawn(server.clone().follow_tree());
         spawn(server.clone().keep_time());
         server
     }
 
     /// Serves the clients that connect.
-    pub(super) async fn accept(self, listener: TcpListener, door: Arc<Door>) {
+    pub(super) async fn accept(self, listener: TcpListener, door: Arc<PortAdmission>) {
         for id in (1..).map(ConnectionId) {
             let file = self.0.files.clone().acquire_owned().await.expect("the semaphore is never closed");
             let (stream, peer) = match listener.accept().await {
@@ -122,13 +123,13 @@ impl ZooKeeperServer {
                 state.timer = state.gateway.next_deadline();
                 state.timer.since(actors::now()).min(TIMER_MAX)
             };
-            if tokio::time::timeout(wait, self.0.is_sooner.notified()).await.is_err() {
+            if tokio::time::timeout(wait, self.0.deadline_moved_up.notified()).await.is_err() {
                 self.step(Input::Tick);
             }
         }
     }
 
-    async fn serve(&self, id: ConnectionId, (stream, peer): (TcpStream, SocketAddr), door: &Door) {
+    async fn serve(&self, id: ConnectionId, (stream, peer): (TcpStream, SocketAddr), door: &PortAdmission) {
         let (stream, subject) = match door.open(stream).await {
             Ok(Some(opened)) => opened,
             Ok(None) => return,
@@ -143,7 +144,7 @@ impl ZooKeeperServer {
         self.step(Input::Closed(id));
         let Some(socket) = socket.filter(|_| !is_broken) else { return };
         let unsent = u32::try_from(socket.unsent.iter().map(Bytes::len).sum::<usize>()).unwrap_or(u32::MAX);
-        if let Ok(_room) = self.0.last_bytes.try_acquire_many(unsent) {
+        if let Ok(_permit) = self.0.closing_bytes.try_acquire_many(unsent) {
             // If the client does not read the rest in time, it is discarded.
             let _ = tokio::time::timeout(LINGER * (1 + (unsent >> 20)), socket.close()).await;
         }
@@ -193,7 +194,7 @@ impl ZooKeeperServer {
         let deadline = state.gateway.next_deadline();
         if deadline < state.timer {
             state.timer = deadline;
-            self.0.is_sooner.notify_one();
+            self.0.deadline_moved_up.notify_one();
         }
     }
 
@@ -219,7 +220,8 @@ impl ZooKeeperServer {
     }
 }
 
-/// Starts a task of the port. All of them are vital, because a panic in one leaves the shared gateway in an unknown state.
+/// Starts a task of the port. All of them are vital, because a panic in one leaves the shared gateway in an unknown
+/// state.
 pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(vital("the port for ZooKeeper's clients", task));
 }
@@ -287,7 +289,7 @@ impl Socket {
 const READ_BYTES: usize = 64 * 1024;
 
 /// The greatest number of bytes that all closed connections still send: enough for several long responses to `dump`.
-const LAST_BYTES: usize = 128 * 1024 * 1024;
+const CLOSING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The time that a client has to take the last bytes of a closed connection, and again for each MiB of them.
 const LINGER: Duration = Duration::from_secs(1);

@@ -29,7 +29,7 @@ impl UserFile {
         server.step(Input::Users(self.users));
         async move {
             loop {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 self.stamp.if_changed(|path| match read(path) {
                     Ok(users) => server.step(Input::Users(users)),
                     Err(error) => tracing::warn!("the old users stay in use: {}", error.message),
@@ -51,7 +51,7 @@ fn read(path: &Path) -> Result<Users, Diagnostic> {
 }
 
 /// The time between two checks of the file.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The number of bytes that are read of the file.
 const FILE_MAX: u64 = 16 * 1024 * 1024;

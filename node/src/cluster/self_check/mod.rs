@@ -108,7 +108,7 @@ impl SelfCheck {
 
 /// Returns the value to publish: the earlier value, unless the two differ by more than a factor of 1.5. A value that
 /// followed every measurement would keep gossip busy.
-fn steady(earlier: Option<u32>, new: u32) -> u32 {
+fn with_hysteresis(earlier: Option<u32>, new: u32) -> u32 {
     let is_close = |earlier: &u32| u64::from(new.max(*earlier)) * 2 <= u64::from(new.min(*earlier)) * 3;
     earlier.filter(is_close).unwrap_or(new)
 }

@@ -6,9 +6,9 @@
 //! | the master is alive, and has not lost its quorum | there is no link to it | this node is cut off from the master |
 //! | the node is unreachable or unknown | a link is up | UDP is blocked |
 //!
-//! The two disagree for a moment whenever a node starts or dies. A disagreement therefore counts only if it lasts longer
-//! than gossip needs to catch up, and only for one process of the other node. A missing link alone means nothing, because
-//! nodes without the log have no links to each other.
+//! The two disagree for a moment whenever a node starts or dies. A disagreement therefore counts only if it lasts
+//! longer than gossip needs to catch up, and only for one process of the other node. A missing link alone means
+//! nothing, because nodes without the log have no links to each other.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use protocol::effects::Part;
 use protocol::replica::Status;
 use protocol::{NodeId, Profile};
 
-use super::{INTERVAL, steady};
+use super::{INTERVAL, with_hysteresis};
 use crate::cluster::gossip;
 use crate::cluster::member_tags::{foreign_cluster, part};
 use crate::cluster::reach::WithoutGossip;
@@ -36,7 +36,7 @@ pub(super) struct Observation<'a> {
 /// The state between two checks.
 pub(super) struct NetworkCheck {
     /// Members that gossip lists, but that this node fails to dial.
-    undialled: Streaks,
+    failed_dials: Streaks,
     /// The master, if it works but this node has no link to it.
     unreached_master: Streaks,
     /// Nodes that are linked, but that gossip does not reach.
@@ -62,7 +62,7 @@ impl NetworkCheck {
         // Gossip suspects a dead node within a few probes, and finds a returning one within a few searches.
         let (suspected, found) = (timing.probe_period * 5, timing.sync_down * 3);
         Self {
-            undialled: streaks(suspected, UNLINKED_CHECKS),
+            failed_dials: streaks(suspected, UNLINKED_CHECKS),
             unreached_master: streaks(suspected, UNLINKED_CHECKS),
             unheard_by_gossip: streaks(found, UNLINKED_CHECKS),
             leaderless: 0,
@@ -88,8 +88,8 @@ impl NetworkCheck {
         let dials = &seen.troubles.dials;
         // Most checks must not visit all members.
         let members = (!dials.is_empty()).then(|| seen.view.active()).into_iter().flatten();
-        let undialled = members.filter(|member| dials.contains_key(&member.link) && seen.lacks_link_to(member));
-        let lasting = self.undialled.update(undialled.map(evidence));
+        let failed_dials = members.filter(|member| dials.contains_key(&member.link) && seen.lacks_link_to(member));
+        let lasting = self.failed_dials.update(failed_dials.map(process_and_liveness));
         let mut faults = seen.troubles.failing.clone();
         faults.extend(lasting.into_iter().map(|node| (node, dials[&seen.view.members[&node].link])));
         let to_master = seen.view.master.and_then(|(_, master)| faults.get_key_value(&master));
@@ -99,11 +99,11 @@ impl NetworkCheck {
     fn cut_off_from(&mut self, seen: &Observation<'_>) -> Option<NodeId> {
         let announced = seen.view.master.and_then(|(_, master)| seen.view.members.get(&master));
         let works = |master: &Member| {
-            master.state.is_active() && part(master) == Part::Voter && !Symptoms::of(&master.tags).is_leaderless
+            master.state.is_active() && part(master) == Part::Voter && !Symptoms::from_tags(&master.tags).is_leaderless
         };
         let unreached =
             announced.filter(|master| !seen.status.master_fresh && works(master) && seen.lacks_link_to(master));
-        self.unreached_master.update(unreached.map(evidence)).pop()
+        self.unreached_master.update(unreached.map(process_and_liveness)).pop()
     }
 
     fn without_gossip(&mut self, seen: &Observation<'_>) -> WithoutGossip {
@@ -119,7 +119,7 @@ impl NetworkCheck {
     /// Returns the loss to publish. If several links lose about the same share, it keeps naming the same one.
     fn loss(&mut self, found: Option<PacketLoss>) -> Option<PacketLoss> {
         let is_close = |earlier: &PacketLoss, found: PacketLoss| {
-            steady(Some(earlier.percent.into()), found.percent.into()) == u32::from(earlier.percent)
+            with_hysteresis(Some(earlier.percent.into()), found.percent.into()) == u32::from(earlier.percent)
         };
         self.loss = found.map(|found| self.loss.filter(|earlier| is_close(earlier, found)).unwrap_or(found));
         self.loss
@@ -134,7 +134,7 @@ impl Observation<'_> {
 }
 
 /// Returns the process of a member, and true if gossip lists it as alive. A suspected member may be dead.
-fn evidence(member: &Member) -> (VoterProcess, bool) {
+fn process_and_liveness(member: &Member) -> (VoterProcess, bool) {
     ((member.node, member.incarnation), member.state == MemberState::Alive)
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use actors::store::CommitTimes;
 use protocol::Profile;
 
-use super::steady;
+use super::with_hysteresis;
 use crate::cluster::symptoms::SlowDisk;
 
 /// The state between two checks.
@@ -86,7 +86,7 @@ impl Delays {
         let needed = if self.reported_ms.is_some() { KEPT_FROM } else { REPORTED_FROM };
         self.reported_ms = (delays.len() >= needed).then(|| {
             let median = u32::try_from(delays[delays.len() / 2].as_millis()).unwrap_or(u32::MAX);
-            steady(self.reported_ms, median / 50 * 50)
+            with_hysteresis(self.reported_ms, median / 50 * 50)
         });
         self.reported_ms
     }

@@ -1,7 +1,8 @@
 //! Access control for HTTP clients: the check of their tokens, and the decision about each request that they make.
 //!
 //! 1. [`admit`] looks up the token of an HTTP request, and keeps it in a task-local variable while the handler runs.
-//! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that the token allows.
+//! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that the token
+//!    allows.
 //!
 //! # Invariants
 //!
@@ -74,7 +75,7 @@ pub(crate) async fn admit(
             match Box::pin(permission(tokens, state, request.headers(), purpose)).await {
                 Ok(permission) => permission,
                 Err(refusal) => {
-                    record(&refusal);
+                    record_refusal(&refusal);
                     return newcomers::closing(refusal.into_response());
                 }
             }
@@ -126,7 +127,7 @@ async fn permission(
 }
 
 /// Records in the audit log that a client has no valid token. Other errors say nothing about the client.
-fn record(refusal: &Diagnostic) {
+fn record_refusal(refusal: &Diagnostic) {
     if refusal.code == Code::Unauthorized {
         let address = newcomers::address().map_or_else(|| "unknown".to_owned(), |address| address.to_string());
         audit::record(&audit::AuditEvent::ClientRefused { address, reason: refusal.message.clone() });
@@ -145,7 +146,7 @@ pub(crate) fn limited(client: Client) -> Client {
 
 /// Returns an error if the current request may not do this at the node.
 pub(crate) fn allow(request: NodeRequest) -> Result<(), Error> {
-    judged(access::AccessRequest::Node(request))
+    check_access(access::AccessRequest::Node(request))
 }
 
 /// Returns an error if the current request may not run tasks of this kind. A client may run the tasks that it may
@@ -156,7 +157,7 @@ pub(crate) fn allow_running(kind: &str) -> Result<(), Error> {
 
 /// Returns an error if the role of the current request, or a name in this operation, does not allow it.
 pub(crate) fn allow_write(operation: &Operation) -> Result<(), Error> {
-    judged(access::AccessRequest::Write(operation))
+    check_access(access::AccessRequest::Write(operation))
 }
 
 /// Returns an error if the current request may not remove the waiting tasks of this kind, or, without a kind, of all
@@ -183,7 +184,7 @@ pub(crate) async fn allow_session(client: Client, session: SessionId) -> Result<
     }
 }
 
-fn judged(request: access::AccessRequest<'_>) -> Result<(), Error> {
+fn check_access(request: access::AccessRequest<'_>) -> Result<(), Error> {
     access::judge(&own()?, request).map(drop).map_err(denied)
 }
 

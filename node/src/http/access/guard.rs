@@ -31,25 +31,25 @@ pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl Ne
         let why = format!("the request has {hosts} `Host` headers");
         return Diagnostic::new(Code::Usage, why).hint("send exactly one `Host`").into_response();
     }
-    if is_guarded && let Err(refusal) = judge(request.headers(), request.uri()) {
+    if is_guarded && let Err(refusal) = check_host_and_origin(request.headers(), request.uri()) {
         auditing::record_refusal(request.method(), request.uri(), &refusal);
         return refusal.into_response();
     }
     next.run(request).await
 }
 
-fn judge(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnostic> {
+fn check_host_and_origin(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnostic> {
     // A full address in the request line takes precedence over the header.
     let authority = match uri.authority() {
         Some(authority) => Some(authority.clone()),
-        None => text(headers, header::HOST)?.and_then(|host| host.parse::<Authority>().ok()),
+        None => header_text(headers, header::HOST)?.and_then(|host| host.parse::<Authority>().ok()),
     };
     match authority.as_ref().map(Authority::host) {
         Some(host) if is_local(host) => {}
         Some(host) => return Err(refused(format!("the host `{host}` is not a loopback address"))),
         None => return Err(refused("the request has no valid header `Host`".to_owned())),
     }
-    let Some(origin) = text(headers, header::ORIGIN)? else {
+    let Some(origin) = header_text(headers, header::ORIGIN)? else {
         let says = |name: HeaderName, word: &str| headers.get(name).is_some_and(|value| value == word);
         let is_link = || says(FETCH_MODE, "navigate") && says(FETCH_DEST, "document");
         if says(FETCH_SITE, "cross-site") && !is_link() {
@@ -68,7 +68,7 @@ fn judge(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnostic> {
     }
 }
 
-fn text(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, Diagnostic> {
+fn header_text(headers: &HeaderMap, name: HeaderName) -> Result<Option<&str>, Diagnostic> {
     let value = headers.get(&name).map(|value| value.to_str());
     value.transpose().map_err(|_| refused(format!("the header `{name}` is not ASCII text")))
 }
@@ -92,7 +92,7 @@ mod tests {
         if let Some(origin) = origin {
             headers.insert(header::ORIGIN, origin.parse().unwrap());
         }
-        judge(&headers, &Uri::default()).is_ok()
+        check_host_and_origin(&headers, &Uri::default()).is_ok()
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         for host in ["example.org", "10.0.0.1:7480", "localhost.example.org", "127.0.0.1.example.org", ""] {
             assert!(!judged(host, None), "{host}");
         }
-        assert!(judge(&HeaderMap::new(), &Uri::default()).is_err(), "no host at all");
+        assert!(check_host_and_origin(&HeaderMap::new(), &Uri::default()).is_err(), "no host at all");
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod tests {
             let said =
                 [("host", "127.0.0.1"), ("sec-fetch-site", site), ("sec-fetch-mode", mode), ("sec-fetch-dest", dest)];
             said.into_iter().for_each(|(name, value)| drop(headers.insert(name, value.parse().unwrap())));
-            judge(&headers, &Uri::default()).is_ok()
+            check_host_and_origin(&headers, &Uri::default()).is_ok()
         };
         assert!(!asked("cross-site", "no-cors", "image") && !asked("cross-site", "navigate", "iframe"));
         assert!(asked("cross-site", "navigate", "document") && asked("none", "navigate", "document"));
@@ -134,7 +134,7 @@ mod tests {
         let asked = |host: &str, path: &str, mark: Option<&'static str>| {
             let said = [("host", host), ("origin", "http://proxy.example")].into_iter().chain(mark.zip(Some("1")));
             let headers = said.map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
-            judge(&headers, &path.parse().unwrap()).is_ok()
+            check_host_and_origin(&headers, &path.parse().unwrap()).is_ok()
         };
         assert!(asked("127.0.0.1", "/ui/app.js", None) && asked("127.0.0.1", "/v1/tasks", Some("x-same-origin")));
         assert!(!asked("127.0.0.1", "/v1/tasks", None) && !asked("proxy.example", "/v1/tasks", Some("x-same-origin")));
@@ -144,6 +144,6 @@ mod tests {
     fn a_full_address_in_the_request_line_counts_more_than_the_header() {
         let mut headers = HeaderMap::new();
         headers.insert(header::HOST, "127.0.0.1".parse().unwrap());
-        assert!(judge(&headers, &"http://example.org/".parse().unwrap()).is_err());
+        assert!(check_host_and_origin(&headers, &"http://example.org/".parse().unwrap()).is_err());
     }
 }

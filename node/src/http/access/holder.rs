@@ -5,10 +5,11 @@
 //!
 //! # Invariants
 //!
-//! * A node with a quorum notices the end of a token that is in use within [`FRESH`], even if no client sends anything.
+//! * A node with a quorum notices the end of a token that is in use within [`RECHECK_INTERVAL`], even if no client
+//!   sends anything.
 //! * All requests with one token share a [`TokenHolder`]. So 10,000 streams cause no more look-ups than a single one.
-//! * A node without a quorum accepts the tokens that it has looked up within the last [`REMEMBERED`], so that requests
-//!   outlast an election.
+//! * A node without a quorum accepts the tokens that it has looked up within the last [`GRACE_PERIOD`], so that
+//!   requests outlast an election.
 //! * It accepts any other token that is valid in its own data, but only for stale reads. The node may have missed the
 //!   revocation of the token, but its data then ends before the revocation, too.
 //! * It accepts no token that is invalid in its own data. The token may be newer than that data, so the client may
@@ -39,7 +40,7 @@ use crate::cluster::node_access::NodeAccess;
 pub(crate) struct KnownTokens {
     node: Arc<dyn NodeAccess>,
     keyring: Option<Arc<Keyring>>,
-    /// The valid tokens that this node has looked up, each with the time at which [`REMEMBERED`] expires for it.
+    /// The valid tokens that this node has looked up, each with the time at which [`GRACE_PERIOD`] expires for it.
     found: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
     /// The holders of the tokens that are in use.
     holders: Mutex<HashMap<(TokenHash, TokenSource), Weak<TokenHolder>>>,
@@ -67,7 +68,7 @@ pub(crate) enum RequestPurpose {
 /// The source from which a node knows that a token is valid.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum TokenSource {
-    /// A linearizable read, at most [`REMEMBERED`] ago.
+    /// A linearizable read, at most [`GRACE_PERIOD`] ago.
     Cluster,
     /// A stale read.
     OwnData,
@@ -95,7 +96,7 @@ pub(crate) struct TokenHolder {
     /// The time up to which the token counts as valid without another look-up.
     confirmed: Mutex<Instant>,
     /// Held during a look-up, so that concurrent confirmations share the next one.
-    turn: tokio::sync::Mutex<()>,
+    look_up_lock: tokio::sync::Mutex<()>,
     /// The reason why the token is no longer accepted.
     end: OnceLock<Error>,
     /// Cancelled after `end` is set.
@@ -135,20 +136,22 @@ impl KnownTokens {
             TokenStatus::Invalid => return Ok(Err(unauthorized(INVALID))),
             // The limit does not apply to tokens that this node has found valid before.
             TokenStatus::TooMany if !self.found.lock().contains_key(&hash) => return Ok(Err(too_many())),
-            TokenStatus::TooMany | TokenStatus::Nothing => {}
+            TokenStatus::TooMany | TokenStatus::Unknown => {}
         }
         match self.look_up(hash, purpose).await? {
-            TokenVerdict::Valid { token, source, confirmed } => Ok(Ok(self.share(hash, token, source, confirmed))),
+            TokenVerdict::Valid { token, source, confirmed } => {
+                Ok(Ok(self.shared_holder(hash, token, source, confirmed)))
+            }
             TokenVerdict::Invalid => {
                 self.refusals.add(hash, from, Instant::now());
                 Ok(Err(unauthorized(INVALID)))
             }
-            TokenVerdict::Absent(_) => Ok(Err(absent())),
+            TokenVerdict::Absent(_) => Ok(Err(unconfirmed_token_error())),
         }
     }
 
     /// Returns the holder that the other requests with this token and source have, or a new one.
-    fn share(
+    fn shared_holder(
         self: &Arc<Self>,
         hash: TokenHash,
         token: ValidToken,
@@ -168,7 +171,7 @@ impl KnownTokens {
             source,
             tokens: self.clone(),
             confirmed: Mutex::new(confirmed),
-            turn: tokio::sync::Mutex::default(),
+            look_up_lock: tokio::sync::Mutex::default(),
             end: OnceLock::new(),
             ending: CancellationToken::new(),
         });
@@ -185,17 +188,17 @@ impl KnownTokens {
         let error = if skips_cluster {
             Error::NoQuorum { maybe_applied: false, waited: TIMEOUT, master: None }
         } else {
-            match self.ask(self.node.client(), hash).await {
+            match self.read_token(self.node.client(), hash).await {
                 Ok(answer) => return Ok(self.remember(hash, answer, begun)),
                 Err(error) => error,
             }
         };
         let begun = Instant::now();
-        let local = match self.ask(self.node.client().stale(), hash).await {
+        let local = match self.read_token(self.node.client().stale(), hash).await {
             Ok(Some((token, _))) => Some(TokenVerdict::Valid { token, source: TokenSource::OwnData, confirmed: begun }),
             // The quorum has returned during this look-up, so the cluster can tell whether the token has ended.
             Ok(None) if skips_cluster && self.has_master().await => {
-                return Ok(self.remember(hash, self.ask(self.node.client(), hash).await?, begun));
+                return Ok(self.remember(hash, self.read_token(self.node.client(), hash).await?, begun));
             }
             Ok(None) => return Ok(TokenVerdict::Absent(error)),
             // A node without the log may reach no node that has it.
@@ -224,20 +227,24 @@ impl KnownTokens {
         if found.len() >= MAX_TOKENS && !found.contains_key(&hash) {
             found.clear();
         }
-        found.insert(hash, (token.clone(), begun + left.min(REMEMBERED)));
+        found.insert(hash, (token.clone(), begun + left.min(GRACE_PERIOD)));
         TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: begun }
     }
 
-    /// Returns the result of the last successful look-up, if it is not older than [`REMEMBERED`].
+    /// Returns the result of the last successful look-up, if it is not older than [`GRACE_PERIOD`].
     fn remembered(&self, hash: TokenHash) -> Option<TokenVerdict> {
         let now = Instant::now();
         let (token, until) = self.found.lock().get(&hash).filter(|(_, until)| *until > now)?.clone();
         // Another look-up would probably fail, too, and delay each part of a response by its time limit.
-        Some(TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: (now + FRESH).min(until) })
+        Some(TokenVerdict::Valid {
+            token,
+            source: TokenSource::Cluster,
+            confirmed: (now + RECHECK_INTERVAL).min(until),
+        })
     }
 
     /// Reads a valid token through this client. Also returns the time for which it is still valid.
-    async fn ask(&self, client: Client, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
+    async fn read_token(&self, client: Client, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
         let client = client.timeout(TIMEOUT);
         // A read-only node has the newest tokens, but the time of its cluster stands still.
         let (client, passed) = match self.node.read_only_since() {
@@ -262,7 +269,7 @@ impl TokenHolder {
         let asked = Instant::now();
         let is_known = || self.end().is_some() || *self.confirmed.lock() + age >= asked;
         if !is_known() {
-            let _turn = self.turn.lock().await;
+            let _look_up_guard = self.look_up_lock.lock().await;
             if !is_known() {
                 // The box keeps the futures of idle streams small.
                 Box::pin(self.look_up()).await;
@@ -323,9 +330,9 @@ impl TokenHolder {
 /// Confirms a token until it has ended or is no longer in use.
 async fn watch(holder: Weak<TokenHolder>) {
     loop {
-        tokio::time::sleep(FRESH / 2).await;
+        tokio::time::sleep(RECHECK_INTERVAL / 2).await;
         let Some(holder) = holder.upgrade() else { return };
-        if holder.confirm_within(FRESH / 4).await.is_err() {
+        if holder.confirm_within(RECHECK_INTERVAL / 4).await.is_err() {
             return;
         }
     }
@@ -339,7 +346,7 @@ pub(crate) fn unauthorized(why: &str) -> Diagnostic {
 }
 
 /// Returns the refusal of a token that the node's own data lacks, while the cluster cannot be asked.
-fn absent() -> Diagnostic {
+fn unconfirmed_token_error() -> Diagnostic {
     Diagnostic::new(Code::NoQuorum, "this node reaches no quorum, and the token is not valid in its own data")
         .hint("the token is unknown, revoked or expired, or newer than this node's data; try another node or token")
 }
@@ -355,7 +362,7 @@ const INVALID: &str = "the token is not valid: it is unknown, revoked or expired
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The longest time between two look-ups of a token that is in use.
-const FRESH: Duration = Duration::from_secs(1);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Time for which a node without a quorum accepts a token after the last look-up.
-const REMEMBERED: Duration = Duration::from_secs(5 * 60);
+const GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);

@@ -34,9 +34,9 @@ pub(crate) struct Newcomers(Arc<Mutex<HashMap<IpAddr, usize>>>);
 pub(crate) struct ClientConnection {
     from: SocketAddr,
     /// Cancelled when the head of the first request has arrived.
-    has_asked: CancellationToken,
+    first_request_arrived: CancellationToken,
     /// The permit that counts this connection as a newcomer, until the client shows a valid token.
-    place: Mutex<Option<NewcomerPermit>>,
+    permit: Mutex<Option<NewcomerPermit>>,
 }
 
 /// Counts one newcomer of a network until it is dropped.
@@ -55,8 +55,8 @@ impl Newcomers {
             *count += 1;
             *count
         };
-        let place = Mutex::new(Some(NewcomerPermit { newcomers: self.clone(), network }));
-        (ClientConnection { from, has_asked: CancellationToken::new(), place }, count)
+        let permit = Mutex::new(Some(NewcomerPermit { newcomers: self.clone(), network }));
+        (ClientConnection { from, first_request_arrived: CancellationToken::new(), permit }, count)
     }
 }
 
@@ -76,7 +76,7 @@ impl ClientConnection {
     pub(crate) async fn serve(self, first: Duration, serving: impl Future<Output = ()>) {
         let connection = Arc::new(self);
         let is_silent = async {
-            if tokio::time::timeout(first, connection.has_asked.cancelled()).await.is_ok() {
+            if tokio::time::timeout(first, connection.first_request_arrived.cancelled()).await.is_ok() {
                 std::future::pending::<()>().await;
             }
         };
@@ -89,12 +89,12 @@ impl ClientConnection {
 
 /// Records that the head of a request has arrived.
 pub(crate) fn on_request() {
-    let _ = CURRENT.try_with(|connection| connection.has_asked.cancel());
+    let _ = CURRENT.try_with(|connection| connection.first_request_arrived.cancel());
 }
 
 /// Records that the client of the current request has a valid token, or needs none.
 pub(crate) fn on_admission() {
-    let _ = CURRENT.try_with(|connection| drop(connection.place.lock().take()));
+    let _ = CURRENT.try_with(|connection| drop(connection.permit.lock().take()));
 }
 
 /// Returns the address of the client of the current request. It is unknown at the Unix socket.
@@ -104,7 +104,7 @@ pub(crate) fn address() -> Option<SocketAddr> {
 
 /// Lets the server close the connection after this response, if it is the connection of a newcomer.
 pub(crate) fn closing(mut response: Response) -> Response {
-    if CURRENT.try_with(|connection| connection.place.lock().is_some()).unwrap_or(false) {
+    if CURRENT.try_with(|connection| connection.permit.lock().is_some()).unwrap_or(false) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     response

@@ -43,18 +43,18 @@ pub(crate) async fn share(
         }
         return next.run(request).await;
     };
-    let is_question =
+    let is_preflight =
         request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
     // A preflight request has no token.
     let mut response =
-        if is_question { newcomers::closing(StatusCode::NO_CONTENT.into_response()) } else { next.run(request).await };
+        if is_preflight { newcomers::closing(StatusCode::NO_CONTENT.into_response()) } else { next.run(request).await };
     let headers = response.headers_mut();
     headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
     headers.append(header::VARY, HeaderValue::from_static("origin"));
-    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(READ));
-    if is_question {
+    headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(EXPOSED_HEADERS));
+    if is_preflight {
         headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, HeaderValue::from_static("GET, POST, PUT, DELETE"));
-        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(SENT));
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, HeaderValue::from_static(ALLOWED_HEADERS));
         headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("600"));
     }
     response
@@ -104,10 +104,11 @@ fn is_one_of(origin: &str, nodes: &[SocketAddr]) -> bool {
 }
 
 /// The headers that the web UI sends.
-const SENT: &str = "accept, authorization, content-type, if-match, if-none-match, last-event-id, x-timeout-ms";
+const ALLOWED_HEADERS: &str =
+    "accept, authorization, content-type, if-match, if-none-match, last-event-id, x-timeout-ms";
 
 /// The headers that the web UI reads.
-const READ: &str = "etag, x-attempt, x-last, x-offset, x-removed, x-revision";
+const EXPOSED_HEADERS: &str = "etag, x-attempt, x-last, x-offset, x-removed, x-revision";
 
 #[cfg(test)]
 mod tests {

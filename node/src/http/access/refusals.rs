@@ -34,7 +34,7 @@ struct RecentRefusals {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenStatus {
     /// The cluster must be asked.
-    Nothing,
+    Unknown,
     /// The token is not valid.
     Invalid,
     /// There were too many invalid tokens in this second, so the cluster is not asked.
@@ -49,9 +49,9 @@ impl Refusals {
             return TokenStatus::Invalid;
         }
         recent.begin_second(now);
-        let here = recent.counts.get(&from).copied().unwrap_or(0);
-        let is_full = here >= REFUSALS_PER_NETWORK || recent.counts.values().sum::<usize>() >= REFUSALS_MAX;
-        if is_full { TokenStatus::TooMany } else { TokenStatus::Nothing }
+        let from_network = recent.counts.get(&from).copied().unwrap_or(0);
+        let is_full = from_network >= REFUSALS_PER_NETWORK || recent.counts.values().sum::<usize>() >= REFUSALS_MAX;
+        if is_full { TokenStatus::TooMany } else { TokenStatus::Unknown }
     }
 
     /// Remembers that the cluster does not know a token.
@@ -109,11 +109,11 @@ mod tests {
     #[test]
     fn a_refused_token_is_remembered_for_a_minute() {
         let (refusals, now) = (Refusals::default(), Instant::now());
-        assert_eq!(refusals.look_up(&token(1), None, now), TokenStatus::Nothing);
+        assert_eq!(refusals.look_up(&token(1), None, now), TokenStatus::Unknown);
         refusals.add(token(1), None, now);
         assert_eq!(refusals.look_up(&token(1), network(1), now), TokenStatus::Invalid);
-        assert_eq!(refusals.look_up(&token(2), network(1), now), TokenStatus::Nothing);
-        assert_eq!(refusals.look_up(&token(1), network(1), now + REMEMBERED), TokenStatus::Nothing);
+        assert_eq!(refusals.look_up(&token(2), network(1), now), TokenStatus::Unknown);
+        assert_eq!(refusals.look_up(&token(1), network(1), now + REMEMBERED), TokenStatus::Unknown);
     }
 
     #[test]
@@ -122,7 +122,7 @@ mod tests {
         let refuse = |from: usize| {
             let allowed = (0_usize..).take_while(|number| {
                 let token = token(from * 1000 + number);
-                let is_allowed = refusals.look_up(&token, network(from), now) == TokenStatus::Nothing;
+                let is_allowed = refusals.look_up(&token, network(from), now) == TokenStatus::Unknown;
                 if is_allowed {
                     refusals.add(token, network(from), now);
                 }
@@ -133,7 +133,7 @@ mod tests {
         assert_eq!(refuse(0), REFUSALS_PER_NETWORK);
         assert_eq!((1..50).map(refuse).sum::<usize>(), REFUSALS_MAX - REFUSALS_PER_NETWORK);
         assert_eq!(refusals.look_up(&token(7_000_000), network(99), now), TokenStatus::TooMany);
-        assert_eq!(refusals.look_up(&token(7_000_000), network(0), now + SECOND), TokenStatus::Nothing);
+        assert_eq!(refusals.look_up(&token(7_000_000), network(0), now + SECOND), TokenStatus::Unknown);
     }
 
     #[test]

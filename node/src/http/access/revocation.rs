@@ -35,7 +35,7 @@ pub(crate) async fn while_valid(
         end = holder.ended() => return refuse(end),
     };
     let end = match is_read {
-        true if begun.elapsed() > AT_ONCE => holder.confirm_now().await.err(),
+        true if begun.elapsed() > NO_WAIT_MAX => holder.confirm_now().await.err(),
         // The client learns of a change that it has made, for example the revocation of its own token.
         false if response.status().is_success() => None,
         _ => holder.end(),
@@ -43,12 +43,12 @@ pub(crate) async fn while_valid(
     match end {
         Some(end) => refuse(end),
         None if response.body().size_hint().exact().is_some() => response,
-        None => ending_with(holder, response),
+        None => ending_with_token(holder, response),
     }
 }
 
 /// Returns a response whose stream ends with the token.
-fn ending_with(holder: Arc<TokenHolder>, response: Response) -> Response {
+fn ending_with_token(holder: Arc<TokenHolder>, response: Response) -> Response {
     let has_events = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream");
     response.map(|body| {
         let sending = RevocableStream { holder, parts: body.into_data_stream(), has_events };
@@ -92,4 +92,4 @@ fn problem(end: Error) -> Diagnostic {
 }
 
 /// A read that takes no longer than this has not waited. The look-up at its beginning is enough.
-const AT_ONCE: Duration = Duration::from_millis(20);
+const NO_WAIT_MAX: Duration = Duration::from_millis(20);

@@ -98,7 +98,7 @@ async fn require_kind(state: &HttpState, client: &Client, kind: &SetId) -> Resul
         if state.masters.steady_for() >= HOSTS_JOIN || began.elapsed() >= client.call_timeout() * 3 / 4 {
             return Err(Error::NoHost(kind.name.to_string()));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
     Ok(())
 }
@@ -113,4 +113,4 @@ async fn is_known(client: &Client, kind: &SetId) -> Result<bool, Error> {
 const HOSTS_JOIN: Duration = Duration::from_secs(5);
 
 /// Interval between two checks for an actor type during that time.
-const LOOK_EVERY: Duration = Duration::from_millis(25);
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);

@@ -21,7 +21,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     let (client, page) = (state.client(&headers), WantedPage::from(query));
     let found = state.answer(client.singletons(&page.after, page.limit)).await?;
     let next = page.continues_after(&found).map(|last| last.name.to_string());
-    let rows = stream::iter(found).map(|listed| row(&client, listed)).buffered(READS_AT_ONCE);
+    let rows = stream::iter(found).map(|listed| row(&client, listed)).buffered(CONCURRENT_READS);
     Ok(Singletons { schema: Schema, singletons: state.answer(rows.try_collect()).await?, next })
 }
 
@@ -32,4 +32,4 @@ async fn row(client: &Client, listed: ActorKindView) -> Result<Singleton, Error>
 }
 
 /// The number of singletons that one request reads at the same time.
-const READS_AT_ONCE: usize = 32;
+const CONCURRENT_READS: usize = 32;

@@ -40,7 +40,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
-    let place = state.streams.take()?;
+    let permit = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
     crate::compat::check_backup_client(&headers, version)?;
@@ -58,7 +58,7 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     let stopping = state.stopping.clone();
     let (next_chunk, files, pause, last_sent) = (Some(0), BackupCursor::new(bundles), Duration::ZERO, Instant::now());
     let sending =
-        BackupStream { client, stopping, of: id, next_chunk, files, pause, last_sent, encoder, _place: place };
+        BackupStream { client, stopping, of: id, next_chunk, files, pause, last_sent, encoder, _permit: permit };
     let rest = stream::try_unfold(Some(sending), |sending: Option<BackupStream>| async move {
         match sending {
             Some(sending) => sending.step().await,
@@ -94,7 +94,7 @@ struct BackupStream {
     last_sent: Instant,
     encoder: Encoder,
     /// The permit for a long response.
-    _place: StreamPermit,
+    _permit: StreamPermit,
 }
 
 impl BackupStream {
@@ -105,8 +105,8 @@ impl BackupStream {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
             piece = self.piece() => piece.map_err(|error| error.to_string()),
         };
-        let piece =
-            piece.map_err(|why| if was_left_waiting && self.next_chunk.is_some() { PAUSED.into() } else { why });
+        let piece = piece
+            .map_err(|why| if was_left_waiting && self.next_chunk.is_some() { CLIENT_STALLED.into() } else { why });
         self.last_sent = Instant::now();
         match piece {
             Ok(Some(piece)) => Ok(Some((piece, Some(self)))),
@@ -152,4 +152,4 @@ impl BackupStream {
 /// node pauses after each chunk for as long as the chunk took, and leaves the replica at least half of its time.
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
-const PAUSED: &str = "its client has read nothing for a minute, so the cluster has dropped the frozen state";
+const CLIENT_STALLED: &str = "its client has read nothing for a minute, so the cluster has dropped the frozen state";

@@ -38,7 +38,7 @@ async fn list(
     (): (),
     query: EventsQuery,
 ) -> Answer<CustomResponse<ClusterEvents>> {
-    let after = begin(&query, &headers)?;
+    let after = start_position(&query, &headers)?;
     let prefix = query.prefix.unwrap_or_else(admission::name_prefix);
     let client = state.client(&headers);
     let wait = query.wait;
@@ -50,16 +50,19 @@ async fn list(
         };
         return Ok(CustomResponse::new(document(&page, &state.node.members())));
     }
-    let place = state.streams.take()?;
+    let permit = state.streams.take()?;
     // A request that is not allowed gets an error instead of a stream.
     let first = state.answer(client.events_of(&prefix, after, Duration::ZERO)).await?;
-    let teller = ClusterEventStream { state, client, prefix, after, gap: None, first: Some(first), has_failed: false };
-    Ok(CustomResponse::other(place.respond(stream::unfold(teller, ClusterEventStream::next).flat_map(stream::iter))))
+    let event_stream =
+        ClusterEventStream { state, client, prefix, after, gap: None, first: Some(first), has_failed: false };
+    Ok(CustomResponse::other(
+        permit.respond(stream::unfold(event_stream, ClusterEventStream::next).flat_map(stream::iter)),
+    ))
 }
 
 /// Returns the event after which to begin. A browser that reconnects sends it in a header, while the URL stays the same
 /// as in its first request.
-fn begin(query: &EventsQuery, headers: &HeaderMap) -> Result<EventId, Diagnostic> {
+fn start_position(query: &EventsQuery, headers: &HeaderMap) -> Result<EventId, Diagnostic> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
     let after = last.or(query.after.as_deref()).filter(|text| !text.is_empty());
     let parse = |text: &str| text.parse::<EventId>().map_err(|why| Diagnostic::new(Code::Usage, why));
@@ -88,11 +91,11 @@ impl ClusterEventStream {
         loop {
             let page = match self.first.take() {
                 Some(first) => Ok(first),
-                None => self.client.events_of(&self.prefix, self.after, TURN).await,
+                None => self.client.events_of(&self.prefix, self.after, POLL_WAIT).await,
             };
             match page {
                 Ok(page) => return Some((self.events(&page), self)),
-                Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
+                Err(error) if error.is_retryable() => tokio::time::sleep(RETRY_PAUSE).await,
                 Err(error) => {
                     self.has_failed = true;
                     return Some((vec![named("problem", &Diagnostic::from(error).to_problem())], self));
@@ -103,37 +106,38 @@ impl ClusterEventStream {
 
     fn events(&mut self, page: &EventPage) -> Vec<Event> {
         self.after = page.next;
-        let mut told = Vec::new();
+        let mut encoded = Vec::new();
         if page.missing_up_to > self.gap {
             self.gap = page.missing_up_to;
             // Without an id: a client that reconnects here must get the events after the gap.
-            told.extend(self.gap.map(|gap| named("gap", &place(gap))));
+            encoded.extend(self.gap.map(|gap| named("gap", &position(gap))));
         }
         let members = self.state.node.members();
-        let events = page.events.iter().map(|event| named("event", &line(event, &members)).id(event.id.to_string()));
-        told.extend(events);
+        let events =
+            page.events.iter().map(|event| named("event", &to_api_event(event, &members)).id(event.id.to_string()));
+        encoded.extend(events);
         if !page.has_more {
-            told.push(named("progress", &place(page.next)).id(page.next.to_string()));
+            encoded.push(named("progress", &position(page.next)).id(page.next.to_string()));
         }
-        told
+        encoded
     }
 }
 
-fn place(id: EventId) -> EventPlace {
+fn position(id: EventId) -> EventPlace {
     EventPlace { up_to: id.to_string() }
 }
 
 fn document(page: &EventPage, members: &[Member]) -> ClusterEvents {
     ClusterEvents {
         schema: Schema,
-        events: page.events.iter().map(|event| line(event, members)).collect(),
+        events: page.events.iter().map(|event| to_api_event(event, members)).collect(),
         next: page.next.to_string(),
         has_more: page.has_more,
         missing_up_to: page.missing_up_to.map(|id| id.to_string()),
     }
 }
 
-fn line(event: &events::ClusterEvent, members: &[Member]) -> ClusterEvent {
+fn to_api_event(event: &events::ClusterEvent, members: &[Member]) -> ClusterEvent {
     let date = SystemTime::now().checked_sub(event.age).map_or(0, |date| unix_time(date).0);
     let date = i64::try_from(date).ok().and_then(|date| Timestamp::from_millisecond(date).ok()).unwrap_or_default();
     ClusterEvent {
@@ -149,7 +153,7 @@ fn line(event: &events::ClusterEvent, members: &[Member]) -> ClusterEvent {
 }
 
 /// The longest wait for the next event. After it, the stream reports its progress.
-const TURN: Duration = Duration::from_secs(20);
+const POLL_WAIT: Duration = Duration::from_secs(20);
 
 /// Pause before a failed query is repeated.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -25,7 +25,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: HandOverQuery) -> Answer<HandOver> {
-    let node = state.find(&node, Aim::Place, &headers).await?.node;
+    let node = state.find(&node, Aim::Removal, &headers).await?.node;
     let round = query.round.unwrap_or_else(rand::random);
     let (backlog, mut answer) = (state.backlog(node, round).await?, HandOver::default());
     (answer.node, answer.label, answer.round) = (node.to_string(), state.node.name_of(node), round);

@@ -66,7 +66,7 @@ pub(crate) async fn watch(state: HttpState) {
         state.masters.note(Instant::now(), master);
         tokio::select! {
             () = state.stopping.cancelled() => return,
-            () = tokio::time::sleep(LOOK_EVERY) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     }
 }
@@ -113,7 +113,7 @@ impl MasterHistory {
 const TERMS_MAX: usize = 200;
 
 /// Interval between two checks, and so the precision of all times.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {

@@ -54,28 +54,28 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Ro
 }
 
 async fn promote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<RosterStatus> {
-    let found = state.find(&node, Aim::Living, &headers).await?;
+    let found = state.find(&node, Aim::LiveNode, &headers).await?;
     state.check_may_vote(found.node, &headers).await?;
-    record(state, headers, found, "promote", RosterChange::Promote).await
+    record_change(state, headers, found, "promote", RosterChange::Promote).await
 }
 
 async fn demote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<RosterStatus> {
-    let found = state.find(&node, Aim::Vote, &headers).await?;
-    record(state, headers, found, "demote", RosterChange::Demote).await
+    let found = state.find(&node, Aim::Demotion, &headers).await?;
+    record_change(state, headers, found, "demote", RosterChange::Demote).await
 }
 
 async fn remove(state: HttpState, headers: HeaderMap, node: Name, query: RemoveNodeQuery) -> Answer<RosterStatus> {
-    let found = state.find(&node, Aim::Place, &headers).await?;
+    let found = state.find(&node, Aim::Removal, &headers).await?;
     // The refusal that `force` cannot lift comes first.
     let roster = state.check_change(RosterChange::Remove(found.node), &headers).await?;
     if !query.force && !roster.removed.contains(&found.node) {
         state.check_handed_over(found.node, query.round).await?;
     }
-    record(state, headers, found, "remove", RosterChange::Remove).await
+    record_change(state, headers, found, "remove", RosterChange::Remove).await
 }
 
 /// Records the change that `verb` asks for.
-async fn record(
+async fn record_change(
     state: HttpState,
     headers: HeaderMap,
     SelectedNode { node, note }: SelectedNode,
@@ -101,7 +101,7 @@ async fn record(
 async fn transfer(state: HttpState, headers: HeaderMap, (): (), body: Body<TransferTarget>) -> Answer<Transferred> {
     let TransferTarget { to } = task::parsed_or_default(body)?;
     let to = match to {
-        Some(name) => Some(state.find(&name, Aim::Living, &headers).await?.node),
+        Some(name) => Some(state.find(&name, Aim::LiveNode, &headers).await?.node),
         None => None,
     };
     let begin = Instant::now();
@@ -151,10 +151,10 @@ impl HttpState {
     /// Returns the roster, or an error if the change is an obvious mistake.
     async fn check_change(&self, change: RosterChange, headers: &HeaderMap) -> Result<Roster, Diagnostic> {
         let mut view = self.roster(headers).await?;
-        if check(&view, change, &self.node.members()).is_err() {
+        if check_for_mistake(&view, change, &self.node.members()).is_err() {
             // A voter may have been busy for a moment. The second query asks all voters once more.
             view = self.roster(headers).await?;
-            check(&view, change, &self.node.members())?;
+            check_for_mistake(&view, change, &self.node.members())?;
         }
         Ok(view.roster)
     }
@@ -201,12 +201,12 @@ impl HttpState {
         let view = self.roster(headers).await?;
         let Roster { voters, learners, preferred, excluded, .. } = &view.roster;
         known.extend([voters, learners, preferred, excluded].into_iter().flatten().map(|&node| (node, String::new())));
-        let is_meant = |(node, name): &&(NodeId, String)| {
+        let matches = |(node, name): &&(NodeId, String)| {
             let number = node.to_string();
             name == text || number == text || (text.len() >= PREFIX_MIN && number.starts_with(text))
         };
-        let found: BTreeSet<NodeId> = known.iter().filter(is_meant).map(|(node, _)| *node).collect();
-        if let Some((node, _)) = foreign.iter().find(is_meant).filter(|_| found.is_empty()) {
+        let found: BTreeSet<NodeId> = known.iter().filter(matches).map(|(node, _)| *node).collect();
+        if let Some((node, _)) = foreign.iter().find(matches).filter(|_| found.is_empty()) {
             let ours = self.node.status().await.map_or(ClusterId::NONE, |status| status.cluster);
             let (cluster, theirs) = (&self.node.identity().cluster, &foreigners[node]);
             let message = format!(
@@ -229,7 +229,7 @@ impl HttpState {
         let nameless =
             view.seats.iter().find(|seat| !seat.is_here && voters.contains(&seat.node) && !has_name(seat.node));
         let is_by_name = known.iter().any(|(node, name)| name == text && *name != short(*node));
-        if let Some(seat) = nameless.filter(|_| is_by_name && aim != Aim::Living) {
+        if let Some(seat) = nameless.filter(|_| is_by_name && aim != Aim::LiveNode) {
             let message = format!("`{}` may be the name of voter {}, which is down", text.escape_debug(), seat.node);
             return Err(Diagnostic::new(Code::Usage, message)
                 .cause("this node does not know the name of that voter")
@@ -237,7 +237,7 @@ impl HttpState {
         }
         let namesakes: Vec<Namesake> = found.into_iter().map(|node| Namesake::new(node, &view, &members)).collect();
         let lines = || namesakes.iter().map(ToString::to_string);
-        match chosen(&namesakes, aim) {
+        match choose_namesake(&namesakes, aim) {
             Some(node) if namesakes.len() == 1 => Ok(SelectedNode { node, note: None }),
             Some(node) => {
                 let note = format!("`{text}` names {}; using {node}", lines().collect::<Vec<_>>().join(" and "));
@@ -256,11 +256,11 @@ impl HttpState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aim {
     /// The node gets a new role, so it must be alive.
-    Living,
+    LiveNode,
     /// The node loses its vote.
-    Vote,
+    Demotion,
     /// The node leaves the cluster.
-    Place,
+    Removal,
 }
 
 /// The node that an operator has selected.
@@ -305,34 +305,34 @@ impl std::fmt::Display for Namesake {
 
 /// Selects one of several nodes with the same name, if only one of them makes sense for this verb. Machines are often
 /// rebuilt under their old names, and then the dead node must not block commands for the living one.
-fn chosen(namesakes: &[Namesake], aim: Aim) -> Option<NodeId> {
-    let only = |is_meant: &dyn Fn(&Namesake) -> bool| {
-        let mut meant = namesakes.iter().filter(|namesake| is_meant(namesake));
-        meant.next().filter(|_| meant.next().is_none()).map(|namesake| namesake.node)
+fn choose_namesake(namesakes: &[Namesake], aim: Aim) -> Option<NodeId> {
+    let only = |matches: &dyn Fn(&Namesake) -> bool| {
+        let mut matching = namesakes.iter().filter(|namesake| matches(namesake));
+        matching.next().filter(|_| matching.next().is_none()).map(|namesake| namesake.node)
     };
     if namesakes.len() == 1 {
         return only(&|_| true);
     }
     match aim {
-        Aim::Living => only(&|namesake| namesake.is_here),
+        Aim::LiveNode => only(&|namesake| namesake.is_here),
         // If one of two nodes is a dead voter and the other a living node without a vote, only the dead one can lose
         // its vote. Its vote then goes to the living node.
-        Aim::Vote if namesakes.iter().any(|namesake| namesake.votes) => only(&|namesake| namesake.votes),
-        Aim::Vote => only(&|namesake| namesake.is_here),
+        Aim::Demotion if namesakes.iter().any(|namesake| namesake.votes) => only(&|namesake| namesake.votes),
+        Aim::Demotion => only(&|namesake| namesake.is_here),
         // A living node is never removed by a shared name. The operator may mean the dead one, whose vote the living
         // one has taken.
-        Aim::Place => {
+        Aim::Removal => {
             let is_dead_voter = |namesake: &Namesake| namesake.votes && !namesake.is_here;
             let has_living_voter = namesakes.iter().any(|namesake| namesake.votes && namesake.is_here);
             // If the operator repeats the command, the node that is already removed is meant.
-            let is_done = |namesake: &Namesake| namesake.is_removed && !namesake.is_here;
-            only(&is_dead_voter).filter(|_| !has_living_voter).or_else(|| only(&is_done))
+            let is_already_removed = |namesake: &Namesake| namesake.is_removed && !namesake.is_here;
+            only(&is_dead_voter).filter(|_| !has_living_voter).or_else(|| only(&is_already_removed))
         }
     }
 }
 
 /// Returns an error for an obvious mistake.
-fn check(view: &RosterView, change: RosterChange, members: &[Member]) -> Result<(), Diagnostic> {
+fn check_for_mistake(view: &RosterView, change: RosterChange, members: &[Member]) -> Result<(), Diagnostic> {
     let roster = &view.roster;
     let name = |node: NodeId| name_of(members, node);
     match change {
@@ -426,7 +426,7 @@ mod tests {
         let node = |number, votes, is_here| Namesake { node: NodeId(number), is_here, votes, is_removed: false };
         let removed = |number| Namesake { is_removed: true, ..node(number, false, false) };
         let all = |namesakes: &[Namesake]| {
-            [Aim::Living, Aim::Vote, Aim::Place].map(|aim| chosen(namesakes, aim).map(|node| node.0))
+            [Aim::LiveNode, Aim::Demotion, Aim::Removal].map(|aim| choose_namesake(namesakes, aim).map(|node| node.0))
         };
         assert_eq!(all(&[node(1, false, false)]), [Some(1); 3], "there is no other");
         assert_eq!(all(&[node(1, true, false), node(2, false, true)]), [Some(2), Some(1), Some(1)]);

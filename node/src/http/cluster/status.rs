@@ -39,13 +39,13 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status
     let members = state.node.members();
     let nodes = |list: &[NodeId]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
     let checks = readiness::checks(&*state.node, Duration::ZERO);
-    let (conf, version, checks, pauses) =
-        futures_util::join!(conf(&state, &status), version(&state, &status), checks, state.pauses());
+    let (configuration, version, checks, pauses) =
+        futures_util::join!(voters_and_learners(&state, &status), version(&state, &status), checks, state.pauses());
     let drained = state.still_drained(pauses.workers).await;
-    let (voters, learners) = conf;
+    let (voters, learners) = configuration;
     let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
-    let is_led = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
-    let waits_for = (!is_led).then(|| state.node.unled(&status, "there is no master at the moment"));
+    let has_master = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
+    let waits_for = (!has_master).then(|| state.node.explain_no_master(&status, "there is no master at the moment"));
     let (tasks, memory, archive) = futures_util::join!(task_counts(&state), memory(&state), archive(&state));
     let dead_task_bytes = archive.as_ref().map_or(0, |archive| archive.dead_task_bytes);
     let memory = memory.map(|memory| MemoryStatus { dead_task_bytes, ..memory });
@@ -97,7 +97,7 @@ async fn master(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Master
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
     let Some(master) = status.leader else {
-        return Err(state.node.unled(&status, "no master is known"));
+        return Err(state.node.explain_no_master(&status, "no master is known"));
     };
     let member = members.iter().find(|member| member.node == master);
     Ok(Master {
@@ -111,7 +111,7 @@ async fn master(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Master
 }
 
 /// Returns the voters and the learners. A node without the log asks the master.
-async fn conf(state: &HttpState, status: &replica::Status) -> (Vec<NodeId>, Vec<NodeId>) {
+async fn voters_and_learners(state: &HttpState, status: &replica::Status) -> (Vec<NodeId>, Vec<NodeId>) {
     if status.part != Part::Outside || status.cluster == ClusterId::NONE || !status.master_fresh {
         return (status.voters.clone(), status.learners.clone());
     }
@@ -226,14 +226,14 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
             foreign_cluster: Some(foreign.cloned()),
             disk: disk(&state.node.last_alarms(member.node)),
             used: session.as_ref().map(|view| used.at(view).to_map()).unwrap_or_default(),
-            ..seen(member, session.as_ref(), &status)
+            ..listed_member(member, session.as_ref(), &status)
         });
     }
     // Nodes that gossip does not see, but that still have a session.
     list.extend(sessions.values().map(|view| types::Member {
         used: used.at(view).to_map(),
         state: Some(reach.presence(view.node, Presence::Unreachable).into()),
-        ..unseen(view, &status)
+        ..unlisted_member(view, &status)
     }));
     let drained = state.still_drained(state.pauses().await.workers).await;
     let drained: BTreeSet<String> = drained.iter().map(ToString::to_string).collect();
@@ -251,8 +251,8 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
 
 /// Sends changes of the nodes' sessions as events.
 fn watch_members(state: &HttpState, client: Client) -> Answer {
-    let place = state.streams.take()?;
-    Ok(place.respond(client.members().map(|event| match event {
+    let permit = state.streams.take()?;
+    Ok(permit.respond(client.members().map(|event| match event {
         Ok(NodeEvent::Snapshot(all)) => {
             let members = all.into_iter().map(|view| types::Member::from(&WorkerView::from(view))).collect();
             named("snapshot", &Members { schema: Schema, epoch: None, members })
@@ -268,7 +268,7 @@ fn watch_members(state: &HttpState, client: Client) -> Answer {
 }
 
 /// Returns a node that gossip lists, with its session if it has one.
-fn seen(member: Member, session: Option<&WorkerView>, status: &replica::Status) -> types::Member {
+fn listed_member(member: Member, session: Option<&WorkerView>, status: &replica::Status) -> types::Member {
     types::Member {
         node: member.node.to_string(),
         label: member.name,
@@ -288,7 +288,7 @@ fn disk(alarms: &Alarms) -> Option<types::MemberDisk> {
 }
 
 /// Returns a node that gossip does not list.
-fn unseen(view: &WorkerView, status: &replica::Status) -> types::Member {
+fn unlisted_member(view: &WorkerView, status: &replica::Status) -> types::Member {
     types::Member {
         role: Some(part(view.node, None, status)),
         foreign_cluster: Some(None),
@@ -297,7 +297,7 @@ fn unseen(view: &WorkerView, status: &replica::Status) -> types::Member {
 }
 
 /// Returns a node's role in the cluster.
-fn part(node: NodeId, said: Option<Part>, status: &replica::Status) -> types::Part {
+fn part(node: NodeId, reported: Option<Part>, status: &replica::Status) -> types::Part {
     if status.leader == Some(node) && status.master_fresh {
         types::Part::Master
     } else if status.voters.contains(&node) {
@@ -306,7 +306,7 @@ fn part(node: NodeId, said: Option<Part>, status: &replica::Status) -> types::Pa
         types::Part::Learner
     } else {
         // A node without the log knows the voters only from their own gossip.
-        said.filter(|_| status.part == Part::Outside).unwrap_or_default().into()
+        reported.filter(|_| status.part == Part::Outside).unwrap_or_default().into()
     }
 }
 

@@ -26,8 +26,8 @@ pub(super) async fn explained<T>(
     result: Result<T, Error>,
 ) -> Result<T, Diagnostic> {
     match result {
-        Err(Error::Held { fence }) => Err(held(right, holder(client, right, fence).await)),
-        Err(Error::NotHeld { current }) => Err(not_held(right, holder(client, right, current).await)),
+        Err(Error::Held { fence }) => Err(held_error(right, describe_holder(client, right, fence).await)),
+        Err(Error::NotHeld { current }) => Err(not_held_error(right, describe_holder(client, right, current).await)),
         Err(Error::Settled) => Err(Diagnostic::new(Code::Settled, format!("{} has an outcome already", name(right)))
             .hint("read it to get the outcome, or delete it to run the work again")),
         Err(Error::NotFound) => Err(Diagnostic::new(Code::NotFound, format!("nothing is stored for {}", name(right)))),
@@ -38,7 +38,7 @@ pub(super) async fn explained<T>(
     }
 }
 
-fn held(right: &RightId, holder: Option<String>) -> Diagnostic {
+fn held_error(right: &RightId, holder: Option<String>) -> Diagnostic {
     let why = match (right.kind, holder) {
         (RightKind::Queue, _) => "has no free item".to_owned(),
         (RightKind::Barrier, _) => "has not opened".to_owned(),
@@ -49,7 +49,7 @@ fn held(right: &RightId, holder: Option<String>) -> Diagnostic {
     Diagnostic::new(Code::Held, format!("{} {why}", name(right))).hint("wait longer, or try again later")
 }
 
-fn not_held(right: &RightId, holder: Option<String>) -> Diagnostic {
+fn not_held_error(right: &RightId, holder: Option<String>) -> Diagnostic {
     let holder = holder.map(|holder| format!("; its newest holder is {holder}")).unwrap_or_default();
     Diagnostic::new(Code::Fenced, format!("this session does not hold {} under this claim{holder}", name(right)))
         .hint("stop the work that it protects, and claim it again")
@@ -61,7 +61,7 @@ fn name(right: &RightId) -> String {
 
 /// Describes the holder with this fencing token. Returns `None` if it has released the primitive since, or cannot be
 /// read in time.
-async fn holder(client: &Client, right: &RightId, fence: Fence) -> Option<String> {
+async fn describe_holder(client: &Client, right: &RightId, fence: Fence) -> Option<String> {
     let before = Fence(fence.0.checked_sub(1)?);
     let view = page(&client.clone().timeout(TIMEOUT), right, before).await.ok()?;
     let Holder { session, value, .. } = view.holders.into_iter().find(|holder| holder.fence == fence)?;

@@ -48,11 +48,11 @@ use crate::http::server::streams::{KEEP_ALIVE, UNBUFFERED, until_outage};
 /// Sends the state of the primitive now and after each change, as events whose ids are revisions. The stream ends after
 /// a problem.
 pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: EventFormat) -> Answer {
-    let place = state.streams.take()?;
-    let events = state.right_readers.follow(state.client(headers), right, stale::is_asked(headers), form);
+    let permit = state.streams.take()?;
+    let events = state.right_readers.follow(state.client(headers), right, stale::is_requested(headers), form);
     let events = until_outage(events, state.outage(headers), |why| LatestEvents::problem(why).whole);
     let events = events.map(move |event| {
-        let _held = &place;
+        let _held = &permit;
         Ok::<_, Infallible>(event)
     });
     // `Sse` of axum would copy every event for every stream.
@@ -72,7 +72,7 @@ pub(crate) enum EventFormat {
 
 impl EventFormat {
     /// Returns the form that a request asks for, or `None` if the request is not a watch.
-    pub(crate) fn asked(query: &RightQuery) -> Result<Option<Self>, Diagnostic> {
+    pub(crate) fn from_query(query: &RightQuery) -> Result<Option<Self>, Diagnostic> {
         match query.watched() {
             None => Ok(None),
             Some("changes") => Ok(Some(Self::Changes)),
@@ -116,7 +116,7 @@ impl Readers {
         let (new, first) = oneshot::channel();
         // The reader runs as long as this sender exists.
         let _ = reader.send(new);
-        let follower = PrimitiveStream { form, first, shown: None, sent: None, _reader: reader };
+        let follower = PrimitiveStream { form, first, published: None, sent: None, _reader: reader };
         stream::unfold(follower, |mut follower| async move {
             let event = match tokio::time::timeout(KEEP_ALIVE, follower.next()).await {
                 Ok(event) => event?,
@@ -146,7 +146,7 @@ struct PrimitiveStream {
     form: EventFormat,
     first: oneshot::Receiver<watch::Receiver<LatestEvents>>,
     /// The states of the primitive. `None` until the reader has responded.
-    shown: Option<watch::Receiver<LatestEvents>>,
+    published: Option<watch::Receiver<LatestEvents>>,
     /// The revision of the last event.
     sent: Option<u64>,
     /// The reader ends when the last stream drops its sender.
@@ -156,16 +156,16 @@ struct PrimitiveStream {
 impl PrimitiveStream {
     /// Returns the next event, or `None` after a problem. Cancellation safe.
     async fn next(&mut self) -> Option<Bytes> {
-        if let Some(shown) = &mut self.shown {
-            shown.changed().await.ok()?;
+        if let Some(published) = &mut self.published {
+            published.changed().await.ok()?;
         } else {
-            self.shown = Some((&mut self.first).await.ok()?);
+            self.published = Some((&mut self.first).await.ok()?);
         }
-        let shown = self.shown.as_mut()?.borrow_and_update();
-        let sent = self.sent.replace(shown.revision);
-        let event = match &shown.changes {
+        let published = self.published.as_mut()?.borrow_and_update();
+        let sent = self.sent.replace(published.revision);
+        let event = match &published.changes {
             Some((since, changes)) if self.form == EventFormat::Changes && sent == Some(*since) => changes,
-            _ => &shown.whole,
+            _ => &published.whole,
         };
         Some(event.clone())
     }
@@ -191,19 +191,19 @@ impl LatestEvents {
 struct PrimitiveReader {
     client: Client,
     right: RightId,
-    shown: watch::Sender<LatestEvents>,
+    published: watch::Sender<LatestEvents>,
     /// The last state that was published. `None` until it is read.
     known: Option<Right>,
     /// The query for the next change.
     change: BoxFuture<'static, Result<RightView, Diagnostic>>,
     /// The size of the last event in all streams together, in bytes, as if each of them got the whole primitive.
-    load: usize,
+    last_event_bytes: usize,
 }
 
 impl PrimitiveReader {
     fn new(client: Client, right: RightId) -> Self {
-        let shown = watch::Sender::new(LatestEvents::default());
-        Self { client, right, shown, known: None, change: future::pending().boxed(), load: 0 }
+        let published = watch::Sender::new(LatestEvents::default());
+        Self { client, right, published, known: None, change: future::pending().boxed(), last_event_bytes: 0 }
     }
 
     /// Serves all streams until the last one has ended.
@@ -212,7 +212,7 @@ impl PrimitiveReader {
         loop {
             tokio::select! {
                 change = &mut self.change => match change {
-                    Ok(view) => self.show(view),
+                    Ok(view) => self.publish(view),
                     Err(why) => self.end_streams(&why),
                 },
                 count = new_streams.recv_many(&mut waiting, usize::MAX) => {
@@ -220,7 +220,7 @@ impl PrimitiveReader {
                         return;
                     }
                     // This query begins after the requests of the waiting streams, so none of them gets an older state.
-                    let shown = match one_page(page(&self.client, &self.right, Fence(0)).await) {
+                    let published = match one_page(page(&self.client, &self.right, Fence(0)).await) {
                         Ok(view) => self.confirm(view),
                         Err(why) => {
                             // Streams that came during the failed query get its problem, too. Otherwise they could wait
@@ -231,7 +231,7 @@ impl PrimitiveReader {
                         }
                     };
                     for new in waiting.drain(..) {
-                        let _ = new.send(shown.clone());
+                        let _ = new.send(published.clone());
                     }
                 }
             }
@@ -246,23 +246,23 @@ impl PrimitiveReader {
         // pending response could then be older than `view`, so a new query replaces the pending one.
         let is_known = self.known.as_ref().is_some_and(|known| known.revision == view.revision.0);
         if !is_known {
-            self.show(view);
+            self.publish(view);
         } else if view.revision == Revision(0) {
             self.await_change(view.revision);
         }
-        self.shown.subscribe()
+        self.published.subscribe()
     }
 
     /// Publishes a new state to all streams, and begins to wait for the next one.
-    fn show(&mut self, view: RightView) {
+    fn publish(&mut self, view: RightView) {
         self.await_change(view.revision);
         let right = right_answer(&self.right, view);
         let id = Some(right.revision);
         let whole = event("right", id, &right);
         let since = |known: &Right| (known.revision, event("changed", id, &changes(known, &right)));
         let changes = self.known.as_ref().map(since);
-        self.load = whole.len() * self.shown.receiver_count();
-        self.shown.send_replace(LatestEvents { revision: right.revision, whole, changes });
+        self.last_event_bytes = whole.len() * self.published.receiver_count();
+        self.published.send_replace(LatestEvents { revision: right.revision, whole, changes });
         self.known = Some(right);
     }
 
@@ -273,14 +273,14 @@ impl PrimitiveReader {
 
     /// Ends all streams with a problem. The next stream begins with a new query.
     fn end_streams(&mut self, why: &Diagnostic) {
-        self.shown.send_replace(LatestEvents::problem(why));
+        self.published.send_replace(LatestEvents::problem(why));
         *self = Self::new(self.client.clone(), self.right.clone());
     }
 
     /// Waits until the last event had time to be sent. The next event then contains all changes of that time. There is
     /// no pause if the event was small, or if no stream had to get it.
     async fn pause(&mut self) {
-        let pause = Duration::from_millis((std::mem::take(&mut self.load) / BYTES_PER_MS) as u64);
+        let pause = Duration::from_millis((std::mem::take(&mut self.last_event_bytes) / BYTES_PER_MS) as u64);
         if !pause.is_zero() {
             tokio::time::sleep(pause.min(PAUSE_MAX)).await;
         }
@@ -291,10 +291,10 @@ impl PrimitiveReader {
 fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
     match view {
         Ok(view) if view.has_more => {
-            let shown = view.holders.len();
+            let published = view.holders.len();
             Err(Diagnostic::new(
                 Code::TooLarge,
-                format!("too many holders to watch: an event can list at most {shown}"),
+                format!("too many holders to watch: an event can list at most {published}"),
             )
             .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after_fence=FENCE`"))
         }

@@ -23,8 +23,8 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, StatusCode};
 use futures_util::FutureExt as _;
 use protocol::state::{
-    Add, Answer as Said, ClaimState, Claimed, Counted, CounterOperation, Grant, IdempotentWrite, Mode, Operation,
-    Query as Question, RightId, RightKind, RightLine, RightOperation, RightView,
+    Add, Answer as StateAnswer, ClaimState, Claimed, Counted, CounterOperation, Grant, IdempotentWrite, Mode,
+    Operation, Query as Question, RightId, RightKind, RightLine, RightOperation, RightView,
 };
 use protocol::{ClaimId, Fence, Revision, SessionId};
 use sdk::client::{Client, ClientInternals as _, long};
@@ -46,7 +46,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(rights::FORGET, forget);
     routes.add(rights::GET_CLAIM, follow);
     routes.add(rights::SET_VALUE, set_value);
-    routes.add(rights::RELEASE, give_back);
+    routes.add(rights::RELEASE, release_claim);
     routes.add(rights::SETTLE, settle);
     routes.add(rights::CAMPAIGN, |state, headers, name, body| claim(state, headers, election(name), body));
     routes.add(rights::LEADER, |state, headers, name, query| show(state, headers, election(name), query));
@@ -74,7 +74,7 @@ async fn claim(
     let value = bytes(new.value, new.value_encoding.as_ref())?;
     let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
     let client = state.client(&headers);
-    let (claim, claim_state) = if let Some(key) = IdempotencyKey::of(&state, &client, &headers).await? {
+    let (claim, claim_state) = if let Some(key) = IdempotencyKey::from_request(&state, &client, &headers).await? {
         claim_once(&state, (&client, &headers), key, request).await?
     } else if new.stay {
         let (handle, fence) = explained(&state, &client, &right, ClaimHandle::enter(&client, request).await).await?;
@@ -109,7 +109,7 @@ async fn claim_once(
         return not_granted(state, client, &right).await;
     }
     let Claimed { claim, fence } = explained(state, client, &right, result).await?.try_into().map_err(Error::from)?;
-    let said = match (fence, timeout) {
+    let response = match (fence, timeout) {
         // The response does not contain the item of a queue or the round of a barrier.
         (Some(fence), _) if !matches!(right.kind, RightKind::Queue | RightKind::Barrier) => {
             return Ok((claim, ClaimState::Held(Grant { fence, round: fence, item: None })));
@@ -117,20 +117,20 @@ async fn claim_once(
         (None, WaitLimit::Endless) => return Ok((claim, ClaimState::Waiting)),
         (None, WaitLimit::UpTo(wait)) => {
             let granted = long(client, Question::AwaitClaim { right: right.clone(), claim });
-            let said = match tokio::time::timeout(wait, until_outage(state, headers, granted)).await {
-                Ok(said) => said?,
+            let response = match tokio::time::timeout(wait, until_outage(state, headers, granted)).await {
+                Ok(response) => response?,
                 Err(_) => client.write(Operation::Withdraw { right: right.clone(), session, claim }).await,
             };
             // This try or another one with the same key has reached its time limit.
-            if matches!(said, Ok(Said::Claim(ClaimState::Gone))) {
+            if matches!(response, Ok(StateAnswer::Claim(ClaimState::Gone))) {
                 return not_granted(state, client, &right).await;
             }
-            said
+            response
         }
         _ => client.read(Question::Claim { right: right.clone(), claim }).await,
     };
-    let said = state.answer(std::future::ready(said)).await.map_err(|error| error.maybe_applied(true))?;
-    let result = match said.try_into().map_err(Error::from)? {
+    let response = state.answer(std::future::ready(response)).await.map_err(|error| error.maybe_applied(true))?;
+    let result = match response.try_into().map_err(Error::from)? {
         ClaimState::Gone => Err(Error::NotHeld { current: Fence(0) }),
         ClaimState::Settled(_) => Err(Error::Settled),
         live => Ok((claim, live)),
@@ -152,16 +152,17 @@ async fn until_outage<T>(state: &HttpState, headers: &HeaderMap, grant: impl Fut
 
 /// Lists all primitives that are in use, or the primitives of one kind.
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) -> Answer<Rights> {
-    let wrong = |why: String| Diagnostic::new(Code::Usage, why);
-    let kind = query.kind.as_deref().map(str::parse::<RightKind>).transpose().map_err(wrong)?;
-    let after = query.after.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(wrong)?;
+    let usage_error = |why: String| Diagnostic::new(Code::Usage, why);
+    let kind = query.kind.as_deref().map(str::parse::<RightKind>).transpose().map_err(usage_error)?;
+    let after =
+        query.after.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(usage_error)?;
     // No name is empty, so this position is before the first primitive of the kind. All earlier primitives have other
     // kinds.
     let after = after.max(kind.map(|kind| RightId::new(kind, "")));
     let limit = query.limit.unwrap_or(PAGE);
     let rights = state.answer(state.client(&headers).rights(after, limit)).await?;
-    let is_meant = |line: &RightLine| kind.is_none_or(|kind| line.right.kind == kind);
-    let rights = rights.into_iter().take_while(is_meant).map(RightRow::from).collect();
+    let has_wanted_kind = |line: &RightLine| kind.is_none_or(|kind| line.right.kind == kind);
+    let rights = rights.into_iter().take_while(has_wanted_kind).map(RightRow::from).collect();
     Ok(Rights { schema: Schema, rights })
 }
 
@@ -171,7 +172,7 @@ async fn show(
     right: RightId,
     query: RightQuery,
 ) -> Answer<CustomResponse<Right>> {
-    if let Some(form) = EventFormat::asked(&query)? {
+    if let Some(form) = EventFormat::from_query(&query)? {
         return right_watch::respond(&state, right, &headers, form).map(CustomResponse::other);
     }
     let client = state.client(&headers);
@@ -202,13 +203,13 @@ async fn show(
 
 /// Returns the first claims that wait for a primitive.
 async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<Vec<Waiter>, Diagnostic> {
-    let said = state.answer(client.read_if_known(Question::Waiters(right))).await?;
-    let claims: Vec<(ClaimId, SessionId)> = said.unwrap_or_default();
+    let response = state.answer(client.read_if_known(Question::Waiters(right))).await?;
+    let claims: Vec<(ClaimId, SessionId)> = response.unwrap_or_default();
     let times = state.revision_times.lock();
     let waiter = |(claim, session): (ClaimId, SessionId)| Waiter {
         claim: claim.to_string(),
         session: session.to_string(),
-        waited_ms: times.of(claim.0).map_or(0, |since| millis(since.elapsed())),
+        waited_ms: times.time_of(claim.0).map_or(0, |since| millis(since.elapsed())),
     };
     Ok(claims.into_iter().map(waiter).collect())
 }
@@ -232,13 +233,13 @@ async fn follow(
     }
     let question = Question::AwaitClaim { right: right.clone(), claim };
     let waits = tokio::time::timeout(wait, state.await_change(&headers, long(&client, question)));
-    let said = if wait.is_zero() { None } else { waits.await.ok() };
-    let said = match said {
-        Some(said) => said?,
+    let response = if wait.is_zero() { None } else { waits.await.ok() };
+    let response = match response {
+        Some(response) => response?,
         // Without a response, the claim may wait, or the cluster may have no quorum. This query finds out.
         None => state.answer(client.read(Question::Claim { right: right.clone(), claim })).await?,
     };
-    Ok(claim_answer(&right, claim, said.try_into().map_err(Error::from)?))
+    Ok(claim_answer(&right, claim, response.try_into().map_err(Error::from)?))
 }
 
 async fn set_value(
@@ -261,7 +262,7 @@ async fn settle(
     change(&state, &headers, RightOperation::Settle { right, session, claim, outcome }).await
 }
 
-async fn give_back(
+async fn release_claim(
     state: HttpState,
     headers: HeaderMap,
     (right, id): (RightId, Name),
@@ -317,7 +318,7 @@ async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()
 
 async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> Answer<Changed> {
     let (client, right) = (state.client(headers), operation.right());
-    let key = IdempotencyKey::of(state, &client, headers).await?;
+    let key = IdempotencyKey::from_request(state, &client, headers).await?;
     let result = idempotency::execute(&client, key, IdempotentWrite::Right(operation)).await?;
     let revision = written(explained(state, &client, &right, result).await?)?;
     Ok(changed_at(Some(&right), revision))
@@ -331,7 +332,7 @@ fn changed_at(right: Option<&RightId>, revision: Revision) -> Changed {
     Changed { schema: Schema, right: right.map(RightId::to_string), revision: revision.0 }
 }
 
-fn counter(name: String, answer: Said) -> Answer<Counter> {
+fn counter(name: String, answer: StateAnswer) -> Answer<Counter> {
     let Counted { value, revision, .. } = answer.try_into().map_err(Error::from)?;
     Ok(Counter { schema: Schema, counter: name, value, revision: revision.0 })
 }

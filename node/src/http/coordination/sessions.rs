@@ -71,14 +71,14 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery
 }
 
 async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
-    let view = look(&state, &headers, parse(&id)?).await?;
+    let view = read_session(&state, &headers, parse(&id)?).await?;
     Ok(session(view, &*state.node))
 }
 
 async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
     let (asked, id) = (Instant::now(), parse(&id)?);
     state.answer(state.client(&headers).renew_session(id)).await?;
-    let view = look(&state, &headers, id).await?;
+    let view = read_session(&state, &headers, id).await?;
     // The renewal is confirmed before it is in the log, so the view may still have the previous deadline.
     let left_ms = millis(view.left.max(view.ttl.saturating_sub(asked.elapsed())));
     let valid_for_ms = Some(valid_for(view.ttl));
@@ -92,7 +92,7 @@ async fn end(state: HttpState, headers: HeaderMap, id: Name, query: EndSessionQu
     Ok(EndedSession { schema: Schema, session: id.to_string(), state: SessionState::Ended })
 }
 
-async fn look(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
+async fn read_session(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
     let (client, before) = (state.client(headers), SessionId(id.0.saturating_sub(1)));
     // A list leaves out the session of another team, which would look as if it had ended.
     state.answer(admission::allow_session(state.node.client().timeout(client.call_timeout()), id)).await?;
@@ -125,7 +125,8 @@ fn kind(about: &About) -> SessionKind {
     if *about == About::default() { SessionKind::Requests } else { SessionKind::Owner }
 }
 
-/// Returns the time in milliseconds for which the client may rely on its session, counted from when it sent the request.
+/// Returns the time in milliseconds for which the client may rely on its session, counted from when it sent the
+/// request.
 fn valid_for(ttl: Duration) -> u64 {
     millis(shortened(ttl).saturating_sub(TICK))
 }

@@ -6,7 +6,7 @@ use api::keys::idempotency::{self, Idempotency, SINCE};
 use axum::http::HeaderMap;
 use protocol::Revision;
 use protocol::state::bounds::MAX_KEY;
-use protocol::state::{Answer as Said, Idempotent, IdempotentWrite, Operation};
+use protocol::state::{Answer as StateAnswer, Idempotent, IdempotentWrite, Operation};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -36,17 +36,17 @@ pub(crate) struct IdempotencyKey {
 
 impl IdempotencyKey {
     /// Returns the key of a request. `None` if it has none, or if the cluster is too old to store it.
-    pub(crate) async fn of(state: &HttpState, client: &Client, headers: &HeaderMap) -> Answer<Option<Self>> {
-        let wrong = |why: String| Diagnostic::new(Code::Usage, why);
+    pub(crate) async fn from_request(state: &HttpState, client: &Client, headers: &HeaderMap) -> Answer<Option<Self>> {
+        let usage_error = |why: String| Diagnostic::new(Code::Usage, why);
         let since = headers.get(SINCE).map(|value| {
             let number = value.to_str().ok().and_then(|text| text.parse().ok());
-            number.map(Revision).ok_or_else(|| wrong(format!("`Idempotency-Since` is not a revision: {value:?}")))
+            number.map(Revision).ok_or_else(|| usage_error(format!("`Idempotency-Since` is not a revision: {value:?}")))
         });
         match (body::idempotency_key(headers), since.transpose()?) {
             (None, None) => Ok(None),
-            (None, Some(_)) => Err(wrong("`Idempotency-Since` needs an `Idempotency-Key`".into())),
+            (None, Some(_)) => Err(usage_error("`Idempotency-Since` needs an `Idempotency-Key`".into())),
             (Some(key), _) if !(1..=MAX_KEY).contains(&key.len()) => {
-                Err(wrong(format!("`Idempotency-Key` must have 1 to {MAX_KEY} bytes, not {}", key.len())))
+                Err(usage_error(format!("`Idempotency-Key` must have 1 to {MAX_KEY} bytes, not {}", key.len())))
             }
             // A client that sends a revision relies on its key, so an old cluster must refuse the write.
             (Some(key), since) => {
@@ -63,7 +63,7 @@ pub(crate) async fn execute(
     client: &Client,
     key: Option<IdempotencyKey>,
     write: IdempotentWrite,
-) -> Answer<Result<Said, Error>> {
+) -> Answer<Result<StateAnswer, Error>> {
     let Some(IdempotencyKey { key, since }) = key else { return Ok(client.write(write.into()).await) };
     let mut request = Idempotent::new(admission::name_prefix().into(), key.into(), write);
     request.since = since;

@@ -1,7 +1,7 @@
 //! The times at which this node reached revisions.
 //!
-//! The cluster stores no time with a claim, but the id of a claim is the revision that created it. So these times say how
-//! long a claim has waited.
+//! The cluster stores no time with a claim, but the id of a claim is the revision that created it. So these times say
+//! how long a claim has waited.
 
 use std::time::Instant;
 
@@ -24,7 +24,7 @@ impl RevisionTimes {
     }
 
     /// Returns the first known time at which this revision existed. `None` if the node has not noted it yet.
-    pub(crate) fn of(&self, revision: u64) -> Option<Instant> {
+    pub(crate) fn time_of(&self, revision: u64) -> Option<Instant> {
         self.0.get(self.0.partition_point(|(known, _)| *known < revision)).map(|(_, at)| *at)
     }
 }
@@ -44,7 +44,7 @@ mod tests {
         let at = |revision| begin + Duration::from_secs(revision);
         (10..20_000).for_each(|revision| times.note(at(revision), revision));
         assert!(times.0.len() <= TIMES_MAX);
-        assert!((0..20_000).all(|revision| times.of(revision) >= Some(at(revision))));
-        assert_eq!([1, 19_000, 20_000].map(|revision| times.of(revision)), [Some(at(10)), Some(at(19_000)), None]);
+        assert!((0..20_000).all(|revision| times.time_of(revision) >= Some(at(revision))));
+        assert_eq!([1, 19_000, 20_000].map(|revision| times.time_of(revision)), [Some(at(10)), Some(at(19_000)), None]);
     }
 }

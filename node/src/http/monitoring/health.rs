@@ -30,7 +30,7 @@ async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> An
 async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
     let checks = readiness::checks(&*state.node, DISK_MAX).await;
     if checks.iter().all(|check| check.failure.is_none()) {
-        compat::await_dates(&state.node.client().timeout(RISE_MAX)).await;
+        compat::await_dates(&state.node.client().timeout(VERSION_WAIT_MAX)).await;
     }
     Ok(render(&checks, query.verbose))
 }
@@ -53,4 +53,4 @@ fn render(checks: &[ReadinessCheck], is_verbose: bool) -> Response {
 }
 
 /// The longest wait for a new cluster to raise its version. Probes usually give up after one second.
-const RISE_MAX: Duration = Duration::from_millis(300);
+const VERSION_WAIT_MAX: Duration = Duration::from_millis(300);

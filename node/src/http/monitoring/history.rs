@@ -51,7 +51,7 @@ pub(crate) async fn record(state: HttpState) {
     }
     loop {
         let (totals, interval) = match state.node.stats().await {
-            Some(stats) => (Some(without(stats.state.summary, stats.state.suspensions)), INTERVAL),
+            Some(stats) => (Some(without_suspensions(stats.state.summary, stats.state.suspensions)), INTERVAL),
             None => (totals(&state).await, REMOTE_INTERVAL),
         };
         if let Some(totals) = totals {
@@ -64,14 +64,14 @@ pub(crate) async fn record(state: HttpState) {
 /// Returns the totals for a [`MetricsSample`]. Like the status, they need no quorum.
 async fn totals(state: &HttpState) -> Option<Summary> {
     match state.node.client().timeout(TIMEOUT).read_stale(Query::Totals).await {
-        Ok(state::Answer::Totals { summary, suspensions }) => Some(without(summary, suspensions)),
+        Ok(state::Answer::Totals { summary, suspensions }) => Some(without_suspensions(summary, suspensions)),
         Err(error) if error.is_retryable() => None,
         // An older cluster suspends nothing.
         _ => summary(state).await,
     }
 }
 
-fn without(summary: Summary, suspensions: u64) -> Summary {
+fn without_suspensions(summary: Summary, suspensions: u64) -> Summary {
     Summary { attempts: summary.attempts.saturating_sub(suspensions), ..summary }
 }
 
@@ -83,7 +83,7 @@ fn is_worker(status: &protocol::replica::Status) -> bool {
 impl MetricsHistory {
     fn note(&self, reading: MetricsSample) {
         let mut readings = self.0.lock();
-        readings.retain(|old| reading.at.duration_since(old.at) <= KEPT);
+        readings.retain(|old| reading.at.duration_since(old.at) <= RETENTION);
         // A node that has just begun to hold the log may have older totals than the voters that it asked before.
         if readings.back().is_none_or(|last| last.totals.revision <= reading.totals.revision) {
             readings.push_back(reading);
@@ -112,7 +112,7 @@ impl MetricsSample {
     }
 }
 
-const KEPT: Duration = Duration::from_secs(3600);
+const RETENTION: Duration = Duration::from_secs(3600);
 
 const INTERVAL: Duration = Duration::from_secs(5);
 

@@ -60,7 +60,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
         let stats = with_own_names(&state, stats).await;
         add_tasks(&mut page, &stats);
         add_times(&mut page, &tasks);
-        add_room(&mut page, &stats.room);
+        add_quota(&mut page, &stats.room);
         add_archive(&mut page, &stats.archive, stats.summary.time);
         add_limits(&mut page, &stats.limits);
         actor_metrics::add(&mut page, &stats);
@@ -202,7 +202,7 @@ fn add_times(page: &mut MetricsPage, times: &TaskTimes) {
     }
 }
 
-fn add_room(page: &mut MetricsPage, room: &Room) {
+fn add_quota(page: &mut MetricsPage, room: &Room) {
     page.gauge("tenure_backlog_bytes", room.backlog);
     page.gauge("tenure_backlog_limit_bytes", room.backlog_limit);
     page.gauge("tenure_data_bytes", room.taken);

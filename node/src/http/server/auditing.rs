@@ -26,7 +26,7 @@ struct PendingEvents(Vec<AuditEvent>);
 /// Returns the function that records a call, if the call belongs in the audit log.
 pub(crate) fn witness(work: &CallWork) -> Option<OnResult> {
     let events: Vec<AuditEvent> = match work {
-        CallWork::Write(operation) => order(operation).into_iter().chain(command(operation)).collect(),
+        CallWork::Write(operation) => operator_event(operation).into_iter().chain(command_event(operation)).collect(),
         CallWork::HandOver { to, .. } => {
             vec![AuditEvent::TransferRequested { to: to.map(|node| node.to_string()), by: admission::client_name() }]
         }
@@ -36,7 +36,7 @@ pub(crate) fn witness(work: &CallWork) -> Option<OnResult> {
         return None;
     }
     let pending = PendingEvents(events);
-    Some(Box::new(move |result: &Result<Answer, Error>| pending.settle(result)))
+    Some(Box::new(move |result: &Result<Answer, Error>| pending.record_result(result)))
 }
 
 /// Records an error, if it says that a client may not make its request.
@@ -56,7 +56,7 @@ pub(crate) fn record_refusal(method: &Method, uri: &Uri, error: &Diagnostic) {
 }
 
 impl PendingEvents {
-    fn settle(mut self, result: &Result<Answer, Error>) {
+    fn record_result(mut self, result: &Result<Answer, Error>) {
         match result {
             Err(error) if error.maybe_applied() => {}
             Err(_) => self.0.clear(),
@@ -81,7 +81,7 @@ impl Drop for PendingEvents {
 }
 
 /// Returns the event for an operation that stops or starts work.
-fn order(operation: &Operation) -> Option<AuditEvent> {
+fn operator_event(operation: &Operation) -> Option<AuditEvent> {
     let by = admission::client_name;
     let of_kind = |kind: &str, action| AuditEvent::KindChanged { kind: kind.to_owned(), action, by: by() };
     Some(match operation {
@@ -111,7 +111,7 @@ fn order(operation: &Operation) -> Option<AuditEvent> {
 }
 
 /// Returns the event for an operation that lets a command run.
-fn command(operation: &Operation) -> Option<AuditEvent> {
+fn command_event(operation: &Operation) -> Option<AuditEvent> {
     if !runs_commands(operation) {
         return None;
     }

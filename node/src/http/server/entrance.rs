@@ -1,7 +1,7 @@
 //! The steps that every request passes before and after its handler, in their order.
 //!
-//! They are functions around the router. As layers of tower, each would be cloned and boxed for each request, which costs more
-//! than most handlers. The request is boxed, because the future of each step holds it.
+//! They are functions around the router. As layers of tower, each would be cloned and boxed for each request, which
+//! costs more than most handlers. The request is boxed, because the future of each step holds it.
 
 use std::sync::Arc;
 
@@ -33,13 +33,13 @@ impl Entrance {
         let Self { router, state, admission, is_guarded } = &*self;
         let next = |request| router.answer(state, request);
         let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
-        let next = |request| readable(request, next);
+        let next = |request| require_utf8(request, next);
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
         let next = |request| admission::admit(state, admission, request, next);
         let next = |request| origins::share(state, *is_guarded, request, next);
         let next = |request| guard::check(*is_guarded, request, next);
         let next = |request| panics::answer(request, next);
-        let next = |request| fresh(request, next);
+        let next = |request| forbid_caching(request, next);
         streams::reconnecting(request, next).await
     }
 }
@@ -57,7 +57,7 @@ impl<F: Future<Output = Response> + Send, N: FnOnce(Box<Request>) -> F + Send> N
 }
 
 /// Refuses a path or query that is not valid UTF-8, with the same kind of error as all other refusals.
-async fn readable(request: Box<Request>, next: impl NextLayer) -> Response {
+async fn require_utf8(request: Box<Request>, next: impl NextLayer) -> Response {
     let uri = request.uri();
     let what = match (is_text(uri.path()), uri.query().is_none_or(is_text)) {
         (true, true) => return next.run(request).await,
@@ -70,7 +70,7 @@ async fn readable(request: Box<Request>, next: impl NextLayer) -> Response {
 }
 
 /// Forbids caching, unless the route sets its own header. Nearly all responses show the state of this moment.
-async fn fresh(request: Box<Request>, next: impl NextLayer) -> Response {
+async fn forbid_caching(request: Box<Request>, next: impl NextLayer) -> Response {
     let mut response = next.run(request).await;
     response.headers_mut().entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
     response

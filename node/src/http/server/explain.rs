@@ -24,7 +24,7 @@ impl HttpState {
         let slot = Slot::default().held_by(parent::of_headers(headers));
         let client =
             admission::limited(self.node.client()).timeout(timeout).lending(slot).witnessed_by(auditing::witness);
-        if stale::is_asked(headers) { client.stale() } else { client }
+        if stale::is_requested(headers) { client.stale() } else { client }
     }
 
     /// Waits for a response. If there is none, the error explains the problem.
@@ -51,7 +51,7 @@ impl HttpState {
     /// Returns the reason why there is no working master, as far as this node knows it.
     pub(crate) async fn no_quorum(&self, waited: Duration) -> Diagnostic {
         let Some(status) = self.node.status().await else { return crate::http::cluster::status::not_running() };
-        self.node.unled(&status, &format!("no master answered within {waited:.1?}"))
+        self.node.explain_no_master(&status, &format!("no master answered within {waited:.1?}"))
     }
 }
 

@@ -39,7 +39,7 @@ impl TlsHandshakes {
     pub(crate) async fn accept(&self, stream: TcpStream) -> io::Result<HttpsStream<TcpStream>> {
         let end = self.begin();
         tokio::select! {
-            done = tokio::time::timeout(TIMEOUT, self.shake(stream)) => done?,
+            done = tokio::time::timeout(TIMEOUT, self.handshake(stream)) => done?,
             () = end.notified() => Err(io::Error::other("there were too many concurrent handshakes")),
         }
     }
@@ -58,7 +58,7 @@ impl TlsHandshakes {
         end
     }
 
-    async fn shake(&self, mut stream: TcpStream) -> io::Result<HttpsStream<TcpStream>> {
+    async fn handshake(&self, mut stream: TcpStream) -> io::Result<HttpsStream<TcpStream>> {
         let mut first = [0];
         if stream.peek(&mut first).await? == 0 {
             return Err(io::ErrorKind::UnexpectedEof.into());

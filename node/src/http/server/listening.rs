@@ -16,10 +16,12 @@
 //!   [`ConnectionLimits::head`]. Responses have no such limit. Each route limits its streams and long waits.
 //! * Clients without a valid token get fewer HTTPS connections, for a shorter time: see `newcomers`.
 //! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
-//! * Open connections do not keep the node alive. When it stops, responses in progress have [`GOODBYE`] to finish.
-//! * A stopping node still serves the next request of each connection, if it arrives within [`NOTICE`]. If the node
-//!   closed the connection immediately, a request in flight would be lost, and its client could not know that. After
-//!   that time, it sends a refusal before it closes the connection, which a late request receives as its response.
+//! * Open connections do not keep the node alive. When it stops, responses in progress have [`SHUTDOWN_GRACE`] to
+//!   finish.
+//! * A stopping node still serves the next request of each connection, if it arrives within [`LAST_REQUEST_WAIT`]. If
+//!   the node closed the connection immediately, a request in flight would be lost, and its client could not know that.
+//!   After that time, it sends a refusal before it closes the connection, which a late request receives as its
+//!   response.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -68,11 +70,11 @@ pub(crate) struct ConnectionLimits {
 impl ConnectionLimits {
     /// Returns the limits for the number of file descriptors that this process has for HTTP.
     pub(crate) fn of_this_process() -> Self {
-        Self::of(usize::try_from(open_files::for_http()).unwrap_or(usize::MAX))
+        Self::for_descriptors(usize::try_from(open_files::for_http()).unwrap_or(usize::MAX))
     }
 
     /// Divides this number of file descriptors. An eighth is the reserve.
-    fn of(files: usize) -> Self {
+    fn for_descriptors(files: usize) -> Self {
         let reserve = (files / 8).min(RESERVE_MAX);
         let connections = (files - reserve).min(CONNECTIONS_MAX);
         Self { connections, reserve, streams: (connections * 3 / 4).min(STREAMS_MAX), head: HEAD_MAX }
@@ -102,14 +104,14 @@ pub(crate) async fn serve(
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve HTTP"),
     };
-    let short = only_short(app.clone(), bounds);
-    let (places, reserve) = (Arc::new(Semaphore::new(bounds.connections)), Arc::new(Semaphore::new(bounds.reserve)));
+    let short = reserved_app(app.clone(), bounds);
+    let (semaphore, reserve) = (Arc::new(Semaphore::new(bounds.connections)), Arc::new(Semaphore::new(bounds.reserve)));
     // Without encryption, all clients are on this machine, or the operator trusts the network.
     let most_newcomers = if https.is_some() { (bounds.connections / 4).max(1) } else { usize::MAX };
     let newcomers = Newcomers::default();
     let mut warnings = ThrottledWarning::default();
     let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, bounds.connections)));
-    let mut served = Served { connections: JoinSet::new(), handshakes, stop: stop.clone() };
+    let mut served = OpenConnections { connections: JoinSet::new(), handshakes, stop: stop.clone() };
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
@@ -118,17 +120,18 @@ pub(crate) async fn serve(
                 Ok((stream, from)) => {
                     let (connection, count) = newcomers.add(from);
                     if count > most_newcomers {
-                        warnings.say(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
-                    } else if let Ok(place) = places.clone().try_acquire_owned() {
-                        let kept = ConnectionPermit { _place: place, head: bounds.head, is_short: false };
-                        served.add(stream, connection, &app, kept);
+                        warnings.log(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
+                    } else if let Ok(capacity) = semaphore.clone().try_acquire_owned() {
+                        let permit = ConnectionPermit { _capacity: capacity, head: bounds.head, is_short: false };
+                        served.add(stream, connection, &app, permit);
                         continue;
                     } else {
-                        warnings.say(&format!("{}; {}", bounds.in_words(), bounds.cause()));
+                        warnings.log(&format!("{}; {}", bounds.in_words(), bounds.cause()));
                     }
-                    if let Ok(place) = reserve.clone().try_acquire_owned() {
-                        let kept = ConnectionPermit { _place: place, head: bounds.head.min(SHORT_MAX), is_short: true };
-                        served.add(stream, connection, &short, kept);
+                    if let Ok(capacity) = reserve.clone().try_acquire_owned() {
+                        let head = bounds.head.min(SHORT_MAX);
+                        let permit = ConnectionPermit { _capacity: capacity, head, is_short: true };
+                        served.add(stream, connection, &short, permit);
                     } else if served.handshakes.is_none() {
                         // The request itself is not read. Most clients still read this response.
                         let _ = stream.try_write(problem::unread(&busy(&bounds)).as_bytes());
@@ -138,7 +141,7 @@ pub(crate) async fn serve(
                     let errno = error.raw_os_error().map(Errno::from_raw);
                     if matches!(errno, Some(Errno::EMFILE | Errno::ENFILE)) {
                         let advice = open_files::advice();
-                        warnings.say(&format!("cannot accept an HTTP connection: {error}; {advice}"));
+                        warnings.log(&format!("cannot accept an HTTP connection: {error}; {advice}"));
                     } else {
                         tracing::debug!(%error, "a connection was not accepted");
                     }
@@ -151,31 +154,33 @@ pub(crate) async fn serve(
     if let Ok(listener) = listener.into_std() {
         while let Ok((stream, from)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            let (Ok(stream), Ok(place)) = (stream, places.clone().try_acquire_owned()) else { break };
-            let kept = ConnectionPermit { _place: place, head: bounds.head, is_short: false };
-            served.add(stream, newcomers.add(from).0, &app, kept);
+            let (Ok(stream), Ok(capacity)) = (stream, semaphore.clone().try_acquire_owned()) else { break };
+            let permit = ConnectionPermit { _capacity: capacity, head: bounds.head, is_short: false };
+            served.add(stream, newcomers.add(from).0, &app, permit);
         }
     }
     finish(served.connections).await;
 }
 
 /// The open connections of a listener. If this is dropped, they are closed.
-struct Served {
+struct OpenConnections {
     connections: JoinSet<()>,
     handshakes: Option<Arc<TlsHandshakes>>,
     stop: CancellationToken,
 }
 
-impl Served {
-    fn add(&mut self, stream: TcpStream, connection: ClientConnection, app: &App, kept: ConnectionPermit) {
-        let (app, stop, head) = (app.clone(), self.stop.clone(), kept.head);
+impl OpenConnections {
+    fn add(&mut self, stream: TcpStream, connection: ClientConnection, app: &App, permit: ConnectionPermit) {
+        let (app, stop, head) = (app.clone(), self.stop.clone(), permit.head);
         match &self.handshakes {
-            None => self.connections.spawn(connection.serve(head, attend(stream, app, kept, stop))),
+            None => self.connections.spawn(connection.serve(head, serve_stream(stream, app, permit, stop))),
             Some(handshakes) => {
                 let handshakes = handshakes.clone();
                 self.connections.spawn(async move {
                     match handshakes.accept(stream).await {
-                        Ok(stream) => connection.serve(head.min(FIRST_MAX), attend(stream, app, kept, stop)).await,
+                        Ok(stream) => {
+                            connection.serve(head.min(FIRST_MAX), serve_stream(stream, app, permit, stop)).await
+                        }
                         Err(error) => tracing::trace!(%error, "a TLS handshake has failed"),
                     }
                 })
@@ -186,12 +191,12 @@ impl Served {
 
 /// Waits for the responses in progress of a stopping node, and closes the other connections.
 pub(crate) async fn finish(mut connections: JoinSet<()>) {
-    let _ = tokio::time::timeout(GOODBYE, async { while connections.join_next().await.is_some() {} }).await;
+    let _ = tokio::time::timeout(SHUTDOWN_GRACE, async { while connections.join_next().await.is_some() {} }).await;
 }
 
 /// The permit and the settings of one connection.
 pub(crate) struct ConnectionPermit {
-    _place: OwnedSemaphorePermit,
+    _capacity: OwnedSemaphorePermit,
     /// Time limit for the head of a request.
     head: Duration,
     /// True if the connection is closed after one response.
@@ -200,28 +205,28 @@ pub(crate) struct ConnectionPermit {
 
 impl ConnectionPermit {
     /// Returns the settings of a connection without restrictions.
-    pub(crate) fn new(place: OwnedSemaphorePermit) -> Self {
-        Self { _place: place, head: HEAD_MAX, is_short: false }
+    pub(crate) fn new(capacity: OwnedSemaphorePermit) -> Self {
+        Self { _capacity: capacity, head: HEAD_MAX, is_short: false }
     }
 }
 
 /// Serves one connection until it is closed.
-pub(crate) async fn attend<S>(stream: S, app: App, kept: ConnectionPermit, stop: CancellationToken)
+pub(crate) async fn serve_stream<S>(stream: S, app: App, permit: ConnectionPermit, stop: CancellationToken)
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut builder = Builder::new();
-    builder.timer(TokioTimer::new()).header_read_timeout(kept.head).keep_alive(!kept.is_short);
+    builder.timer(TokioTimer::new()).header_read_timeout(permit.head).keep_alive(!permit.is_short);
     let stopping = stop.clone();
     let service = service_fn(move |request: Request<_>| {
         newcomers::on_request();
         let (answer, stop) = (app.answer(request.map(Body::new)), stopping.clone());
-        Box::pin(async move { Ok::<_, Infallible>(parting(answer.await, &stop)) })
+        Box::pin(async move { Ok::<_, Infallible>(close_if_stopping(answer.await, &stop)) })
     });
     let mut connection = builder.serve_connection(TokioIo::new(stream), service);
     let ended = tokio::select! {
         ended = &mut connection => Some(ended),
-        () = stop.cancelled() => tokio::time::timeout(NOTICE, &mut connection).await.ok(),
+        () = stop.cancelled() => tokio::time::timeout(LAST_REQUEST_WAIT, &mut connection).await.ok(),
     };
     let ended = if let Some(ended) = ended {
         ended
@@ -249,7 +254,7 @@ async fn refuse_late_request(mut stream: impl AsyncWrite + Unpin) {
 }
 
 /// Lets a stopping node close each connection after the response, and tell the client so.
-fn parting(mut response: Response, stop: &CancellationToken) -> Response {
+fn close_if_stopping(mut response: Response, stop: &CancellationToken) -> Response {
     if stop.is_cancelled() {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
@@ -257,15 +262,15 @@ fn parting(mut response: Response, stop: &CancellationToken) -> Response {
 }
 
 /// Returns the request handler for reserved connections.
-fn only_short(app: App, bounds: ConnectionLimits) -> App {
+fn reserved_app(app: App, bounds: ConnectionLimits) -> App {
     App::new(move |request| {
         let app = app.clone();
-        reconnecting(Box::new(request), move |request: Box<Request>| short(bounds, *request, app))
+        reconnecting(Box::new(request), move |request: Box<Request>| serve_reserved(bounds, *request, app))
     })
 }
 
 /// Handles a request on a reserved connection. Refuses it if it would wait.
-async fn short(bounds: ConnectionLimits, request: Request, app: App) -> Response {
+async fn serve_reserved(bounds: ConnectionLimits, request: Request, app: App) -> Response {
     let is_read = request.method().is_safe();
     let parts = request.uri().query().unwrap_or_default().split('&');
     let mut names = parts.map(|part| part.split_once('=').map_or(part, |(name, _)| name));
@@ -283,15 +288,15 @@ fn busy(bounds: &ConnectionLimits) -> Diagnostic {
         .hint(format!("use another node, or try again later; {}", bounds.cause()))
 }
 
-/// Logs a warning at most once per [`QUIET`].
+/// Logs a warning at most once per [`WARNING_INTERVAL`].
 #[derive(Default)]
 struct ThrottledWarning {
     last: Option<Instant>,
 }
 
 impl ThrottledWarning {
-    fn say(&mut self, what: &str) {
-        if self.last.is_none_or(|last| last.elapsed() >= QUIET) {
+    fn log(&mut self, what: &str) {
+        if self.last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             self.last = Some(Instant::now());
             tracing::warn!("{what}");
         }
@@ -315,13 +320,13 @@ const SHORT_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Time for which a stopping node waits for the next request on an open connection.
-const NOTICE: Duration = Duration::from_millis(100);
+const LAST_REQUEST_WAIT: Duration = Duration::from_millis(100);
 
 /// Time limit for responses in progress when the node stops.
-const GOODBYE: Duration = Duration::from_secs(1);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 
 /// Minimum time between two warnings.
-const QUIET: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests {
@@ -340,11 +345,11 @@ mod tests {
     #[test]
     fn streams_leave_connections_for_other_requests() {
         for files in [16, 128, 640, 15_000, usize::MAX] {
-            let ConnectionLimits { connections, reserve, streams, .. } = ConnectionLimits::of(files);
+            let ConnectionLimits { connections, reserve, streams, .. } = ConnectionLimits::for_descriptors(files);
             assert!(reserve > 0 && connections <= files - reserve, "{files} files");
             assert!(streams > 0 && streams <= connections - connections / 4, "{files} files");
         }
-        assert_eq!(ConnectionLimits::of(usize::MAX).streams, STREAMS_MAX);
+        assert_eq!(ConnectionLimits::for_descriptors(usize::MAX).streams, STREAMS_MAX);
     }
 
     /// Starts a server that runs until the guard is dropped. It has a fast route, and a slow one that answers in two
@@ -458,7 +463,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silence_is_heard_for_so_long_and_no_longer() {
+    async fn a_silent_connection_is_closed_after_its_time_limit() {
         let (address, _serving) = serving(bounds(200, HEAD)).await;
         let mut silent = Vec::new();
         for _ in 0..100 {
@@ -466,10 +471,10 @@ mod tests {
         }
         let mut halting = TcpStream::connect(address).await.unwrap();
         halting.write_all(b"GET / HTTP/1.1\r\nhost: loc").await.unwrap();
-        let mut kept = TcpStream::connect(address).await.unwrap();
-        ask(&mut kept, "/").await;
-        until(&mut kept, "here").await;
-        silent.extend([halting, kept]);
+        let mut permit = TcpStream::connect(address).await.unwrap();
+        ask(&mut permit, "/").await;
+        until(&mut permit, "here").await;
+        silent.extend([halting, permit]);
         for mut stream in silent {
             let said = rest(&mut stream).await;
             assert!(!said.contains("200 OK"), "{said}");
@@ -477,7 +482,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_may_take_longer_than_a_question() {
+    async fn a_response_may_take_longer_than_the_head_of_a_request() {
         let (address, _serving) = serving(bounds(2, HEAD)).await;
         let mut stream = TcpStream::connect(address).await.unwrap();
         ask(&mut stream, "/slow").await;

@@ -29,7 +29,7 @@ pub(crate) struct Outages(watch::Sender<Option<Diagnostic>>);
 impl HttpState {
     /// Returns a future that completes with the cause when this node next fails to reach a master.
     pub(crate) fn outage(&self, headers: &HeaderMap) -> BoxFuture<'static, Diagnostic> {
-        if stale::is_asked(headers) {
+        if stale::is_requested(headers) {
             return pending().boxed();
         }
         let mut checks = self.outages.0.subscribe();

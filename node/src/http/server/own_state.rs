@@ -1,4 +1,5 @@
-//! Short reads of the state that this node has applied. They see the same as a stale read, without the cost of a client.
+//! Short reads of the state that this node has applied. They see the same as a stale read, without the cost of a
+//! client.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The router: it passes a request to the handler of its path and method.
 //!
-//! It uses the matcher of axum directly. The router of axum adds extensions and boxed services to each request, which no
-//! handler needs.
+//! It uses the matcher of axum directly. The router of axum adds extensions and boxed services to each request, which
+//! no handler needs.
 
 use std::borrow::Cow;
 use std::mem::take;

@@ -24,7 +24,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
-use super::listening::{ConnectionPermit, attend, finish};
+use super::listening::{ConnectionPermit, finish, serve_stream};
 use crate::http::access::protection::HttpSettings;
 
 /// A bound socket.
@@ -40,7 +40,7 @@ struct SocketFile(PathBuf);
 impl Socket {
     /// Creates the socket of a node with these settings, if it has one. Only a socket that the operator has asked for
     /// must succeed.
-    pub(crate) fn of(settings: &HttpSettings) -> Result<Option<Self>, Diagnostic> {
+    pub(crate) fn from_settings(settings: &HttpSettings) -> Result<Option<Self>, Diagnostic> {
         let Some(path) = settings.socket_path() else { return Ok(None) };
         let mut socket = match Self::bind(path) {
             Ok(socket) => socket,
@@ -107,7 +107,7 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
     };
     // Another node may use the path as soon as this one does not listen, so the file is removed before.
     let _file = file;
-    let places = Arc::new(Semaphore::new(CONNECTIONS));
+    let semaphore = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = JoinSet::new();
     if let Some(signpost) = signpost {
         let stop = stop.clone();
@@ -117,9 +117,9 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
         tokio::select! {
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => {}
-            accepted = accept(&listener, &places) => match accepted {
-                Ok((stream, place)) if is_trusted(&stream) => {
-                    connections.spawn(attend(stream, app.clone(), ConnectionPermit::new(place), stop.clone()));
+            accepted = accept(&listener, &semaphore) => match accepted {
+                Ok((stream, capacity)) if is_trusted(&stream) => {
+                    connections.spawn(serve_stream(stream, app.clone(), ConnectionPermit::new(capacity), stop.clone()));
                 }
                 Ok(_) => tracing::debug!("a process of another user was refused at the Unix socket"),
                 Err(error) => {
@@ -133,10 +133,10 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
 }
 
 /// Returns the next connection, as soon as the limit on connections allows it. Cancellation safe.
-async fn accept(listener: &UnixListener, places: &Arc<Semaphore>) -> io::Result<(UnixStream, OwnedSemaphorePermit)> {
-    let place = places.clone().acquire_owned().await.map_err(io::Error::other)?;
+async fn accept(listener: &UnixListener, semaphore: &Arc<Semaphore>) -> io::Result<(UnixStream, OwnedSemaphorePermit)> {
+    let capacity = semaphore.clone().acquire_owned().await.map_err(io::Error::other)?;
     let (stream, _) = listener.accept().await?;
-    Ok((stream, place))
+    Ok((stream, capacity))
 }
 
 fn is_trusted(stream: &UnixStream) -> bool {

@@ -1,7 +1,8 @@
 //! The parameter `?stale`: the node responds from its own state, even without a quorum.
 //!
 //! A middleware replaces the parameter by a header of the request, and
-//! [`HttpState::client`](crate::http::HttpState::client) reads this header. So the routes do not need to know the parameter.
+//! [`HttpState::client`](crate::http::HttpState::client) reads this header. So the routes do not need to know the
+//! parameter.
 //!
 //! # Invariants
 //!
@@ -20,7 +21,7 @@ use serde_json::value::RawValue;
 use super::entrance::NextLayer;
 
 /// Returns true if the node may respond from its own state.
-pub(crate) fn is_asked(headers: &HeaderMap) -> bool {
+pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
     headers.contains_key(STALE)
 }
 

@@ -21,27 +21,27 @@ use super::entrance::NextLayer;
 /// The limit for the streams of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Streams {
-    places: Arc<Semaphore>,
+    semaphore: Arc<Semaphore>,
     max: usize,
     stopping: CancellationToken,
 }
 
 /// The permit for one stream. It is returned when the stream has ended or the client has disconnected.
 pub(crate) struct StreamPermit {
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
     stopping: CancellationToken,
 }
 
 impl Streams {
     /// Allows at most `max` streams. They end when the node stops.
     pub(crate) fn new(max: usize, stopping: CancellationToken) -> Self {
-        Self { places: Arc::new(Semaphore::new(max)), max, stopping }
+        Self { semaphore: Arc::new(Semaphore::new(max)), max, stopping }
     }
 
     /// Returns a permit for one more stream.
     pub(crate) fn take(&self) -> Result<StreamPermit, Diagnostic> {
-        match self.places.clone().try_acquire_owned() {
-            Ok(place) => Ok(StreamPermit { place, stopping: self.stopping.clone() }),
+        match self.semaphore.clone().try_acquire_owned() {
+            Ok(permit) => Ok(StreamPermit { permit, stopping: self.stopping.clone() }),
             Err(_) => Err(self.refusal()),
         }
     }
@@ -56,9 +56,9 @@ impl Streams {
 impl StreamPermit {
     /// Returns a response that sends these events.
     pub(crate) fn respond(self, events: impl Stream<Item = Event> + Send + 'static) -> Response {
-        let Self { place, stopping } = self;
+        let Self { permit, stopping } = self;
         let events = events.map(move |event| {
-            let _held = &place;
+            let _held = &permit;
             Ok::<_, Infallible>(event)
         });
         let events = events.take_until(async move { stopping.cancelled().await });

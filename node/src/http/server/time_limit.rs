@@ -23,15 +23,15 @@ use super::entrance::NextLayer;
 pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: impl NextLayer) -> Response {
     let (begin, is_read) = (Instant::now(), request.method().is_safe());
     let is_large = request.body().size_hint().upper().is_none_or(|size| size > RATE_MIN);
-    let gained_ms = is_large.then(|| measure(request.body_mut(), begin));
+    let gained_ms = is_large.then(|| track_upload(request.body_mut(), begin));
     let mut answer = std::pin::pin!(next.run(request));
-    let mut left = limit;
-    while !left.is_zero() {
-        if let Ok(response) = tokio::time::timeout(left, &mut answer).await {
+    let mut remaining = limit;
+    while !remaining.is_zero() {
+        if let Ok(response) = tokio::time::timeout(remaining, &mut answer).await {
             return response;
         }
         let gained = Duration::from_millis(gained_ms.as_ref().map_or(0, |gained| gained.load(Ordering::Relaxed)));
-        left = (limit + gained).saturating_sub(begin.elapsed());
+        remaining = (limit + gained).saturating_sub(begin.elapsed());
     }
     Diagnostic::new(Code::Deadline, format!("the request took longer than {limit:?}"))
         .maybe_applied(!is_read)
@@ -39,7 +39,7 @@ pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: im
 }
 
 /// Returns a counter of the milliseconds by which the upload extends the time limit. It grows while the body is read.
-fn measure(body: &mut Body, begin: Instant) -> Arc<AtomicU64> {
+fn track_upload(body: &mut Body, begin: Instant) -> Arc<AtomicU64> {
     let gained_ms = Arc::new(AtomicU64::new(0));
     let (shared, mut bytes) = (gained_ms.clone(), 0);
     *body = Body::from_stream(std::mem::take(body).into_data_stream().inspect_ok(move |part| {

@@ -30,7 +30,7 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
     let changes = wanted.changes.clone().unwrap_or_default().with_resources(wanted.resources.clone())?;
-    let SelectedTasks { tasks, next, before, choice } = chosen(&state, &client, &wanted).await?;
+    let SelectedTasks { tasks, next, before, choice } = select_tasks(&state, &client, &wanted).await?;
     let dead = if choice == ReplayChoice::Found {
         let found = state.answer(client.describe(&tasks)).await?;
         found.into_iter().flatten().filter(|found| !has_foreign_part(&found.definition)).collect()
@@ -101,15 +101,15 @@ async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDea
     if let Some((field, _)) = fields.into_iter().find(|(_, is_given)| *is_given) {
         return Err(Diagnostic::new(Code::Usage, format!("`{field}` is only for a replay; it does not choose tasks")));
     }
-    let SelectedTasks { tasks, next, .. } = chosen(&state, &client, &wanted).await?;
+    let SelectedTasks { tasks, next, .. } = select_tasks(&state, &client, &wanted).await?;
     let dropped = state.answer(client.drop_tasks(&tasks)).await?;
     if dropped > 0 {
         let named = tasks.iter().map(TaskId::to_string).collect();
         audit::record(&audit::AuditEvent::TasksDropped { named, count: dropped, by: admission::client_name() });
     }
-    let left = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
-    let in_jobs = left.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
-    let closing = left.iter().flatten().filter(|task| task.is_closing).count() as u64;
+    let remaining = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
+    let in_jobs = remaining.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
+    let closing = remaining.iter().flatten().filter(|task| task.is_closing).count() as u64;
     let [in_jobs, closing] = [in_jobs, closing].map(|count| (count > 0).then_some(count));
     Ok(DroppedTasks { schema: Schema, dropped, in_jobs, closing, next })
 }
@@ -130,7 +130,11 @@ fn wanted_tasks(body: Body<WantedDeadTasks>) -> Result<WantedDeadTasks, Diagnost
 }
 
 /// Returns the tasks that the request names, or the first ones that meet its conditions.
-async fn chosen(state: &HttpState, client: &Client, wanted: &WantedDeadTasks) -> Result<SelectedTasks, Diagnostic> {
+async fn select_tasks(
+    state: &HttpState,
+    client: &Client,
+    wanted: &WantedDeadTasks,
+) -> Result<SelectedTasks, Diagnostic> {
     let WantedDeadTasks { tasks, kind, since_ms, after, before, lost, all, .. } = wanted;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
     let before = before.as_deref().map(task_id).transpose()?;

@@ -59,7 +59,7 @@ async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> An
 impl HttpState {
     /// Finds the node with this name or id, or else the external worker. Returns its name, too.
     async fn find_worker(&self, text: &str, headers: &HeaderMap) -> Result<(SelectedNode, String), Diagnostic> {
-        let no_node = match self.find(text, Aim::Living, headers).await {
+        let no_node = match self.find(text, Aim::LiveNode, headers).await {
             Ok(found) => {
                 let label = name_of(&self.node.members(), found.node);
                 return Ok((found, label));

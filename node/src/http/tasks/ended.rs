@@ -25,15 +25,15 @@ use crate::http::server::routes::{Answer, json};
 /// Responds shortly after one of the tasks has ended, or when the wait has expired, with all tasks that have ended by
 /// then.
 pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {
-    let ids: Vec<TaskId> = parse::list(ids).map(parse::task).collect::<Result<_, _>>().map_err(wrong)?;
+    let ids: Vec<TaskId> = parse::list(ids).map(parse::task).collect::<Result<_, _>>().map_err(usage_error)?;
     if ids.len() > IDS_MAX {
-        return Err(wrong(format!("a request can name at most {IDS_MAX} tasks, not {}", ids.len())));
+        return Err(usage_error(format!("a request can name at most {IDS_MAX} tasks, not {}", ids.len())));
     }
     let (client, begin) = (state.client(headers), Instant::now());
     // The query lasts longer than the wait of this function, so the wait ends first.
     let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
-    let look = |id| client.wait(id, timeout).map(move |task| (id, task));
-    let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| look(id)).collect();
+    let wait_for = |id| client.wait(id, timeout).map(move |task| (id, task));
+    let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| wait_for(id)).collect();
     let mut found = EndedAndMissing::default();
     if wait.is_zero() {
         while !found.is_full()
@@ -110,7 +110,7 @@ impl EndedAndMissing {
     }
 }
 
-fn wrong(why: String) -> Diagnostic {
+fn usage_error(why: String) -> Diagnostic {
     Diagnostic::new(Code::Usage, why)
 }
 

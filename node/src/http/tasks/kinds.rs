@@ -49,7 +49,7 @@ impl KnownKinds {
         live.extend(node.identity().kinds.iter().cloned());
         let is_known = live.contains(kind);
         let shown: Vec<&str> =
-            live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN).collect();
+            live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN_MAX).collect();
         let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
         let mut known = self.0.lock();
         if !is_known || known.len() > KNOWN_MAX {
@@ -87,4 +87,4 @@ const KNOWN_MAX: usize = 16_384;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of kinds in the error message.
-const SHOWN: usize = 20;
+const SHOWN_MAX: usize = 20;

@@ -18,7 +18,7 @@ use futures_util::{StreamExt as _, stream};
 use sdk::handler::outputs::Stream;
 use sdk::tasks::output_reader::{self, OutputReader};
 
-use super::task::{about, task_id};
+use super::task::{naming_task, task_id};
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
 use crate::http::server::streams::UNBUFFERED;
@@ -31,7 +31,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 
 async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery, stream: Stream) -> Answer {
     let (id, client) = (task_id(&id)?, state.client(&headers));
-    let mut reader = state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| about(id, error))?;
+    let mut reader =
+        state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| naming_task(id, error))?;
     let tag = format!("\"{}\"", reader.sha256());
     let (size, range) = (reader.size(), range_start(&headers, &tag).filter(|_| query == OutputQuery::default()));
     if range.is_some_and(|start| start >= size) {
@@ -44,7 +45,11 @@ async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery
     };
     reader.seek(offset);
     let length = query.limit.map_or(left, |limit| left.min(limit).min(PIECE_MAX));
-    let body = if length <= PIECE_MAX { piece(reader, length as usize).await? } else { rest(reader, &state).await? };
+    let body = if length <= PIECE_MAX {
+        buffered_body(reader, length as usize).await?
+    } else {
+        streamed_body(reader, &state).await?
+    };
     let head = [
         ("content-type", "application/octet-stream".to_owned()),
         ("content-length", length.to_string()),
@@ -60,7 +65,7 @@ async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery
 }
 
 /// Reads `length` bytes before the response begins, so that each error reaches the client with its reason.
-async fn piece(mut reader: OutputReader, length: usize) -> Answer<Body> {
+async fn buffered_body(mut reader: OutputReader, length: usize) -> Answer<Body> {
     let mut piece = Vec::with_capacity(length);
     while piece.len() < length
         && let Some(part) = reader.next().await?
@@ -71,12 +76,12 @@ async fn piece(mut reader: OutputReader, length: usize) -> Answer<Body> {
 }
 
 /// Returns a body that reads as fast as the client does. An error after its first part breaks the connection.
-async fn rest(mut reader: OutputReader, state: &HttpState) -> Answer<Body> {
-    let place = state.streams.take()?;
+async fn streamed_body(mut reader: OutputReader, state: &HttpState) -> Answer<Body> {
+    let permit = state.streams.take()?;
     let first = reader.next().await?;
-    let others = stream::try_unfold((reader, place), |(mut reader, place)| async move {
+    let others = stream::try_unfold((reader, permit), |(mut reader, permit)| async move {
         let part = reader.next().await.map_err(io::Error::other)?;
-        io::Result::Ok(part.map(|part| (part, (reader, place))))
+        io::Result::Ok(part.map(|part| (part, (reader, permit))))
     });
     let parts = stream::iter(first.map(Ok)).chain(others);
     Ok(Body::from_stream(parts.take_until(state.stopping.clone().cancelled_owned())))

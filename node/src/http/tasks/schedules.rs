@@ -156,7 +156,7 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Ans
     let client = state.client(&headers);
     let schedule = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    let (tasks, is_whole) = leftovers::of(&client, &state.report_reader(&headers), &schedule).await;
+    let (tasks, is_whole) = leftovers::find(&client, &state.report_reader(&headers), &schedule).await;
     let waiting_tasks = Some(tasks.iter().map(ToString::to_string).collect());
     Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..answer(&schedule, 0) })
 }
@@ -220,22 +220,23 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
         Timing::Every(span) => (None, None, Some(millis(*span))),
     };
     let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
-    let date = |date: UnixTime| in_words(date, &time_zone);
+    let date = |date: UnixTime| format_date(date, &time_zone);
     let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.spec.kind));
-    let order = task.and_then(|task| ExecPayload::of_task(&task.spec.kind, &task.spec.payload));
-    let (seen_task, seen_order) = if sees_inputs() { (task, order.as_ref()) } else { (None, None) };
+    let command_input = task.and_then(|task| ExecPayload::of_task(&task.spec.kind, &task.spec.payload));
+    let (visible_task, visible_input) = if sees_inputs() { (task, command_input.as_ref()) } else { (None, None) };
     Schedule {
         schema: Schema,
         name: view.name.clone(),
         kind: view.schedule.task.spec.kind.clone(),
-        command: seen_order.map(|order| Schedule::command_line(order.command.iter().map(|word| &word.0))),
-        folder: seen_order
-            .and_then(|order| order.folder.as_ref())
+        command: visible_input
+            .map(|command_input| Schedule::command_line(command_input.command.iter().map(|word| &word.0))),
+        folder: visible_input
+            .and_then(|command_input| command_input.folder.as_ref())
             .map(|folder| folder.0.to_string_lossy().into_owned()),
-        send: seen_order.map(ExecPayload::shown_sent).unwrap_or_default(),
-        returned: seen_order.map(ExecPayload::shown_returned).unwrap_or_default(),
-        env: seen_order.into_iter().flat_map(|order| order.env.keys().cloned()).collect(),
-        headers: seen_task.into_iter().flat_map(|task| task.options.headers.keys().cloned()).collect(),
+        send: visible_input.map(ExecPayload::shown_sent).unwrap_or_default(),
+        returned: visible_input.map(ExecPayload::shown_returned).unwrap_or_default(),
+        env: visible_input.into_iter().flat_map(|command_input| command_input.env.keys().cloned()).collect(),
+        headers: visible_task.into_iter().flat_map(|task| task.options.headers.keys().cloned()).collect(),
         options: task.map(TaskOptions::from),
         tenant: task.and_then(|task| task.options.tenant.clone()),
         app: view.schedule.app.clone(),
@@ -270,11 +271,11 @@ fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
         waiting_tasks: None,
         more_may_wait: None,
         is_unchanged: None,
-        crontab: order.and_then(|order| order.crontab),
+        crontab: command_input.and_then(|command_input| command_input.crontab),
     }
 }
 
-fn in_words(date: UnixTime, zone: &TimeZone) -> String {
+fn format_date(date: UnixTime, zone: &TimeZone) -> String {
     let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
     date.unwrap_or(Timestamp::MAX).to_zoned(zone.clone()).strftime("%FT%T%:z").to_string()
 }

@@ -93,7 +93,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
         state.stopping.run_until_cancelled(state.await_change(&headers, Box::pin(client.wait(id, wait)))).await
     };
     // These futures are large, and a request needs only one of them.
-    match waited.transpose().map_err(|error| about(id, error))? {
+    match waited.transpose().map_err(|error| naming_task(id, error))? {
         Some(view) if view.state.is_final() => Box::pin(show_view(&state, &headers, &client, &view, begin)).await,
         seen => Box::pin(show_details(&state, &headers, &client, id, seen, begin)).await,
     }
@@ -124,7 +124,7 @@ async fn show_details(
     let (view, details) = match seen {
         // A wait must not fail because the details cannot be read.
         Some(view) => details::with_view(client, id).await.unwrap_or((view, None)),
-        None => state.answer(details::with_view(client, id)).await.map_err(|error| about(id, error))?,
+        None => state.answer(details::with_view(client, id)).await.map_err(|error| naming_task(id, error))?,
     };
     let Some(details) = details else { return show_view(state, headers, client, &view, begin).await };
     let mut task = with_output(state, client, &view, begin).await;
@@ -137,7 +137,7 @@ async fn show_details(
 async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<ExplainedTask> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
-    let mut facts = state.answer(ExplanationFacts::read(&client, id)).await.map_err(|error| about(id, error))?;
+    let mut facts = state.answer(ExplanationFacts::read(&client, id)).await.map_err(|error| naming_task(id, error))?;
     let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
     facts.names.extend(members.map(|member| (member.node, member.name)));
     if let Some(why) = &mut facts.unled {
@@ -149,7 +149,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
 /// Returns the response for a task, without dates. If the task was cancelled, its output so far is included. The
 /// request for it began at `begin`.
 pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
-    let output = attached::output_of(client, view, begin.elapsed() > AT_ONCE).await;
+    let output = attached::output_of(client, view, begin.elapsed() > NO_WAIT_MAX).await;
     let mut task = task_answer::task(view, &*state.node);
     if let Some(output) = output {
         (task.output, task.output_encoding) = encoded(&output);
@@ -163,7 +163,7 @@ async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<Cance
     let client = state.client(&headers);
     let answer = match state.answer(client.write(Operation::Cancel { task: id, reason })).await {
         Ok(answer) => answer,
-        Err(error) => return Err(with_replay(&state, &client, id, about(id, error)).await),
+        Err(error) => return Err(with_replay(&state, &client, id, naming_task(id, error)).await),
     };
     let task = match answer {
         protocol::state::Answer::Task(task) => *task,
@@ -223,7 +223,7 @@ impl HttpState {
     /// It does not check each task again.
     pub(super) fn report_reader(&self, headers: &HeaderMap) -> Client {
         let client = self.node.client().timeout(self.client(headers).call_timeout());
-        if stale::is_asked(headers) { client.stale() } else { client }
+        if stale::is_requested(headers) { client.stale() } else { client }
     }
 
     /// Records tasks, and returns them and their responses.
@@ -351,7 +351,8 @@ pub(crate) fn task_id(text: &str) -> Result<TaskId, Diagnostic> {
     parse::task(text).map_err(|why| Diagnostic::new(Code::Usage, why).hint(hint))
 }
 
-pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
+/// Adds the id of the task and a hint to a `not-found` or `ended` error. Other errors stay as they are.
+pub(crate) fn naming_task(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
     match diagnostic.code {
         Code::NotFound => Diagnostic { message: format!("no task {id}"), ..diagnostic }.hint(format!(
             "if its record has expired, ask the history: `tenure task get {id}`, or `GET /v1/tasks:history?task={id}`"
@@ -363,7 +364,7 @@ pub(crate) fn about(id: TaskId, diagnostic: Diagnostic) -> Diagnostic {
 }
 
 /// A request that takes longer than this has waited for the end of its task.
-const AT_ONCE: Duration = Duration::from_millis(20);
+const NO_WAIT_MAX: Duration = Duration::from_millis(20);
 
 pub(super) const LIST_MAX: u32 = 1000;
 

@@ -11,7 +11,7 @@ use axum::http::HeaderMap;
 use protocol::state::{TaskPart, TaskStage};
 use sdk::tasks::details;
 
-use super::task::{about, task_id};
+use super::task::{naming_task, task_id};
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, Routes};
 
@@ -22,7 +22,8 @@ pub(crate) fn routes(routes: &mut Routes) {
 async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<TaskInput> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
-    let task = state.answer(details::one(&client, id, TaskPart::Input)).await.map_err(|error| about(id, error))?;
+    let task =
+        state.answer(details::one(&client, id, TaskPart::Input)).await.map_err(|error| naming_task(id, error))?;
     if task.stage == TaskStage::Done && task.definition.options.job.is_none() {
         return Err(Diagnostic::new(Code::Ended, format!("{id} is done, so its input is no longer stored")));
     }

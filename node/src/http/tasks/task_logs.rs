@@ -59,17 +59,17 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
     let attempt = source.attempt;
     if let Some(wait) = wait {
         let part = source.part(view, offset, wait.min(WAIT_MAX)).await?;
-        let (is_last, removal) = (part.is_last, removal(&part, view, offset));
-        let mut response = (about_output(attempt, part.offset), removal, part.bytes).into_response();
+        let (is_last, removal) = (part.is_last, removal_header(&part, view, offset));
+        let mut response = (output_headers(attempt, part.offset), removal, part.bytes).into_response();
         if is_last {
             response.headers_mut().insert(LAST, HeaderValue::from_static("true"));
         }
         return Ok(response);
     }
-    let place = source.state.streams.take()?;
+    let permit = source.state.streams.take()?;
     let first = source.part(view, offset, Duration::ZERO).await?;
-    let (head, removal) = (about_output(attempt, first.offset), removal(&first, view, offset));
-    let sending = LogStream { source, stream: view.stream, part: first, is_followed: query.follow, _place: place };
+    let (head, removal) = (output_headers(attempt, first.offset), removal_header(&first, view, offset));
+    let sending = LogStream { source, stream: view.stream, part: first, is_followed: query.follow, _permit: permit };
     Ok((head, removal, UNBUFFERED, Body::from_stream(stream::try_unfold(sending, LogStream::step))).into_response())
 }
 
@@ -112,7 +112,7 @@ fn node_of(task: &TaskView, attempt: Attempt) -> Result<NodeId, Diagnostic> {
 }
 
 /// Returns the headers for output that begins at this position.
-fn about_output(attempt: Attempt, offset: u64) -> [(&'static str, String); 4] {
+fn output_headers(attempt: Attempt, offset: u64) -> [(&'static str, String); 4] {
     [
         ("content-type", "text/plain; charset=utf-8".to_owned()),
         // Output that looks like a web page must not run in a user's browser.
@@ -123,7 +123,7 @@ fn about_output(attempt: Attempt, offset: u64) -> [(&'static str, String); 4] {
 }
 
 /// Returns the header for a part that lacks all the output from `asked` on, if it does.
-fn removal(part: &Part, view: LogView, asked: u64) -> Option<[(&'static str, &'static str); 1]> {
+fn removal_header(part: &Part, view: LogView, asked: u64) -> Option<[(&'static str, &'static str); 1]> {
     is_removed(part, view, asked).then_some([(REMOVED, "true")])
 }
 
@@ -243,7 +243,7 @@ impl AttemptOutput {
             if node == state.node.identity().node {
                 return Ok(state.node.task_logs().read_view(*attempt, view, offset, wait).await);
             }
-            self.read_there(node, OutputQuestion { attempt: *attempt, offset, wait }, self.understood(view).await?)
+            self.read_remote(node, OutputQuestion { attempt: *attempt, offset, wait }, self.supported_view(view).await?)
                 .await
         };
         let part = tokio::select! {
@@ -253,7 +253,7 @@ impl AttemptOutput {
         let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
         if has_none && self.has_record && self.is_granted().await? {
             // The node has not begun the attempt, or its end is not recorded yet.
-            state.answer(self.client.wait(attempt.task, LOOK.min(wait))).await?;
+            state.answer(self.client.wait(attempt.task, START_POLL.min(wait))).await?;
             return Ok(Part::default());
         }
         Ok(part)
@@ -261,7 +261,7 @@ impl AttemptOutput {
 
     /// Returns a view of the log that all nodes understand. In an older cluster, the whole log is returned instead of
     /// its tail, which is safe because the response names its position.
-    async fn understood(&self, view: LogView) -> Result<LogView, Diagnostic> {
+    async fn supported_view(&self, view: LogView) -> Result<LogView, Diagnostic> {
         let client = self.state.node.client();
         if view.stream.is_some() {
             self.state.answer(client.require(LogView::SINCE)).await?;
@@ -271,9 +271,9 @@ impl AttemptOutput {
         Ok(view)
     }
 
-    /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask the
-    /// same one.
-    async fn read_there(&self, node: NodeId, question: OutputQuestion, view: LogView) -> Result<Part, Diagnostic> {
+    /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask
+    /// the same one.
+    async fn read_remote(&self, node: NodeId, question: OutputQuestion, view: LogView) -> Result<Part, Diagnostic> {
         let members = self.state.node.members();
         let (attempt, name) = (self.attempt, name_of(&members, node));
         let gone = |why| {
@@ -316,7 +316,7 @@ struct LogStream {
     part: Part,
     is_followed: bool,
     /// The permit for a long response.
-    _place: StreamPermit,
+    _permit: StreamPermit,
 }
 
 impl LogStream {
@@ -331,7 +331,7 @@ impl LogStream {
             if is_last {
                 return Ok(None);
             }
-            let wait = if self.is_followed { TURN } else { Duration::ZERO };
+            let wait = if self.is_followed { POLL_WAIT } else { Duration::ZERO };
             let view = LogView::new(self.stream, None);
             // An error breaks the connection. The client has all output before it.
             self.part = self.source.part(view, offset, wait).await.map_err(|error| io::Error::other(error.message))?;
@@ -358,7 +358,7 @@ const LAST: &str = "x-last";
 const REMOVED: &str = "x-removed";
 
 /// The longest wait for further output in one read.
-const TURN: Duration = Duration::from_secs(20);
+const POLL_WAIT: Duration = Duration::from_secs(20);
 
 /// Delay of the original after which a copy is sought, too.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
@@ -367,4 +367,4 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 const COPY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause before the next check of an attempt that has not begun.
-const LOOK: Duration = Duration::from_millis(200);
+const START_POLL: Duration = Duration::from_millis(200);

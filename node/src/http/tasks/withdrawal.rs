@@ -35,12 +35,12 @@ async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<Withd
     ids.iter().try_for_each(|&task| admission::allow_write(&Operation::Cancel { task, reason: String::new() }))?;
     let client = state.client(&headers);
     let waiting = never_begun(&state, &client, &ids, TaskStage::Pending).await?;
-    let own = state.node.client().timeout(client.call_timeout());
+    let unrestricted = state.node.client().timeout(client.call_timeout());
     let cancel = async |range: &[TaskId]| {
         let (mut next, before) = (Some(TaskId(range[0].0.saturating_sub(1))), Some(range[range.len() - 1].next()));
         while let Some(after) = next {
             let purge = Purge { filter: TaskFilter::default(), after, before, reason: reason.clone() };
-            next = match state.answer(own.write(Operation::Purge(purge))).await? {
+            next = match state.answer(unrestricted.write(Operation::Purge(purge))).await? {
                 protocol::state::Answer::Purged { next, .. } => next,
                 _ => None,
             };
@@ -62,12 +62,12 @@ async fn never_begun(
     ids: &BTreeSet<TaskId>,
     stage: TaskStage,
 ) -> Result<Vec<TaskId>, Diagnostic> {
-    let is_meant = |task: TaskView| task.attempts == 0 && task.state.stage() == stage;
-    let look = |&id| async move {
+    let matches = |task: TaskView| task.attempts == 0 && task.state.stage() == stage;
+    let check_task = |&id| async move {
         match state.answer(client.wait(id, Duration::ZERO)).await {
             Err(error) if error.code == Code::NotFound => Ok(None),
-            task => task.map(|task| is_meant(task).then_some(id)),
+            task => task.map(|task| matches(task).then_some(id)),
         }
     };
-    Ok(try_join_all(ids.iter().map(look)).await?.into_iter().flatten().collect())
+    Ok(try_join_all(ids.iter().map(check_task)).await?.into_iter().flatten().collect())
 }

@@ -83,7 +83,7 @@ async fn register(
     }
     let can_move = can_move || resume.is_some();
     let moved = match resume {
-        Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(ended)?),
+        Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(session_ended_error)?),
         None => None,
     };
     let gets_session =
@@ -206,8 +206,8 @@ fn brought_gpus(held: &[(Grant, Options)], named: Vec<HeldAttempt>) -> Result<BT
 }
 
 impl HttpState {
-    /// Records the defaults of a worker, unless the cluster has them or is too old. This comes before each poll, because
-    /// the first one offers the slots of the worker, and the version may rise later.
+    /// Records the defaults of a worker, unless the cluster has them or is too old. This comes before each poll,
+    /// because the first one offers the slots of the worker, and the version may rise later.
     pub(super) async fn declare_defaults(&self, headers: &HeaderMap, id: &str) -> Result<(), Diagnostic> {
         let workers = self.node.http_workers();
         let Some((address, defaults)) = workers.undeclared(id) else { return Ok(()) };
@@ -278,7 +278,7 @@ fn listed(
     }
 }
 
-fn ended() -> Diagnostic {
+fn session_ended_error() -> Diagnostic {
     Diagnostic::new(Code::NotFound, "the session of the worker has ended")
         .hint("stop its attempts, and register again without `resume`")
 }

@@ -124,7 +124,7 @@ async fn complete(
     id: Name,
     body: Body<CompleteAttempt>,
 ) -> Answer<RecordedAttempt> {
-    let refuse = state.refusing(&id, &body.bytes);
+    let refuse = state.refusal_recorder(&id, &body.bytes);
     let Completion { attempt, fence, output, output_encoding, effects, warning } =
         read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
     let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
@@ -137,7 +137,7 @@ async fn complete(
         let result = add_effects(&held, &effects).map(|()| output);
         state.node.http_workers().finish(&id, fence, result)
     });
-    let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_DONE)).await?;
+    let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(DONE_WAIT)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, is_done(&view, attempt))
 }
@@ -161,7 +161,7 @@ async fn results(
     let record = async |(attempt, fence, output)| {
         let is_held = workers.held(&id, fence).is_some_and(|held| held.cx.attempt() == attempt);
         let is_new = is_held && workers.finish(&id, fence, Ok(output));
-        let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_DONE)).await.ok()?;
+        let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(DONE_WAIT)).await.ok()?;
         is_done(&view, attempt).then_some(fence.0)
     };
     let mut answer = RecordedResults::default();
@@ -179,7 +179,7 @@ async fn release(state: HttpState, _: HeaderMap, id: Name, body: Body<ReleaseAtt
 }
 
 async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAttempt>) -> Answer<RecordedAttempt> {
-    let refuse = state.refusing(&id, &body.bytes);
+    let refuse = state.refusal_recorder(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
     let FailAttempt { attempt, fence, message, retry, retry_after_ms, output, output_encoding } =
         read(body, example).inspect_err(&refuse)?;
@@ -192,7 +192,7 @@ async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAtt
     };
     let is_new = state.held(&id, attempt, fence).is_some()
         && state.node.http_workers().finish(&id, fence, Err(error.with_output(output)));
-    let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
+    let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(FAILURE_WAIT)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, has_failed(&view, attempt))
 }
@@ -204,7 +204,7 @@ async fn suspend(
     id: Name,
     body: Body<SuspendAttempt>,
 ) -> Answer<RecordedAttempt> {
-    let refuse = state.refusing(&id, &body.bytes);
+    let refuse = state.refusal_recorder(&id, &body.bytes);
     let body = body::counted(body, &shapes::SUSPENSION).inspect_err(&refuse)?.read_as();
     let report: SuspensionReport =
         read(body, r#"{"attempt": "t42#1", "fence": 7, "name": "approval"}"#).inspect_err(&refuse)?;
@@ -220,7 +220,7 @@ async fn suspend(
         let result = add_effects(&held, report.effects()).and(Err(TaskError::suspended(suspension)));
         state.node.http_workers().finish(&id, fence, result)
     });
-    let view = state.judged(&headers, &id, attempt, fence, is_new.then_some(UNTIL_FAILED)).await?;
+    let view = state.await_verdict(&headers, &id, attempt, fence, is_new.then_some(FAILURE_WAIT)).await?;
     state.node.http_workers().before_answer(&id).await;
     state.recorded(&view, attempt, task_answer::was_suspended(&view, attempt.number))
 }
@@ -299,7 +299,7 @@ struct Refused {
 
 impl HttpState {
     /// Returns a function that records with the attempt that this report was refused.
-    fn refusing<'a>(&'a self, id: &'a str, body: &Result<Bytes, Diagnostic>) -> impl Fn(&Diagnostic) + use<'a> {
+    fn refusal_recorder<'a>(&'a self, id: &'a str, body: &Result<Bytes, Diagnostic>) -> impl Fn(&Diagnostic) + use<'a> {
         let report = body.as_ref().ok().cloned().unwrap_or_default();
         move |why| {
             let workers = self.node.http_workers();
@@ -338,7 +338,7 @@ impl HttpState {
     ///
     /// `pause` is the first time to wait for the end of the task, if the result is new. A failure or a suspension
     /// rarely ends the task, so then the task is read again soon.
-    async fn judged(
+    async fn await_verdict(
         &self,
         headers: &HeaderMap,
         id: &str,
@@ -367,7 +367,7 @@ impl HttpState {
                 let why = format!("the result of {attempt} was not recorded in time");
                 return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
             }
-            pause = Backoff::new(UNTIL_FAILED, UNTIL_DONE).after(pause);
+            pause = Backoff::new(FAILURE_WAIT, DONE_WAIT).after(pause);
         }
     }
 
@@ -494,7 +494,7 @@ const OFFSET_MAX: u64 = 1 << 53;
 const KEY_MAX: usize = 256;
 
 /// Time of one request for the end of a task whose result was sent.
-const UNTIL_DONE: Duration = Duration::from_secs(1);
+const DONE_WAIT: Duration = Duration::from_secs(1);
 
 /// First pause before a task is read again whose attempt has failed or is suspended.
-const UNTIL_FAILED: Duration = Duration::from_millis(5);
+const FAILURE_WAIT: Duration = Duration::from_millis(5);

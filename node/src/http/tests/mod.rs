@@ -461,7 +461,7 @@ fn protected(keyring: Option<Arc<Keyring>>, change: impl FnOnce(&mut protection:
     change(&mut settings);
     let service_thread = sdk::os::service_thread::ServiceThread::start(::actors::Fatal::default()).unwrap();
     let bounds = listening::ConnectionLimits { streams: STREAMS, ..listening::ConnectionLimits::of_this_process() };
-    let server = HttpServer::within(bounds, settings, node, keyring, service_thread.handle()).unwrap();
+    let server = HttpServer::start_with_limits(bounds, settings, node, keyring, service_thread.handle()).unwrap();
     let cluster = Cluster::new([server.address().to_string()]).timeout(Duration::from_secs(20));
     Fixture { toy, http_workers, task_logs, server, cluster, _service_thread: service_thread }
 }

@@ -50,10 +50,10 @@ impl Builder {
         let hosts = self.hosts();
         let zookeeper = self.zookeeper.take().zip(zookeeper);
         let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
-        let outputs = Arc::new(OutputStore::new(self.folder().map(Path::to_owned)));
+        let outputs = Arc::new(OutputStore::new(self.data_directory().map(Path::to_owned)));
         if let Some(wrapping) = &self.exec {
             let own = http.as_ref().and_then(protection::HttpSettings::reached_at);
-            let data = self.folder().map(Path::to_owned);
+            let data = self.data_directory().map(Path::to_owned);
             let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
             let handler = handler.on_node(&offer.label).storing_in(outputs.clone());
@@ -110,8 +110,8 @@ impl Builder {
         }
         self.check_join_list(reached)?;
         // A data directory may hold a cluster or an earlier join list.
-        if self.never_votes && self.join.is_empty() && !is_worker && !self.folder().is_some_and(Path::exists) {
-            return Err(wrong("a node with --never-vote cannot create a cluster".to_owned())
+        if self.never_votes && self.join.is_empty() && !is_worker && !self.data_directory().is_some_and(Path::exists) {
+            return Err(config_error("a node with --never-vote cannot create a cluster".to_owned())
                 .hint("name the voters of its cluster with --join"));
         }
         let advertise_http =
@@ -121,47 +121,47 @@ impl Builder {
         check_distinct(&[("listen", Some(listen)), ("http", http), ("zookeeper", zookeeper)])?;
         let (resources, gpu_ids) = self.offered_resources()?;
         let offer = self.offer(resources)?;
-        let store = self.store.as_deref().map(|place| Store::new(place, self.store_config.as_deref())).transpose()?;
+        let store =
+            self.store.as_deref().map(|location| Store::new(location, self.store_config.as_deref())).transpose()?;
         Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer, gpu_ids, store })
     }
 
     fn check_limits(&self) -> Result<(), Diagnostic> {
-        parse::cluster(&self.cluster).map_err(wrong)?;
+        parse::cluster(&self.cluster).map_err(config_error)?;
         self.handlers.check()?;
         Hosted::check(&self.hosted)?;
         if self.slots > SLOTS_MAX {
-            return Err(wrong(format!("{} slots are more than the {SLOTS_MAX} allowed", self.slots)));
+            return Err(config_error(format!("{} slots are more than the {SLOTS_MAX} allowed", self.slots)));
         }
         if self.join.len() > JOIN_MAX {
-            return Err(wrong(format!(
+            return Err(config_error(format!(
                 "the join list has {} addresses; at most {JOIN_MAX} are allowed",
                 self.join.len()
             ))
             .hint("list only the first nodes; later ones can join through any of them"));
         }
         if let Some((address, why)) = self.join.iter().find_map(|at| Some((at, api::address::check(at).err()?))) {
-            return Err(
-                wrong(format!("the address `{address}` of the join list cannot be used: {why}")).hint(WRITE_ADDRESS)
-            );
+            return Err(config_error(format!("the address `{address}` of the join list cannot be used: {why}"))
+                .hint(WRITE_ADDRESS));
         }
         if let Some(name) = self.tls_names.iter().find(|name| !security::is_host(name)) {
-            return Err(wrong(format!("`{}` cannot be a name in a certificate", name.escape_debug()))
+            return Err(config_error(format!("`{}` cannot be a name in a certificate", name.escape_debug()))
                 .hint("give --tls-name a host name or an IP address, without a port"));
         }
         if self.compaction.entries < SNAPSHOT_EVERY_MIN {
-            return Err(wrong(format!(
+            return Err(config_error(format!(
                 "a snapshot after every {} entries is too frequent; the minimum is {SNAPSHOT_EVERY_MIN}",
                 self.compaction.entries
             )));
         }
-        self.profile.validate().map_err(|why| wrong(format!("inconsistent profile: {why}")))
+        self.profile.validate().map_err(|why| config_error(format!("inconsistent profile: {why}")))
     }
 
     fn expand_paths(&mut self) -> Result<(), Diagnostic> {
-        let folder = if let Storage::Folder(folder) = &mut self.storage { Some(folder) } else { None };
+        let directory = if let Storage::Folder(directory) = &mut self.storage { Some(directory) } else { None };
         let tls = self.certificates.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key, &mut tls.authority]);
         let others = [
-            folder,
+            directory,
             self.secret.as_mut(),
             self.join_token.as_mut(),
             self.http_socket.as_mut(),
@@ -170,7 +170,8 @@ impl Builder {
         for path in
             others.into_iter().flatten().chain(tls).chain(self.zookeeper.iter_mut().flat_map(ZooKeeperPort::paths))
         {
-            *path = paths::expand_home(&path).map_err(|why| wrong(format!("cannot use {}: {why}", path.display())))?;
+            *path = paths::expand_home(&path)
+                .map_err(|why| config_error(format!("cannot use {}: {why}", path.display())))?;
         }
         Ok(())
     }
@@ -182,7 +183,7 @@ impl Builder {
             return Err(start::not_loopback(&why));
         }
         if self.needs_token {
-            return Err(wrong("a node that requires tokens also needs a secret".to_owned())
+            return Err(config_error("a node that requires tokens also needs a secret".to_owned())
                 .cause(format!("without one, any user of this machine could connect to {listen} as a node"))
                 .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret"));
         }
@@ -194,10 +195,10 @@ impl Builder {
     fn check_join_list(&self, reached: SocketAddr) -> Result<(), Diagnostic> {
         let own = [self.advertise.clone().unwrap_or_else(|| self.listen.clone()), reached.to_string()];
         let is_listed = self.join.iter().any(|address| own.contains(address));
-        let twice = self.join.iter().enumerate().find(|(place, address)| self.join[..*place].contains(address));
+        let twice = self.join.iter().enumerate().find(|(position, address)| self.join[..*position].contains(address));
         match twice {
-            Some((_, address)) if is_listed && !self.folder().is_some_and(actors::store::has_log) => {
-                Err(wrong(format!("the join list names one node twice: {address}")).hint("list each node once"))
+            Some((_, address)) if is_listed && !self.data_directory().is_some_and(actors::store::has_log) => {
+                Err(config_error(format!("the join list names one node twice: {address}")).hint("list each node once"))
             }
             _ => Ok(()),
         }
@@ -207,7 +208,7 @@ impl Builder {
         let mut labels = self.labels.clone();
         let label = labels.remove("name").unwrap_or_default();
         if label.len() > NAME_MAX {
-            return Err(wrong(format!("the name `{label}` is longer than {NAME_MAX} bytes")));
+            return Err(config_error(format!("the name `{label}` is longer than {NAME_MAX} bytes")));
         }
         let kinds =
             self.handlers.by_kind().keys().cloned().chain(self.exec.is_some().then(|| exec::KIND.to_owned())).collect();
@@ -222,33 +223,33 @@ impl Builder {
             resources,
             ..WorkerOffer::default()
         };
-        check_words(&offer).map_err(wrong)?;
+        check_offer_limits(&offer).map_err(config_error)?;
         Ok(offer)
     }
 
     /// Returns the data directory, unless the node is ephemeral.
-    pub(super) fn folder(&self) -> Option<&Path> {
+    pub(super) fn data_directory(&self) -> Option<&Path> {
         match &self.storage {
-            Storage::Folder(folder) => Some(folder),
+            Storage::Folder(directory) => Some(directory),
             Storage::Memory => None,
         }
     }
 
     /// Returns true if this node joins with a token, or has done so before.
     fn is_worker(&self) -> Result<bool, Diagnostic> {
-        let folder = self.folder().filter(|folder| joining::is_worker(folder));
-        match (&self.secret, folder, &self.join_token) {
+        let directory = self.data_directory().filter(|directory| joining::is_worker(directory));
+        match (&self.secret, directory, &self.join_token) {
             (Some(_), _, Some(_)) => {
                 Err(Diagnostic::new(Code::Config, "a node cannot have both the secret of the cluster and a join token")
                     .hint("leave out --secret, or --join-token"))
             }
-            (Some(_), Some(folder), None) => {
+            (Some(_), Some(directory), None) => {
                 let why =
-                    format!("the data directory {} belongs to a worker that joined with a token", folder.display());
+                    format!("the data directory {} belongs to a worker that joined with a token", directory.display());
                 Err(Diagnostic::new(Code::DataFolder, why)
                     .hint("choose another directory with --data, or leave out --secret"))
             }
-            (None, folder, token) => Ok(folder.is_some() || token.is_some()),
+            (None, directory, token) => Ok(directory.is_some() || token.is_some()),
             (Some(_), None, None) => Ok(false),
         }
     }
@@ -259,7 +260,7 @@ impl Builder {
         address: SocketAddr,
     ) -> Result<zookeeper::Bound, Diagnostic> {
         if port.needs_certificate() && self.secret.is_none() {
-            return Err(wrong(
+            return Err(config_error(
                 "TLS for ZooKeeper's clients needs a certificate, and a node without a secret has none".into(),
             )
             .hint("name one with --zookeeper-tls-cert and --zookeeper-tls-key, or give the node a --secret"));
@@ -301,7 +302,7 @@ impl Builder {
         let listener = protection::bind(address, self.may_open_http())?;
         Ok(protection::HttpSettings {
             socket: self.http_socket.clone(),
-            default_socket: protection::default_socket(self.folder()),
+            default_socket: protection::default_socket(self.data_directory()),
             hosts: self.hosts(),
             is_https: self.is_https,
             needs_token: self.needs_token,
@@ -311,7 +312,7 @@ impl Builder {
     }
 }
 
-fn wrong(message: String) -> Diagnostic {
+fn config_error(message: String) -> Diagnostic {
     Diagnostic::new(Code::Config, message)
 }
 
@@ -327,19 +328,22 @@ pub(super) fn unprotected(what: &'static str, addr: SocketAddr) -> Result<(), Di
 fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnostic> {
     let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
     let fixed = settings.iter().filter_map(|(name, address)| Some((*name, address.filter(|at| at.port() != 0)?)));
-    for (place, (name, at)) in fixed.clone().enumerate() {
+    for (position, (name, at)) in fixed.clone().enumerate() {
         let is_same =
             |other: SocketAddr| other.port() == at.port() && (other == at || covers(at, other) || covers(other, at));
-        if let Some((other, _)) = fixed.clone().take(place).find(|(_, other)| is_same(*other)) {
-            return Err(wrong(format!("the {other} address and the {name} address have the same port, {}", at.port()))
-                .hint("use a different port for each address"));
+        if let Some((other, _)) = fixed.clone().take(position).find(|(_, other)| is_same(*other)) {
+            return Err(config_error(format!(
+                "the {other} address and the {name} address have the same port, {}",
+                at.port()
+            ))
+            .hint("use a different port for each address"));
         }
     }
     Ok(())
 }
 
 /// Returns an error message if the cluster would refuse this offer.
-fn check_words(offer: &WorkerOffer) -> Result<(), String> {
+fn check_offer_limits(offer: &WorkerOffer) -> Result<(), String> {
     let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
     let most = offer.max_labels();
     if let Some(key) = offer.zone_label.as_deref().filter(|key| key.len() > ZONE_LABEL_MAX) {
@@ -381,12 +385,12 @@ fn excerpt(word: &str) -> String {
 
 /// Resolves `host:port` to the first address of the name.
 fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
-    let wrong = |why: String, hint: &str| {
+    let config_error = |why: String, hint: &str| {
         Diagnostic::new(Code::Config, format!("the {what} address `{text}` cannot be used: {why}")).hint(hint)
     };
-    parse::address(text).map_err(|why| wrong(why, WRITE_ADDRESS))?;
-    let mut found = text.to_socket_addrs().map_err(|error| wrong(error.to_string(), CORRECT_NAME))?;
-    found.next().ok_or_else(|| wrong("the host name does not resolve to an address".to_owned(), CORRECT_NAME))
+    parse::address(text).map_err(|why| config_error(why, WRITE_ADDRESS))?;
+    let mut found = text.to_socket_addrs().map_err(|error| config_error(error.to_string(), CORRECT_NAME))?;
+    found.next().ok_or_else(|| config_error("the host name does not resolve to an address".to_owned(), CORRECT_NAME))
 }
 
 /// Hint for a name without an address.
@@ -410,7 +414,7 @@ mod tests {
         let mut builder = Builder::new("photos".into()).data_dir("~/photos").certificates("a.pem", "~/a.key", "ca.pem");
         builder.expand_paths().unwrap();
         let home = std::env::home_dir().unwrap();
-        assert_eq!(builder.folder(), Some(&*home.join("photos")));
+        assert_eq!(builder.data_directory(), Some(&*home.join("photos")));
         assert_eq!(builder.certificates.unwrap().key, home.join("a.key"));
         let refused = Builder::new("photos".into()).data_dir("$HOME/photos").check().map(drop).unwrap_err();
         assert_eq!(refused.code, Code::Config);

@@ -54,7 +54,7 @@ pub struct Builder {
     cluster: String,
     storage: Storage,
     /// The argument of [`Builder::data_dir`], even if a later call has replaced it.
-    named_folder: Option<PathBuf>,
+    named_directory: Option<PathBuf>,
     listen: String,
     advertise: Option<String>,
     http: Option<String>,
@@ -114,7 +114,7 @@ impl Builder {
         Self {
             cluster,
             storage: Storage::Folder("tenure-data".into()),
-            named_folder: None,
+            named_directory: None,
             listen: "127.0.0.1:0".into(),
             advertise: None,
             http: None,
@@ -164,10 +164,10 @@ impl Builder {
     /// the later call wins.
     ///
     /// In all paths of the builder, a leading `~` stands for the home directory.
-    pub fn data_dir(mut self, folder: impl Into<PathBuf>) -> Self {
-        let folder = folder.into();
-        self.named_folder = Some(folder.clone());
-        self.storage = Storage::Folder(folder);
+    pub fn data_dir(mut self, directory: impl Into<PathBuf>) -> Self {
+        let directory = directory.into();
+        self.named_directory = Some(directory.clone());
+        self.storage = Storage::Folder(directory);
         self
     }
 

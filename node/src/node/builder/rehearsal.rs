@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * No file is written or locked, and no port of the node is bound. A node with these settings may run or start meanwhile.
+//! * No file is written or locked, and no port of the node is bound. A node with these settings may run or start
+//!   meanwhile.
 
 use std::io;
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs as _};
@@ -36,24 +37,24 @@ impl Builder {
         if let Some((port, address)) = self.zookeeper.as_ref().zip(zookeeper) {
             at_any_port(address, |address| self.bind_zookeeper(port.clone(), address))?;
         }
-        if let Some(folder) = self.folder() {
-            check_folder(folder)?;
-            NameFile::new(folder).check(&self.cluster)?;
+        if let Some(directory) = self.data_directory() {
+            check_data_directory(directory)?;
+            NameFile::new(directory).check(&self.cluster)?;
         }
         if self.secret.is_none() {
-            joining::rehearse(self.folder(), self.join_token.as_deref())?;
+            joining::rehearse(self.data_directory(), self.join_token.as_deref())?;
         }
         at_any_port(listen, bind_link)?;
         if !may_leave {
             let mut seeds = self.join.iter().filter_map(|name| name.to_socket_addrs().ok()?.next());
             seeds.try_for_each(|seed| unprotected("seed", seed))?;
         }
-        self.http_socket.as_deref().map_or(Ok(()), |socket| check_socket(socket, self.folder()))
+        self.http_socket.as_deref().map_or(Ok(()), |socket| check_socket(socket, self.data_directory()))
     }
 }
 
-/// Binds a free port at the host of an address. If that fails, the address itself fails for the same reason, and gives the
-/// error that names it.
+/// Binds a free port at the host of an address. If that fails, the address itself fails for the same reason, and gives
+/// the error that names it.
 fn at_any_port<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> Result<T, Diagnostic>) -> Result<(), Diagnostic> {
     let mut free = address;
     free.set_port(0);
@@ -66,10 +67,10 @@ fn bind_link(addr: SocketAddr) -> Result<TcpListener, Diagnostic> {
 }
 
 /// Refuses a data directory that the node can neither write nor create.
-fn check_folder(folder: &Path) -> Result<(), Diagnostic> {
-    let existing = folder.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
+fn check_data_directory(directory: &Path) -> Result<(), Diagnostic> {
+    let existing = directory.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));
     check_writable(existing).map_err(|cause| {
-        let error = StoreError::Io { doing: "write", path: folder.to_owned(), cause };
+        let error = StoreError::Io { doing: "write", path: directory.to_owned(), cause };
         start::node_runtime(error.into()).diagnostic().clone()
     })
 }
@@ -82,9 +83,9 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
             return Err(io::Error::other("the path is in use"));
         }
         let socket = std::path::absolute(socket)?;
-        let folder = socket.parent().unwrap_or(&socket);
-        let is_created = data.map(std::path::absolute).transpose()?.is_some_and(|data| data.starts_with(folder));
-        if is_created && !folder.exists() { Ok(()) } else { check_writable(folder) }
+        let directory = socket.parent().unwrap_or(&socket);
+        let is_created = data.map(std::path::absolute).transpose()?.is_some_and(|data| data.starts_with(directory));
+        if is_created && !directory.exists() { Ok(()) } else { check_writable(directory) }
     };
     check().map_err(|error| {
         Diagnostic::new(Code::Config, format!("cannot create the socket {}: {error}", socket.display()))
@@ -93,7 +94,7 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
 }
 
 /// Returns an error if this process cannot create a file in a directory.
-fn check_writable(folder: &Path) -> io::Result<()> {
+fn check_writable(directory: &Path) -> io::Result<()> {
     // With the dot, the system refuses a file that is not a directory.
-    platform::system().check_access(&folder.join("."), AccessFlags::W_OK | AccessFlags::X_OK)
+    platform::system().check_access(&directory.join("."), AccessFlags::W_OK | AccessFlags::X_OK)
 }

@@ -50,7 +50,7 @@ impl Builder {
         let ids = match (self.gpu_ids.clone(), gpus::inherited().filter(|_| detects || count.is_some())) {
             (Some(ids), _) => gpus::choose(count, ids),
             (None, Some(ids)) if count.is_none() && platform::system().counts_all_gpus() => {
-                Ok(existing(ids, resources.gpus))
+                Ok(existing_gpu_ids(ids, resources.gpus))
             }
             (None, Some(ids)) => gpus::choose_inherited(count, ids),
             (None, None) => gpus::choose(Some(resources.gpus), Vec::new()),
@@ -79,21 +79,21 @@ fn detected() -> Resources {
 }
 
 /// Returns the inherited ids that a machine with `count` GPUs can have. As in CUDA, too high a number ends the list.
-fn existing(ids: Vec<String>, count: u64) -> Vec<String> {
+fn existing_gpu_ids(ids: Vec<String>, count: u64) -> Vec<String> {
     ids.into_iter().take_while(|id| id.parse::<u64>().map_or(count > 0, |number| number < count)).collect()
 }
 
 /// Returns the memory that is left beside the node and the system, rounded down to whole MiB.
 fn memory_for_tasks(limit: u64) -> u64 {
-    let kept = (limit / 10).clamp(KEPT_MIN, KEPT_MAX).min(limit / 2);
+    let kept = (limit / 10).clamp(RESERVE_MIN, RESERVE_MAX).min(limit / 2);
     (limit - kept).min(Resources::MAX_AMOUNT) / MIB * MIB
 }
 
 const MIB: u64 = 1 << 20;
 
 /// The bounds on the memory that a node keeps for itself and the system.
-const KEPT_MIN: u64 = 256 * MIB;
-const KEPT_MAX: u64 = 4096 * MIB;
+const RESERVE_MIN: u64 = 256 * MIB;
+const RESERVE_MAX: u64 = 4096 * MIB;
 
 /// The number of labels that are kept free for the numbered fields of an offer, and for reporting a failing task type.
 const SPARE_LABELS: usize = 5;
@@ -119,8 +119,8 @@ mod tests {
     #[test]
     fn inherited_gpus_that_the_machine_lacks_are_not_offered() {
         let ids = ["MIG-8f6e", "1", "2", "0"].map(String::from);
-        assert_eq!(existing(ids.to_vec(), 2), ["MIG-8f6e", "1"]);
-        assert!(existing(ids.to_vec(), 0).is_empty());
+        assert_eq!(existing_gpu_ids(ids.to_vec(), 2), ["MIG-8f6e", "1"]);
+        assert!(existing_gpu_ids(ids.to_vec(), 0).is_empty());
     }
 
     #[test]

@@ -15,8 +15,9 @@ impl Builder {
     pub fn warnings(&self) -> Vec<Diagnostic> {
         let mut warnings = Vec::new();
         let mut warn = |message: String, hint: &str| warnings.push(Diagnostic::new(Code::Config, message).hint(hint));
-        if let (Storage::Memory, Some(folder)) = (&self.storage, &self.named_folder) {
-            let why = format!("the data directory {} has no effect: `ephemeral()` was called later", folder.display());
+        if let (Storage::Memory, Some(directory)) = (&self.storage, &self.named_directory) {
+            let why =
+                format!("the data directory {} has no effect: `ephemeral()` was called later", directory.display());
             warn(why, "remove that call to keep the data");
         }
         if self.http.is_none() && (self.is_https || self.advertise_http.is_some()) {

@@ -36,12 +36,12 @@ impl RelayedAttempts {
     }
 
     /// Returns the attempts of one owner, in the order of their fencing tokens.
-    pub(super) fn of(&self, owner: Option<Address>) -> impl Iterator<Item = &Relayed> {
+    pub(super) fn of_owner(&self, owner: Option<Address>) -> impl Iterator<Item = &Relayed> {
         self.by_owner.range(keys_of(owner)).map(|(_, relayed)| relayed)
     }
 
     /// Returns the attempts of one owner mutably, in the order of their fencing tokens.
-    pub(super) fn of_mut(&mut self, owner: Option<Address>) -> impl Iterator<Item = &mut Relayed> {
+    pub(super) fn of_owner_mut(&mut self, owner: Option<Address>) -> impl Iterator<Item = &mut Relayed> {
         self.by_owner.range_mut(keys_of(owner)).map(|(_, relayed)| relayed)
     }
 }

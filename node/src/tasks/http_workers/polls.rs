@@ -34,7 +34,7 @@ pub(crate) struct Poll<'a> {
 impl<'a> Poll<'a> {
     /// Returns the attempts whose end may make the worker abandon this poll, so that it never reads the response. A
     /// poll with a key has none, because its response can be repeated.
-    fn exposed(self) -> &'a [Fence] {
+    fn abandoning_attempts(self) -> &'a [Fence] {
         self.held.filter(|_| self.key.is_none()).unwrap_or_default()
     }
 }
@@ -58,7 +58,7 @@ impl HttpWorkers {
         wait: Duration,
         confirm: impl Fn() -> F,
     ) -> Result<Vec<RelayedAttempt>, Diagnostic> {
-        let turn = self.begin_poll(id, poll)?;
+        let poll_number = self.begin_poll(id, poll)?;
         let mut open = self.open_poll(id)?;
         let mut end = pin!(tokio::time::sleep(wait));
         let mut has_waited = false;
@@ -70,7 +70,7 @@ impl HttpWorkers {
                 if has_waited {
                     confirm().await?;
                 }
-                if let Some(fetched) = self.take(id, poll, turn)? {
+                if let Some(fetched) = self.take(id, poll, poll_number)? {
                     if fetched.is_empty() {
                         tokio::time::sleep(OUTDATED_PAUSE).await;
                     }
@@ -102,7 +102,7 @@ impl HttpWorkers {
         let mut table = self.table.lock();
         let HttpWorkerTable { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
-        if worker.overlap.is_outdated(Instant::now(), poll.exposed()) {
+        if worker.recent_exchanges.is_outdated(Instant::now(), poll.abandoning_attempts()) {
             return Ok(worker.polls);
         }
         worker.polls += u64::from(poll.held.is_some());
@@ -114,7 +114,7 @@ impl HttpWorkers {
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
         let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect_tree();
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
-        for relayed in attempts.of_mut(worker.address()).filter(|one| one.runs_at(id)) {
+        for relayed in attempts.of_owner_mut(worker.address()).filter(|one| one.is_running_at(id)) {
             let fence = relayed.fence();
             let loan = relayed.owner.and(loans.get(&fence).copied()).unwrap_or(Loan::None);
             if std::mem::replace(&mut relayed.loan, loan) != loan {
@@ -130,31 +130,31 @@ impl HttpWorkers {
     pub(crate) fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
         let table = self.table.lock();
         let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
-        Ok(table.attempts.of(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
+        Ok(table.attempts.of_owner(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
     }
 
     /// Returns the response to the poll with the number `poll_number`, or `None` if the poll should wait. An outdated
     /// poll gets no attempts, because the worker may not read its response.
-    fn take(&self, id: &str, poll: Poll<'_>, turn: u64) -> Result<Option<Vec<RelayedAttempt>>, Diagnostic> {
+    fn take(&self, id: &str, poll: Poll<'_>, poll_number: u64) -> Result<Option<Vec<RelayedAttempt>>, Diagnostic> {
         let mut table = self.table.lock();
         let HttpWorkerTable { workers, attempts, .. } = &mut *table;
         let worker = workers.get_mut(id).ok_or_else(|| unknown(id))?;
-        let exposed = poll.exposed();
-        if worker.polls != turn || worker.overlap.is_outdated(Instant::now(), exposed) {
+        let abandoning = poll.abandoning_attempts();
+        if worker.polls != poll_number || worker.recent_exchanges.is_outdated(Instant::now(), abandoning) {
             return Ok(Some(Vec::new()));
         }
-        let runs = |one: &&Relayed| one.runs_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
-        let taken_slots = if poll.prefetch { 0 } else { attempts.of(worker.address()).filter(runs).count() };
-        let room = poll.max.min((worker.intake.slots as usize).saturating_sub(taken_slots));
+        let runs = |one: &&Relayed| one.is_running_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
+        let taken_slots = if poll.prefetch { 0 } else { attempts.of_owner(worker.address()).filter(runs).count() };
+        let capacity = poll.max.min((worker.intake.slots as usize).saturating_sub(taken_slots));
         // Attempts from an unread response come first. If one of them did not fit, it would count as dropped at the
         // next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
-            attempts.of_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));
+            attempts.of_owner_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));
         let free = others.into_iter().filter(|one| one.is_free_for(worker));
         let (mut taken, mut bytes) = (Vec::new(), 0);
         for relayed in repeated.into_iter().chain(free).filter(|one| !one.attempt.cx.is_cancelled()) {
             bytes += relayed.attempt.payload.len() + protocol::state::header_bytes(relayed.attempt.cx.headers());
-            if taken.len() == room || !taken.is_empty() && bytes > FETCHED_MAX {
+            if taken.len() == capacity || !taken.is_empty() && bytes > FETCHED_MAX {
                 break;
             }
             self.begin(relayed, Duration::ZERO);
@@ -162,8 +162,8 @@ impl HttpWorkers {
             self.step(relayed, HandoutInput::Fetched(poll.key));
             taken.push(relayed.attempt.clone());
         }
-        if !exposed.is_empty() && taken.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
-            worker.overlap.note_answer(Instant::now());
+        if !abandoning.is_empty() && taken.iter().any(|attempt| attempt.delivery == Delivery::AtMostOnce) {
+            worker.recent_exchanges.note_answer(Instant::now());
         }
         Ok(Some(taken).filter(|taken| !taken.is_empty()))
     }

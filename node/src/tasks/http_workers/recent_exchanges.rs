@@ -63,14 +63,16 @@ mod tests {
 
     #[test]
     fn neither_a_poll_nor_a_report_is_held_up_for_long() {
-        let (mut overlap, now) = (RecentExchanges::default(), Instant::now());
-        overlap.note_report(now, Fence(1));
-        assert!(overlap.is_outdated(now, &[Fence(2), Fence(1)]));
-        assert!(!overlap.is_outdated(now, &[Fence(2)]) && !overlap.is_outdated(now + RECENT, &[Fence(1)]));
-        overlap.note_report(now + RECENT, Fence(2));
-        assert_eq!(overlap.reported.len(), 1);
-        assert_eq!(overlap.delay(now), Duration::ZERO);
-        overlap.note_answer(now);
-        assert_eq!([now, now + RECENT].map(|at| overlap.delay(at)), [HEAD_START, Duration::ZERO]);
+        let (mut recent_exchanges, now) = (RecentExchanges::default(), Instant::now());
+        recent_exchanges.note_report(now, Fence(1));
+        assert!(recent_exchanges.is_outdated(now, &[Fence(2), Fence(1)]));
+        assert!(
+            !recent_exchanges.is_outdated(now, &[Fence(2)]) && !recent_exchanges.is_outdated(now + RECENT, &[Fence(1)])
+        );
+        recent_exchanges.note_report(now + RECENT, Fence(2));
+        assert_eq!(recent_exchanges.reported.len(), 1);
+        assert_eq!(recent_exchanges.delay(now), Duration::ZERO);
+        recent_exchanges.note_answer(now);
+        assert_eq!([now, now + RECENT].map(|at| recent_exchanges.delay(at)), [HEAD_START, Duration::ZERO]);
     }
 }

@@ -46,7 +46,7 @@ pub(crate) struct Move {
 }
 
 /// The state of a worker with a session, for as long as it is connected to this node.
-pub(super) struct Stay {
+pub(super) struct WorkerStay {
     pub(super) address: Address,
     /// The attempts that it has brought from another node, and the time for which each had run.
     pub(super) brought: BTreeMap<Fence, Duration>,
@@ -74,7 +74,7 @@ impl HttpWorkers {
     /// Registers a worker. Returns its secret id and its time to live, when its lease has begun.
     pub(crate) async fn register(self: &Arc<Self>, new: RegistrationRequest) -> Result<(String, Duration), Diagnostic> {
         let (id, sign) = self.insert(new)?;
-        let ttl = sign.answered(&id).await?;
+        let ttl = sign.await_renewal(&id).await?;
         self.await_brought(&id).await;
         Ok((id, ttl))
     }
@@ -99,7 +99,7 @@ impl HttpWorkers {
         // No attempt may be granted before the first poll has declared the defaults.
         let intake = PollFacts::new(offer.slots, gets_session && !defaults.is_empty());
         offer.slots = intake.offered_slots();
-        let stay = gets_session.then(|| Stay {
+        let stay = gets_session.then(|| WorkerStay {
             address,
             brought: brought.unwrap_or_default(),
             prefetches: false,
@@ -115,7 +115,7 @@ impl HttpWorkers {
             seen: Instant::now(),
             token,
             polls: 0,
-            overlap: RecentExchanges::default(),
+            recent_exchanges: RecentExchanges::default(),
             news: if gets_session { Arc::default() } else { Arc::clone(&self.news) },
             has_heartbeats: moved.is_some(),
             stay,
@@ -132,10 +132,10 @@ impl HttpWorkers {
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         }
         if let Some(earlier) = earlier {
-            self.call_off(&mut table, earlier.address());
+            self.hand_back_unserved(&mut table, earlier.address());
         }
         self.update(&mut table, changed);
-        let sign = self.note_life(&mut table, &id, token)?;
+        let sign = self.record_sign_of_life(&mut table, &id, token)?;
         drop(table);
         tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, ended)));
         Ok((id, sign))
@@ -159,13 +159,13 @@ impl HttpWorkers {
 
     /// Records that a worker is alive. Returns its time to live.
     pub(crate) fn touch(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
-        self.note_life(&mut self.table.lock(), id, token).map(|sign| sign.ttl)
+        self.record_sign_of_life(&mut self.table.lock(), id, token).map(|sign| sign.ttl)
     }
 
     /// Records that a worker is alive, and waits until the node may send the response that renews the worker's lease.
     pub(crate) async fn renew(&self, id: &str, token: Option<TokenHash>) -> Result<Duration, Diagnostic> {
-        let sign = self.note_life(&mut self.table.lock(), id, token)?;
-        sign.answered(id).await
+        let sign = self.record_sign_of_life(&mut self.table.lock(), id, token)?;
+        sign.await_renewal(id).await
     }
 
     /// Waits until the attempts that a worker has brought from another node have their handlers here.
@@ -213,11 +213,11 @@ impl HttpWorkers {
         if let Some(HttpWorkerRecord { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
             intake.recall(through);
             let owner = stay.address;
-            self.call_off(table, Some(owner));
+            self.hand_back_unserved(table, Some(owner));
         }
     }
 
-    fn note_life(
+    fn record_sign_of_life(
         &self,
         table: &mut HttpWorkerTable,
         id: &str,
@@ -276,12 +276,13 @@ impl HttpWorkers {
     /// Drains a worker when its token was revoked, until its stay ends. Removes a share that was silent for too long.
     async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<Renewals>) {
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
-        let left = || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
+        let time_left =
+            || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
         let ended = async {
             if let Some(mut stay) = stay {
                 return drop(stay.wait_for(Result::is_err).await);
             }
-            while let Some(left) = left() {
+            while let Some(left) = time_left() {
                 if left.is_zero() {
                     tracing::info!("an external worker stopped responding and was removed");
                     return self.remove(&id);
@@ -298,7 +299,7 @@ impl HttpWorkers {
 
 impl SignOfLife {
     /// Returns the time to live of the worker, as soon as the response may renew its lease.
-    async fn answered(self, id: &str) -> Result<Duration, Diagnostic> {
+    async fn await_renewal(self, id: &str) -> Result<Duration, Diagnostic> {
         let Some((number, mut renewed)) = self.awaited else { return Ok(self.ttl) };
         let answer = renewed.wait_for(|renewed| !renewed.as_ref().is_ok_and(|&last| last < number)).await;
         match answer.as_deref() {

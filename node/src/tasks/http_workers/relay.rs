@@ -54,7 +54,8 @@ pub(crate) struct RelayTiming {
     pub(crate) began: SetOnce<Duration>,
     /// Cancelled when the program knows that the attempt must stop, or cannot be told.
     pub(crate) is_told: CancellationToken,
-    /// Notified at the first order to stop, and at each heartbeat that lists the attempt as `stopping`. That delays `is_told`.
+    /// Notified at the first order to stop, and at each heartbeat that lists the attempt as `stopping`. That delays
+    /// `is_told`.
     pub(super) still_runs: Notify,
 }
 
@@ -62,7 +63,7 @@ pub(crate) struct RelayTiming {
 struct Relay {
     workers: Arc<HttpWorkers>,
     owner: Option<Address>,
-    pace: Arc<RelayTiming>,
+    timing: Arc<RelayTiming>,
     kind: String,
     delivery: Delivery,
     timeout: Duration,
@@ -81,8 +82,11 @@ impl HttpWorkers {
         grant: &Grant,
         owner: Option<Address>,
     ) -> (Arc<dyn RawHandler>, Arc<RelayTiming>) {
-        let (kind, delivery, timeout, pace) = (grant.kind.clone(), grant.delivery, grant.timeout, Arc::default());
-        (Arc::new(Relay { workers: Arc::clone(self), owner, pace: Arc::clone(&pace), kind, delivery, timeout }), pace)
+        let (kind, delivery, timeout, timing) = (grant.kind.clone(), grant.delivery, grant.timeout, Arc::default());
+        (
+            Arc::new(Relay { workers: Arc::clone(self), owner, timing: Arc::clone(&timing), kind, delivery, timeout }),
+            timing,
+        )
     }
 
     /// Returns true if the program has brought the attempt from another node.
@@ -94,7 +98,7 @@ impl HttpWorkers {
 
     /// Notes that the program has an attempt.
     pub(super) fn begin(&self, relayed: &Relayed, ran: Duration) {
-        if relayed.pace.began.set(ran).is_ok() && relayed.owner.is_some() && !relayed.attempt.timeout.is_zero() {
+        if relayed.timing.began.set(ran).is_ok() && relayed.owner.is_some() && !relayed.attempt.timeout.is_zero() {
             self.tell(Input::Began { fence: relayed.attempt.cx.fence(), ran });
         }
     }
@@ -116,7 +120,7 @@ impl HttpWorkers {
         table.attempts.insert(fence, relayed);
         if !is_served {
             // Its worker has left since the attempt was granted, or the attempt was recalled.
-            self.call_off(&mut table, owner);
+            self.hand_back_unserved(&mut table, owner);
         }
         drop(table);
         news.notify_waiters();
@@ -124,7 +128,7 @@ impl HttpWorkers {
     }
 
     /// Handles an attempt that its worker has not fetched in time.
-    fn pass_on(&self, owner: Address, fence: Fence) {
+    fn on_fetch_overdue(&self, owner: Address, fence: Fence) {
         let mut table = self.table.lock();
         let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
         let Some(id) = table.at(owner).map(|(id, _)| id.clone()) else { return };
@@ -164,7 +168,7 @@ impl RawHandler for Relay {
                 handout: Handout::new(cx.fence(), attempt.tries(), !cx.resources().is_empty()),
                 attempt,
                 owner: self.owner,
-                pace: Arc::clone(&self.pace),
+                timing: Arc::clone(&self.timing),
                 loan: Loan::None,
                 holder: None,
                 has_stop_order: false,
@@ -186,11 +190,11 @@ impl Relay {
     /// it.
     async fn follow(&self, cx: &TaskCx) {
         let Some(owner) = self.owner else { return std::future::pending().await };
-        while !self.pace.began.initialized() && !cx.is_cancelled() {
+        while !self.timing.began.initialized() && !cx.is_cancelled() {
             tokio::select! {
-                _ = self.pace.began.wait() => {}
+                _ = self.timing.began.wait() => {}
                 () = cx.cancelled() => {}
-                () = tokio::time::sleep(PollFacts::FETCH_TIMEOUT) => self.workers.pass_on(owner, cx.fence()),
+                () = tokio::time::sleep(PollFacts::FETCH_TIMEOUT) => self.workers.on_fetch_overdue(owner, cx.fence()),
             }
         }
         cx.cancelled().await;
@@ -199,12 +203,12 @@ impl Relay {
             let table = self.workers.table.lock();
             table.at(owner).filter(|(_, worker)| worker.has_heartbeats).map(|(_, worker)| worker.ttl)
         };
-        if !self.pace.began.initialized() {
+        if !self.timing.began.initialized() {
             return;
         }
         // Within one lease, the program either reads the order to stop, or stops everything. It may ask for more time.
-        while tokio::time::timeout(lease.unwrap_or_default(), self.pace.still_runs.notified()).await.is_ok() {}
-        self.pace.is_told.cancel();
+        while tokio::time::timeout(lease.unwrap_or_default(), self.timing.still_runs.notified()).await.is_ok() {}
+        self.timing.is_told.cancel();
         std::future::pending().await
     }
 }

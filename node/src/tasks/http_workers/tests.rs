@@ -325,11 +325,11 @@ async fn only_the_first_order_to_stop_prolongs_the_wait_for_it() {
     let cancel = CancellationToken::new();
     let attempt = fixture.start(1, cancel.clone());
     let held = fixture.fetch(&id, &[]).await;
-    let pace = Arc::clone(&fixture.workers.table.lock().attempts.get(Fence(1)).unwrap().pace);
+    let timing = Arc::clone(&fixture.workers.table.lock().attempts.get(Fence(1)).unwrap().timing);
     cancel.cancel();
     for is_first in [true, false] {
         assert_eq!(fixture.workers.stopped(&id, &held, &[], LONG).await, held);
-        assert_eq!(pace.still_runs.notified().now_or_never().is_some(), is_first);
+        assert_eq!(timing.still_runs.notified().now_or_never().is_some(), is_first);
     }
     attempt.abort();
 }

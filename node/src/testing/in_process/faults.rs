@@ -14,9 +14,9 @@ use crate::testing::chaos;
 impl TestCluster {
     /// Runs a workload under a schedule of faults, and returns when the cluster has recovered from the last one.
     ///
-    /// `workload` is called again and again, with the numbers 0, 1, 2 and so on, and its last call may finish. It should
-    /// do one operation with a client from [`connect`](Self::connect), and note the outcome. Errors are normal during
-    /// faults, so check the outcomes afterwards.
+    /// `workload` is called again and again, with the numbers 0, 1, 2 and so on, and its last call may finish. It
+    /// should do one operation with a client from [`connect`](Self::connect), and note the outcome. Errors are normal
+    /// during faults, so check the outcomes afterwards.
     ///
     /// Faults that the test has injected by hand remain, and the schedule leaves stopped and paused nodes alone.
     ///
@@ -29,8 +29,8 @@ impl TestCluster {
         chaos::run(cluster, |Scheduled(cluster)| *self = cluster, chaos, workload).await
     }
 
-    /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close. Its tasks, actors
-    /// and application code are dropped where they wait.
+    /// Kills a node. Data that was not durable is lost, and the other nodes see its connections close. Its tasks,
+    /// actors and application code are dropped where they wait.
     pub fn kill(&mut self, index: usize) {
         self.note("kill", index);
         self.crash(index);
@@ -93,11 +93,12 @@ impl TestCluster {
     /// Pauses a node until it is [resumed](Self::resume), like a process that the operating system has stopped.
     ///
     /// Its tasks, its actors and its [application code](super::Builder::application) stand still at their next `await`.
-    /// So do the guards of its client, even if the test itself holds them: `run` does not poll its work, and `lost` does
-    /// not return. A thread of `spawn_blocking` cannot be stopped.
+    /// So do the guards of its client, even if the test itself holds them: `run` does not poll its work, and `lost`
+    /// does not return. A thread of `spawn_blocking` cannot be stopped.
     ///
     /// A real process can freeze just after it has checked its guard. To show that, the work under a guard is polled
-    /// once more after the pause, before it learns that the guard is lost. Only a fencing token stops such a late write.
+    /// once more after the pause, before it learns that the guard is lost. Only a fencing token stops such a late
+    /// write.
     #[doc(alias = "freeze")]
     pub fn pause(&mut self, index: usize) {
         self.note("pause", index);

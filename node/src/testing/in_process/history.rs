@@ -82,13 +82,13 @@ impl History {
             leaders.entry(view.mastership.epoch).or_default().extend(view.mastership.leader);
         }
         for (epoch, leaders) in &leaders {
-            assert!(leaders.len() <= 1, "epoch {epoch} has more than one master\n{}", self.reign(*epoch));
+            assert!(leaders.len() <= 1, "epoch {epoch} has more than one master\n{}", self.describe_epoch(*epoch));
         }
         let mut masters: BTreeMap<Epoch, usize> = BTreeMap::new();
         for view in self.seen.views.iter().filter(|view| view.mastership.role == Role::Leader) {
             let epoch = view.mastership.epoch;
             let first = *masters.entry(epoch).or_insert(view.index);
-            assert_eq!(first, view.index, "epoch {epoch} has more than one master\n{}", self.reign(epoch));
+            assert_eq!(first, view.index, "epoch {epoch} has more than one master\n{}", self.describe_epoch(epoch));
         }
         self
     }
@@ -111,17 +111,17 @@ impl History {
                 "{} results of {} were recorded\n{}",
                 recorded.len(),
                 view.id,
-                self.story(view.id)
+                self.describe_task(view.id)
             );
             if let [line] = recorded[..] {
                 let attempt = Attempt { task: view.id, number: view.history[line].attempt };
                 let is_last = !view.history[line..].iter().any(|line| matches!(line.what, HistoryEvent::Assigned(_)));
-                assert!(is_last, "{} was granted after its end\n{}", view.id, self.story(view.id));
-                assert!(started.contains(&attempt), "{attempt} was never started\n{}", self.story(view.id));
+                assert!(is_last, "{} was granted after its end\n{}", view.id, self.describe_task(view.id));
+                assert!(started.contains(&attempt), "{attempt} was never started\n{}", self.describe_task(view.id));
             }
             if view.state.is_final() {
                 let first = *ends.entry(view.id).or_insert(&view.state);
-                assert_eq!(first, &view.state, "{} ended in two ways\n{}", view.id, self.story(view.id));
+                assert_eq!(first, &view.state, "{} ended in two ways\n{}", view.id, self.describe_task(view.id));
             }
         }
         self
@@ -137,10 +137,16 @@ impl History {
     pub fn assert_no_task_lost(&self) -> &Self {
         let specs: BTreeMap<TaskId, &TaskSpec> = self.seen.calls.iter().flat_map(submitted).collect();
         for (task, view) in &self.tasks {
-            let Some(view) = view else { panic!("{task} was acknowledged and is missing\n{}", self.story(*task)) };
+            let Some(view) = view else {
+                panic!("{task} was acknowledged and is missing\n{}", self.describe_task(*task))
+            };
             let may_be_lost = specs.get(task).is_some_and(|spec| spec.delivery == Delivery::AtMostOnce);
             let is_lost = matches!(view.state, TaskState::Lost { .. });
-            assert!(may_be_lost || !is_lost, "{task} is lost, but must run at least once\n{}", self.story(*task));
+            assert!(
+                may_be_lost || !is_lost,
+                "{task} is lost, but must run at least once\n{}",
+                self.describe_task(*task)
+            );
         }
         self
     }
@@ -157,13 +163,13 @@ impl History {
     /// If the check fails.
     #[track_caller]
     pub fn assert_linearizable(&self) -> &Self {
-        let hard = match (self.registers().check(RegisterModel::of), self.task_acts().check(|_| TaskModel)) {
+        let too_complex = match (self.registers().check(RegisterModel::of), self.task_acts().check(|_| TaskModel)) {
             (Ok(keys), Ok(tasks)) => keys + tasks,
             (Err(why), _) => panic!("the answers about keys are not linearizable: {why}"),
             (_, Err(why)) => panic!("the answers about tasks are not linearizable: {why}"),
         };
-        if hard > 0 {
-            eprintln!("{hard} keys and tasks were not checked: their histories are too complex");
+        if too_complex > 0 {
+            eprintln!("{too_complex} keys and tasks were not checked: their histories are too complex");
         }
         self
     }
@@ -191,10 +197,10 @@ impl History {
 
     fn registers(&self) -> linearizability::ObservedHistory<String, RegisterAct> {
         let mut values = Values::default();
-        let unjudged = Unjudged::of(&self.seen);
+        let unchecked = UncheckedKeys::of(&self.seen);
         let mut registers = linearizability::ObservedHistory::default();
         for call in &self.seen.calls {
-            if let Some((key, act)) = values.register_act(call).filter(|(key, _)| !unjudged.has(key)) {
+            if let Some((key, act)) = values.register_act(call).filter(|(key, _)| !unchecked.has(key)) {
                 registers.add(key, timed(call, act));
             }
         }
@@ -230,19 +236,19 @@ impl History {
     }
 
     /// Lists the reports of all nodes about an epoch.
-    fn reign(&self, epoch: Epoch) -> String {
-        let mut story = String::new();
+    fn describe_epoch(&self, epoch: Epoch) -> String {
+        let mut text = String::new();
         for view in self.seen.views.iter().filter(|view| view.mastership.epoch == epoch) {
             let mastership = view.mastership;
             let leader = mastership.leader.map_or_else(|| "no node".to_owned(), |node| node.to_string());
             let name = &self.names[view.index];
-            let _ = writeln!(story, "{} {name} is {:?}, {leader} leads", time(view.at), mastership.role);
+            let _ = writeln!(text, "{} {name} is {:?}, {leader} leads", time(view.at), mastership.role);
         }
-        story
+        text
     }
 
     /// Lists all records about a task, in order.
-    fn story(&self, task: TaskId) -> String {
+    fn describe_task(&self, task: TaskId) -> String {
         let calls = self.seen.calls.iter().filter(|call| is_about(call, task)).map(|call| {
             let answer =
                 call.answer.as_ref().map_or_else(|| "outcome unknown".to_owned(), |answer| format!("{answer:?}"));
@@ -260,7 +266,7 @@ impl History {
         });
         let mut lines: Vec<(u64, String)> = calls.chain(starts).chain(finishes).collect();
         lines.sort();
-        lines.into_iter().fold(String::new(), |story, (_, line)| story + &line + "\n")
+        lines.into_iter().fold(String::new(), |text, (_, line)| text + &line + "\n")
     }
 }
 
@@ -310,33 +316,33 @@ impl Values {
 
 /// The keys that behave differently from a plain register, and are therefore not checked.
 #[derive(Default)]
-struct Unjudged {
+struct UncheckedKeys {
     keys: BTreeSet<String>,
     prefixes: BTreeSet<String>,
 }
 
-impl Unjudged {
+impl UncheckedKeys {
     fn of(seen: &Recordings) -> Self {
-        let mut unjudged = Self::default();
+        let mut unchecked = Self::default();
         for finish in &seen.finishes {
             let effects = match &finish.outcome {
                 Outcome::Done { effects, .. } => effects,
                 Outcome::Suspended(Suspension::Restart(restart)) => &restart.effects,
                 _ => continue,
             };
-            unjudged.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
+            unchecked.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
         }
         for call in &seen.calls {
             match &call.work {
-                CallWork::Write(Operation::Put(put)) => unjudged.add(put, false),
+                CallWork::Write(Operation::Put(put)) => unchecked.add(put, false),
                 CallWork::Write(Operation::Step { action: StepAction::Store { effects, .. }, .. }) => {
-                    unjudged.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
+                    unchecked.keys.extend(effects.iter().filter_map(TaskEffect::key).map(str::to_owned));
                 }
                 CallWork::Write(Operation::Transact(transaction)) => {
                     for step in transaction.then.iter().chain(&transaction.or_else) {
                         match step {
-                            KeyOperation::Put(put) => unjudged.add(put, true),
-                            KeyOperation::Delete(delete) => drop(unjudged.keys.insert(delete.key.clone())),
+                            KeyOperation::Put(put) => unchecked.add(put, true),
+                            KeyOperation::Delete(delete) => drop(unchecked.keys.insert(delete.key.clone())),
                             KeyOperation::Get(_) => {}
                         }
                     }
@@ -344,7 +350,7 @@ impl Unjudged {
                 _ => {}
             }
         }
-        unjudged
+        unchecked
     }
 
     fn add(&mut self, put: &Put, is_in_transaction: bool) {
@@ -377,14 +383,14 @@ fn task_acts(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) -> Ve
             vec![(*task, TaskAct::Cancel(answer))]
         }
         (CallWork::Read(..), Some(Answer::Task(view))) => {
-            standing(view, fence).map(|standing| (view.id, TaskAct::Look(Some(standing)))).into_iter().collect()
+            observed_stage(view, fence).map(|stage| (view.id, TaskAct::Look(Some(stage)))).into_iter().collect()
         }
         _ => Vec::new(),
     }
 }
 
 /// Returns the observed state of a task, or `None` if its history does not show which attempt has succeeded.
-fn standing(view: &TaskView, fence: impl Fn(Attempt) -> Option<Fence>) -> Option<ObservedStage> {
+fn observed_stage(view: &TaskView, fence: impl Fn(Attempt) -> Option<Fence>) -> Option<ObservedStage> {
     Some(ObservedStage::Ended(match &view.state {
         TaskState::Pending { .. } | TaskState::Assigned { .. } => return Some(ObservedStage::Live(view.attempts)),
         TaskState::Done { .. } => {

@@ -73,7 +73,7 @@ impl InProcessNode {
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
         tokio::spawn(cluster.recorder.clone().follow(index, node_runtime.mastership()));
         let pause = Arc::<Pause>::default();
-        let backend = OfNode { local: LocalBackend::of(&node_runtime), clock: clock.clone(), pause: pause.clone() };
+        let backend = OfNode { local: LocalBackend::new(&node_runtime), clock: clock.clone(), pause: pause.clone() };
         let client = Client::new(Arc::new(Recording::new(backend, index, &cluster.recorder)), cluster.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
         let hosts = start_code(cluster, own, &threads, &TestNode { index, client: client.clone() });

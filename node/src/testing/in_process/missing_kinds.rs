@@ -30,7 +30,7 @@ impl MissingKinds {
     /// Warns once of each such kind, until the future is dropped.
     pub(super) async fn watch(self, client: Client) {
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             for KindView { kind, .. } in self.find_new(&client).await {
                 warn(&format!("tasks of the kind `{kind}` wait for a handler; give one to `TestCluster::builder()`"));
             }
@@ -45,6 +45,6 @@ impl MissingKinds {
     }
 }
 
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 const KINDS_MAX: u32 = 1_000;

@@ -63,8 +63,8 @@ use crate::start_errors;
 /// # }
 /// ```
 ///
-/// Each node runs its handlers on a Tokio runtime of its own, which stops and dies with the node. So open connections in
-/// the code of the node that uses them, as a real process would, and do not share a pool between nodes.
+/// Each node runs its handlers on a Tokio runtime of its own, which stops and dies with the node. So open connections
+/// in the code of the node that uses them, as a real process would, and do not share a pool between nodes.
 pub struct TestCluster {
     members: Vec<InProcessNode>,
     /// The number of nodes in the join list.
@@ -121,7 +121,8 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Waits until the cluster can do everything. Its version could not rise any more after the test has stopped a node.
+    /// Waits until the cluster can do everything. Its version could not rise any more after the test has stopped a
+    /// node.
     async fn ready(&self) {
         for member in &self.members {
             while member.client.await_newest_version().await.is_err() {
@@ -184,7 +185,8 @@ impl TestCluster {
         self.master_where(|_, _| true).await
     }
 
-    /// Returns the record of the faults that schedules inject. Get it before [`run`](Self::run) if the workload reads it.
+    /// Returns the record of the faults that schedules inject. Get it before [`run`](Self::run) if the workload reads
+    /// it.
     #[must_use]
     pub fn timeline(&self) -> Timeline {
         self.timeline.clone()

@@ -1,4 +1,5 @@
-//! The panics on the threads of a test cluster's nodes. Tokio catches a panic in a spawned task, so only a hook sees it.
+//! The panics on the threads of a test cluster's nodes. Tokio catches a panic in a spawned task, so only a hook sees
+//! it.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;

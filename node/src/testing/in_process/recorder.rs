@@ -123,7 +123,7 @@ impl<B: Backend> Backend for Recording<B> {
     fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
         async move {
             let begin = self.recorder.now();
-            let call = tells(&work).then(|| CheckedCall {
+            let call = is_checkable(&work).then(|| CheckedCall {
                 index: self.index,
                 begin,
                 end: begin,
@@ -222,7 +222,7 @@ impl Drop for UnfinishedCall<'_> {
 }
 
 /// Returns true if the checks can use this call.
-fn tells(work: &CallWork) -> bool {
+fn is_checkable(work: &CallWork) -> bool {
     match work {
         CallWork::Write(operation) => matches!(
             operation,

@@ -98,8 +98,8 @@ impl Builder {
         self
     }
 
-    /// Fails the test if code on a node panics, even in a spawned task or in a task handler. By default, such a panic is
-    /// only printed. The test fails when the cluster is dropped.
+    /// Fails the test if code on a node panics, even in a spawned task or in a task handler. By default, such a panic
+    /// is only printed. The test fails when the cluster is dropped.
     pub fn fail_on_panic(mut self) -> Self {
         self.fails_on_panic = true;
         self
@@ -160,8 +160,8 @@ macro_rules! node_methods {
                 self
             }
 
-            /// Offers an amount of `cpus`, `memory` in bytes, `gpus`, or a custom resource. The nodes do not
-            /// detect any hardware, so a test behaves the same on all machines. Their GPUs are numbered from 0, and need not
+            /// Offers an amount of `cpus`, `memory` in bytes, `gpus`, or a custom resource. The nodes do not detect any
+            /// hardware, so a test behaves the same on all machines. Their GPUs are numbered from 0, and need not
             /// exist.
             pub fn resource(mut self, name: &str, amount: u64) -> Self {
                 self.settings().resources.set(name, amount);
@@ -233,9 +233,9 @@ macro_rules! node_methods {
                 self
             }
 
-            /// Runs application code on the node, from each of its starts on. The code, and all Tokio tasks that it spawns,
-            /// stand still while the node is paused, and are dropped when it is killed or has shut down. If the code panics, the
-            /// test fails when the cluster is dropped.
+            /// Runs application code on the node, from each of its starts on. The code, and all Tokio tasks that it
+            /// spawns, stand still while the node is paused, and are dropped when it is killed or has shut down. If the
+            /// code panics, the test fails when the cluster is dropped.
             pub fn application<F>(mut self, main: impl Fn(TestNode) -> F + Send + Sync + 'static) -> Self
             where
                 F: Future<Output = ()> + Send + 'static,

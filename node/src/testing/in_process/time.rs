@@ -12,8 +12,8 @@ use crate::tasks::registry::warn;
 impl TestCluster {
     /// Moves the time of the cluster forward, without waiting for it.
     ///
-    /// The timers in between expire in their order, and the work that each one starts finishes before the time moves on.
-    /// So a day lets an hourly schedule run 24 times, and a workflow can sleep again and again.
+    /// The timers in between expire in their order, and the work that each one starts finishes before the time moves
+    /// on. So a day lets an hourly schedule run 24 times, and a workflow can sleep again and again.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -48,20 +48,20 @@ impl TestCluster {
     pub async fn advance(&self, duration: Duration) {
         assert!(duration <= ADVANCE_MAX, "a test cluster advances by at most 100 years, not by {duration:?}");
         self.timeline.note(format_args!("advance the time by {}", api::parse::duration_text(duration)));
-        let (mut left, mut stuck) = (duration, BTreeSet::new());
+        let (mut remaining, mut stuck) = (duration, BTreeSet::new());
         let (mut master, mut outlook) = self.finish_due_work(&mut stuck).await;
         // The time that a deposed master has skipped without committing it. The date has moved by it already.
-        let mut lost = Duration::ZERO;
-        while !left.is_zero() {
-            let step = outlook.next_timer.map_or(left, |next| next.min(left));
+        let mut uncommitted = Duration::ZERO;
+        while !remaining.is_zero() {
+            let step = outlook.next_timer.map_or(remaining, |next| next.min(remaining));
             let step = if step > 2 * APPROACH { step - APPROACH } else { step };
-            let step = if lost.is_zero() { step } else { lost };
-            let (is_skipped, target) = (master.skip_time(step, step - lost).await, outlook.time + step);
+            let step = if uncommitted.is_zero() { step } else { uncommitted };
+            let (is_skipped, target) = (master.skip_time(step, step - uncommitted).await, outlook.time + step);
             (master, outlook) = self.finish_due_work(&mut stuck).await;
             if is_skipped && outlook.time >= target {
-                (left, lost) = (left - step, Duration::ZERO);
+                (remaining, uncommitted) = (remaining - step, Duration::ZERO);
             } else if is_skipped {
-                lost = step;
+                uncommitted = step;
             }
         }
     }

@@ -67,18 +67,18 @@ impl ProcessBuilder {
         self
     }
 
-    /// Gives every process a free TCP port in this environment variable, for a server of its own. A node counts as ready
-    /// only when that server accepts connections at 127.0.0.1. [`ProcessCluster::address`] returns the address.
+    /// Gives every process a free TCP port in this environment variable, for a server of its own. A node counts as
+    /// ready only when that server accepts connections at 127.0.0.1. [`ProcessCluster::address`] returns the address.
     pub fn port(mut self, variable: impl Into<String>) -> Self {
         self.application.ports.push(variable.into());
         self
     }
 
-    /// Puts a TCP proxy between each copy and a service that it uses, such as its database. A schedule then also stalls,
-    /// delays and resets those connections.
+    /// Puts a TCP proxy between each copy and a service that it uses, such as its database. A schedule then also
+    /// stalls, delays and resets those connections.
     ///
-    /// `target` is `HOST:PORT`, or a URL with a host and a port. Each copy gets it in the environment variable, with the
-    /// address of its own proxy in place of that host and port.
+    /// `target` is `HOST:PORT`, or a URL with a host and a port. Each copy gets it in the environment variable, with
+    /// the address of its own proxy in place of that host and port.
     ///
     /// ```no_run
     /// # use tenure::testing::ProcessCluster;

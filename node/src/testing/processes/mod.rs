@@ -23,8 +23,8 @@ use super::chaos;
 
 /// A cluster of copies of your program, which a test can kill, freeze and partition.
 ///
-/// The program calls [`configure_from_env`](crate::Builder::configure_from_env) on the builder of its node, which picks up
-/// its addresses and its data directory. Nodes are numbered from zero, and node 0 is named `n1`.
+/// The program calls [`configure_from_env`](crate::Builder::configure_from_env) on the builder of its node, which picks
+/// up its addresses and its data directory. Nodes are numbered from zero, and node 0 is named `n1`.
 ///
 /// ```no_run
 /// # use std::time::Duration;
@@ -44,8 +44,8 @@ use super::chaos;
 /// The processes and their children end when the cluster is dropped, and also if the test process is interrupted or
 /// killed. Only a process that leaves its process group, as a daemon does, can outlive the test.
 ///
-/// A copy that exits because of a fault, such as a leader that has lost its leadership, is restarted. Any other exit fails
-/// the test, and so does a panic or an abort that ends a copy.
+/// A copy that exits because of a fault, such as a leader that has lost its leadership, is restarted. Any other exit
+/// fails the test, and so does a panic or an abort that ends a copy.
 ///
 /// A test that fails shows the faults in their order, and the directory with the logs. The logs stay under
 /// `target/tmp` until the test runs again. After a panic, the data directories stay, too.
@@ -142,7 +142,8 @@ impl ProcessCluster {
         self.testbed.with(|testbed| testbed.processes.data_directory(index))
     }
 
-    /// Returns the record of the faults that schedules inject. Get it before [`run`](Self::run) if the workload reads it.
+    /// Returns the record of the faults that schedules inject. Get it before [`run`](Self::run) if the workload reads
+    /// it.
     ///
     /// ```no_run
     /// # use tenure::testing::ProcessCluster;
@@ -163,16 +164,16 @@ impl ProcessCluster {
 impl ProcessCluster {
     /// Runs a workload under a schedule of faults, and returns when the cluster has recovered from the last one.
     ///
-    /// `workload` is called again and again, with the numbers 0, 1, 2 and so on, and its last call may finish. It should
-    /// do one operation and note the outcome. Errors are normal during faults, so check the outcomes afterwards. The
-    /// schedule runs on its own thread, so the workload may block.
+    /// `workload` is called again and again, with the numbers 0, 1, 2 and so on, and its last call may finish. It
+    /// should do one operation and note the outcome. Errors are normal during faults, so check the outcomes afterwards.
+    /// The schedule runs on its own thread, so the workload may block.
     ///
     /// Faults that the test has injected by hand remain, and the schedule leaves stopped and paused nodes alone.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if a process crashes, exits without a fault or fails to shut down, if the cluster does not recover
-    /// in time, if the workload hangs, or if none of the schedule's faults is possible.
+    /// [`StartError`] if a process crashes, exits without a fault or fails to shut down, if the cluster does not
+    /// recover in time, if the workload hangs, or if none of the schedule's faults is possible.
     pub async fn run(&mut self, chaos: Chaos, workload: impl AsyncFnMut(u64)) -> Result<(), StartError> {
         let testbed = self.testbed.take().expect(RETURNED);
         chaos::run(testbed, |testbed| self.testbed.put_back(testbed), chaos, workload).await
@@ -216,7 +217,8 @@ impl ProcessCluster {
         self.testbed.borrow().get().processes.wipe(index).map_err(failed)
     }
 
-    /// Starts a node again, with its addresses and its data. A node that is running is [shut down](Self::shutdown) first.
+    /// Starts a node again, with its addresses and its data. A node that is running is [shut down](Self::shutdown)
+    /// first.
     ///
     /// If no other fault is left, this waits until all nodes are ready. Otherwise it waits until this node responds.
     ///
@@ -283,8 +285,8 @@ impl ProcessCluster {
         self.noting(&format!("set to {state:?} the proxies of"), index).get().set_proxies(index, state);
     }
 
-    /// Ends all faults: heals partitions, opens proxies, resumes paused nodes and restarts stopped ones. Waits until all
-    /// are ready.
+    /// Ends all faults: heals partitions, opens proxies, resumes paused nodes and restarts stopped ones. Waits until
+    /// all are ready.
     ///
     /// # Errors
     ///

@@ -22,7 +22,7 @@ use axum::body::Bytes;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::IntoResponse;
 use protocol::Revision;
-use protocol::state::{Answer as Said, Delete, Expect, IdempotentWrite, Operation, Put, Query, Value};
+use protocol::state::{Answer as StateAnswer, Delete, Expect, IdempotentWrite, Operation, Put, Query, Value};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
@@ -82,10 +82,10 @@ async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) 
     let wants_json =
         headers.get(header::ACCEPT).is_some_and(|accept| accept.as_bytes().starts_with(b"application/json"));
     let (modified, created) = (value.modified, value.created);
-    if !listed(&headers, header::IF_MATCH, modified).unwrap_or(true) {
+    if !matches_entity_tag(&headers, header::IF_MATCH, modified).unwrap_or(true) {
         return Err(Error::Conflict { current: modified }.into());
     }
-    let mut response = if listed(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
+    let mut response = if matches_entity_tag(&headers, header::IF_NONE_MATCH, modified) == Some(true) {
         StatusCode::NOT_MODIFIED.into_response()
     } else if wants_json {
         json(&Key { schema: Some(Schema), ..document(&key, &value, true) })
@@ -120,29 +120,30 @@ async fn write(
     }
     let put = Put { expect, owner, ttl, sequence: query.seq, ..Put::new(&key, value(bytes?)?) };
     let client = state.client(&headers);
-    let idempotency_key = IdempotencyKey::of(&state, &client, &headers).await?;
+    let idempotency_key = IdempotencyKey::from_request(&state, &client, &headers).await?;
     if idempotency_key.is_none() && expect == Expect::Any && !query.seq {
         let (revision, is_new) = state.put_any(&client, &put).await?;
         return Ok(written(&key, revision, is_new));
     }
     let result = idempotency::execute(&client, idempotency_key, IdempotentWrite::Put(put)).await?;
-    Ok(match state.answer(ready(result)).await.map_err(|error| about(&key, error))? {
-        Said::Sequenced { key, revision } => written(&key, revision, true),
-        Said::Created(revision) => written(&key, revision, true),
-        said => written(&key, revision_of(said)?, expect == Expect::Absent),
+    Ok(match state.answer(ready(result)).await.map_err(|error| naming_key(&key, error))? {
+        StateAnswer::Sequenced { key, revision } => written(&key, revision, true),
+        StateAnswer::Created(revision) => written(&key, revision, true),
+        response => written(&key, revision_of(response)?, expect == Expect::Absent),
     })
 }
 
 async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> Answer<CustomResponse<WrittenKey>> {
     let delete = IdempotentWrite::Delete(Delete { key: key.clone(), expect: expectation(&headers)? });
     let client = state.client(&headers);
-    let result = idempotency::execute(&client, IdempotencyKey::of(&state, &client, &headers).await?, delete).await?;
-    let said = state.answer(ready(result)).await.map_err(|error| about(&key, error))?;
-    Ok(written(&key, revision_of(said)?, false))
+    let result =
+        idempotency::execute(&client, IdempotencyKey::from_request(&state, &client, &headers).await?, delete).await?;
+    let response = state.answer(ready(result)).await.map_err(|error| naming_key(&key, error))?;
+    Ok(written(&key, revision_of(response)?, false))
 }
 
-fn revision_of(said: Said) -> Result<Revision, Error> {
-    Ok(said.try_into()?)
+fn revision_of(response: StateAnswer) -> Result<Revision, Error> {
+    Ok(response.try_into()?)
 }
 
 impl HttpState {
@@ -167,11 +168,12 @@ impl HttpState {
     /// Returns true if a stale read does not find the key. `None` if it gets no response.
     async fn seems_absent(&self, key: &str) -> Option<bool> {
         let query = Query::Get(key.to_owned());
-        let near = self.inspect(move |own| matches!(own.query(&query), Said::Value { found: None, .. }));
-        if let Some(is_absent) = near.await {
+        let local_read = self.inspect(move |own| matches!(own.query(&query), StateAnswer::Value { found: None, .. }));
+        if let Some(is_absent) = local_read.await {
             return Some(is_absent);
         }
-        let listing = self.node.client().timeout(LOOK).kv().list(key).limit(1).keys_only().stale().into_future();
+        let listing =
+            self.node.client().timeout(EXISTENCE_TIMEOUT).kv().list(key).limit(1).keys_only().stale().into_future();
         Some(listing.await.ok()?.entries.first().is_none_or(|(first, _)| first != key))
     }
 }
@@ -220,21 +222,22 @@ fn digits(revision: Revision) -> HeaderValue {
 
 /// Returns true if one of the entity tags in the header matches this revision. Returns `None` if there is no such
 /// header.
-fn listed(headers: &HeaderMap, name: HeaderName, revision: Revision) -> Option<bool> {
+fn matches_entity_tag(headers: &HeaderMap, name: HeaderName, revision: Revision) -> Option<bool> {
     let mut values = headers.get_all(name).iter().peekable();
     values.peek()?;
     let mut tags = values.flat_map(|value| value.to_str().unwrap_or_default().split(','));
-    Some(tags.any(|tag| bare(tag) == "*" || bare(tag) == revision.to_string()))
+    Some(tags.any(|tag| entity_tag_content(tag) == "*" || entity_tag_content(tag) == revision.to_string()))
 }
 
 /// Returns the content of a weak or strong entity tag, such as `W/"7"`.
-fn bare(tag: &str) -> &str {
+fn entity_tag_content(tag: &str) -> &str {
     let tag = tag.trim();
     tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"')
 }
 
 fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
-    let text = |name: HeaderName| headers.get(name).map(|value| bare(value.to_str().unwrap_or("?")).to_owned());
+    let text =
+        |name: HeaderName| headers.get(name).map(|value| entity_tag_content(value.to_str().unwrap_or("?")).to_owned());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
         (None, None) => Ok(Expect::Any),
         (None, Some(star)) if star == "*" => Ok(Expect::Absent),
@@ -251,7 +254,7 @@ fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
     }
 }
 
-fn about(key: &str, diagnostic: Diagnostic) -> Diagnostic {
+fn naming_key(key: &str, diagnostic: Diagnostic) -> Diagnostic {
     match diagnostic.code {
         Code::NotFound => missing(key),
         Code::Conflict => {
@@ -270,7 +273,7 @@ const REVISION: HeaderName = HeaderName::from_static("x-revision");
 const CREATED_REVISION: HeaderName = HeaderName::from_static("x-created-revision");
 
 /// Time limit for the check of whether the key exists.
-const LOOK: Duration = Duration::from_millis(500);
+const EXISTENCE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of attempts with a precondition.
 const TRIES: usize = 3;

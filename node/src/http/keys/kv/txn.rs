@@ -44,9 +44,9 @@ pub(super) async fn run(
         or_else: request.or_else.into_iter().map(step).collect::<Result<_, _>>()?,
     };
     let client = state.client(&headers);
-    let key = IdempotencyKey::of(&state, &client, &headers).await?;
-    let said = idempotency::execute(&client, key, IdempotentWrite::Transact(transaction)).await?;
-    let done: Transacted = state.answer(std::future::ready(said)).await?.try_into().map_err(Error::from)?;
+    let key = IdempotencyKey::from_request(&state, &client, &headers).await?;
+    let response = idempotency::execute(&client, key, IdempotentWrite::Transact(transaction)).await?;
+    let done: Transacted = state.answer(std::future::ready(response)).await?.try_into().map_err(Error::from)?;
     let results: Vec<_> = done.results.into_iter().map(result).collect();
     let answer = TransactionAnswer { schema: Schema, held: done.held, revision: done.revision.0, results };
     Ok(CustomResponse::new(answer).headers(revision_headers(done.revision)))

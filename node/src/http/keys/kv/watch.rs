@@ -48,24 +48,26 @@ pub(super) struct WatchParameters {
 impl WatchParameters {
     pub(super) async fn respond(self, state: &HttpState, prefix: &str, headers: &HeaderMap) -> Answer {
         let Self { from, cluster_id, has_snapshot, wait } = self;
-        let from = begin(from, headers)?;
+        let from = start_revision(from, headers)?;
         if has_snapshot && wait.is_some() && from.is_none() {
             return Err(Diagnostic::new(Code::Usage, "`snapshot` and `wait` cannot be combined").hint(
                 "omit `wait` to get a stream, or list the keys and poll with `from` set to the revision of the list",
             ));
         }
-        let status = joined(state, prefix, headers).await?;
+        let status = status_once_joined(state, prefix, headers).await?;
         let cluster = status.cluster.to_string();
         let expected = headers.get(CLUSTER_ID).map(|id| id.as_bytes()).or(cluster_id.as_deref().map(str::as_bytes));
         let is_foreign = expected.is_some_and(|id| !id.is_empty() && id != cluster.as_bytes());
         let response = match (wait, from) {
-            (Some(_), Some(from)) if is_foreign => return Err(replaced(from, "belongs to another cluster")),
+            (Some(_), Some(from)) if is_foreign => {
+                return Err(foreign_revision_error(from, "belongs to another cluster"));
+            }
             (Some(wait), _) => {
-                let from = checked(state, prefix, from, Revision(status.revision), headers).await?;
-                once(state, prefix, from, wait.min(task::WAIT_MAX), headers).await?
+                let from = long_poll_start(state, prefix, from, Revision(status.revision), headers).await?;
+                long_poll(state, prefix, from, wait.min(task::WAIT_MAX), headers).await?
             }
             (None, _) => {
-                let place = state.streams.take()?;
+                let permit = state.streams.take()?;
                 let mut watching = state.client(headers).kv().watch(prefix);
                 if let Some(revision) = from {
                     watching = watching.from(revision);
@@ -76,9 +78,9 @@ impl WatchParameters {
                 if has_snapshot {
                     watching = watching.with_snapshot();
                 }
-                let mut teller = WatchEventEncoder { is_in_snapshot: false };
-                let events = state.answer(watching).await?.told().flat_map(move |it| stream::iter(teller.events(it)));
-                place.respond(until_outage(events, state.outage(headers), |why| named("problem", &why.to_problem())))
+                let mut encoder = WatchEventEncoder { is_in_snapshot: false };
+                let events = state.answer(watching).await?.told().flat_map(move |it| stream::iter(encoder.events(it)));
+                permit.respond(until_outage(events, state.outage(headers), |why| named("problem", &why.to_problem())))
             }
         };
         Ok(([(CLUSTER_ID, cluster)], response).into_response())
@@ -86,7 +88,7 @@ impl WatchParameters {
 }
 
 /// Returns the status of this node, once it knows its cluster.
-async fn joined(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<Status, Diagnostic> {
+async fn status_once_joined(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<Status, Diagnostic> {
     let status = async || state.node.status().await.ok_or_else(not_running);
     let first = status().await?;
     if first.cluster != ClusterId::NONE {
@@ -99,7 +101,7 @@ async fn joined(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<
 }
 
 /// Returns the revision after which a long poll begins. `applied` is the revision of this node's own copy.
-async fn checked(
+async fn long_poll_start(
     state: &HttpState,
     prefix: &str,
     from: Option<Revision>,
@@ -108,40 +110,40 @@ async fn checked(
 ) -> Result<Revision, Diagnostic> {
     let Some(from) = from else { return newest(state, prefix, headers).await };
     // Only a linearizable read can tell a revision that does not exist from one that this node has not applied yet.
-    if from > applied && !stale::is_asked(headers) && from > newest(state, prefix, headers).await? {
-        return Err(replaced(from, "is newer than the newest revision of this cluster"));
+    if from > applied && !stale::is_requested(headers) && from > newest(state, prefix, headers).await? {
+        return Err(foreign_revision_error(from, "is newer than the newest revision of this cluster"));
     }
     Ok(from)
 }
 
 /// Returns the error for a revision that this cluster has not issued.
-fn replaced(from: Revision, why: &str) -> Diagnostic {
+fn foreign_revision_error(from: Revision, why: &str) -> Diagnostic {
     Diagnostic::new(Code::Compacted, format!("revision {} {why}, so the cluster was restored or rebuilt", from.0))
         .hint("list the keys again, and watch from the revision of that list")
 }
 
 /// Returns one response, with or without changes.
-async fn once(state: &HttpState, prefix: &str, mut next: Revision, wait: Duration, headers: &HeaderMap) -> Answer {
+async fn long_poll(state: &HttpState, prefix: &str, mut next: Revision, wait: Duration, headers: &HeaderMap) -> Answer {
     let client = state.client(headers);
-    if wait.is_zero() && !stale::is_asked(headers) && state.answer(answers_changes_at_once(&client)).await? {
+    if wait.is_zero() && !stale::is_requested(headers) && state.answer(answers_changes_at_once(&client)).await? {
         let Changes { changes, next } = state.answer(client.changes_so_far(prefix, next)).await?;
         return Ok(json(&KeyChanges { schema: Schema, changes: changes.iter().map(change).collect(), next: next.0 }));
     }
-    let told = tokio::select! {
-        told = changes_after(&client, prefix, &mut next, wait) => told,
+    let received = tokio::select! {
+        received = changes_after(&client, prefix, &mut next, wait) => received,
         why = state.outage(headers) => return Err(why),
         () = state.stopping.cancelled() => Ok(Vec::new()),
     };
-    let told = match told {
-        Ok(told) => told,
+    let received = match received {
+        Ok(received) => received,
         Err(Error::NoQuorum { .. }) => {
-            let told = end_wait(&client, prefix, next, newest(state, prefix, headers)).await?;
-            next = told.next;
-            told.changes
+            let received = end_wait(&client, prefix, next, newest(state, prefix, headers)).await?;
+            next = received.next;
+            received.changes
         }
         Err(error) => return Err(error.into()),
     };
-    let changes: Vec<_> = told.iter().map(change).collect();
+    let changes: Vec<_> = received.iter().map(change).collect();
     Ok(json(&KeyChanges { schema: Schema, changes, next: next.0 }))
 }
 
@@ -149,7 +151,7 @@ async fn once(state: &HttpState, prefix: &str, mut next: Revision, wait: Duratio
 pub(super) fn change(change: &state::KeyChange) -> KeyChange {
     match &change.what {
         KeyEvent::Put(value) => KeyChange::from(document(&change.key, value, true)),
-        KeyEvent::Deleted(why) => gone(&change.key, *why, change.revision),
+        KeyEvent::Deleted(why) => deletion(&change.key, *why, change.revision),
     }
 }
 
@@ -163,10 +165,10 @@ async fn changes_after(
 ) -> Result<Vec<state::KeyChange>, Error> {
     let began = Instant::now();
     loop {
-        let told = client.changes(prefix, *next, wait.saturating_sub(began.elapsed())).await?;
-        *next = told.next;
-        if !told.changes.is_empty() || began.elapsed() >= wait {
-            return Ok(told.changes);
+        let received = client.changes(prefix, *next, wait.saturating_sub(began.elapsed())).await?;
+        *next = received.next;
+        if !received.changes.is_empty() || began.elapsed() >= wait {
+            return Ok(received.changes);
         }
     }
 }
@@ -185,17 +187,17 @@ async fn end_wait(
     let changes = pin!(client.changes(prefix, next, task::WAIT_MAX));
     let newest = pin!(newest);
     // The query for changes is sent first, and its response counts if both are there.
-    let told = match select(changes, newest).await {
-        Either::Left((told, newest)) => {
+    let received = match select(changes, newest).await {
+        Either::Left((received, newest)) => {
             newest.await?;
-            told
+            received
         }
         Either::Right((newest, _)) => {
             newest?;
             Ok(Changes { changes: Vec::new(), next })
         }
     };
-    told.map_err(Diagnostic::from)
+    received.map_err(Diagnostic::from)
 }
 
 /// Returns the newest acknowledged revision. The keys are listed only because a list has a revision.
@@ -211,9 +213,9 @@ struct WatchEventEncoder {
 }
 
 impl WatchEventEncoder {
-    fn events(&mut self, told: Result<Told, Error>) -> Vec<Event> {
-        let Told { event, is_last, is_mid_snapshot } = match told {
-            Ok(told) => told,
+    fn events(&mut self, received: Result<Told, Error>) -> Vec<Event> {
+        let Told { event, is_last, is_mid_snapshot } = match received {
+            Ok(received) => received,
             Err(error) => return vec![named("problem", &Diagnostic::from(error).to_problem())],
         };
         let ends_snapshot = std::mem::replace(&mut self.is_in_snapshot, is_mid_snapshot) && !is_mid_snapshot;
@@ -224,11 +226,13 @@ impl WatchEventEncoder {
             // again.
             WatchEvent::Put { key, value } => (named("put", &document(&key, &value, true)), value.modified, is_last),
             WatchEvent::Delete { key, why, revision } => {
-                (named("delete", &gone(&key, why, revision)), revision, is_last)
+                (named("delete", &deletion(&key, why, revision)), revision, is_last)
             }
-            WatchEvent::Progress { revision } if ends_snapshot => (reached("snapshot-end", revision), revision, true),
-            WatchEvent::Progress { revision } => (reached("progress", revision), revision, true),
-            WatchEvent::Resync { revision } => (reached("resync", revision), revision, true),
+            WatchEvent::Progress { revision } if ends_snapshot => {
+                (revision_event("snapshot-end", revision), revision, true)
+            }
+            WatchEvent::Progress { revision } => (revision_event("progress", revision), revision, true),
+            WatchEvent::Resync { revision } => (revision_event("resync", revision), revision, true),
             _ => return Vec::new(),
         };
         // Only the end of a snapshot has an id, so a client that reconnects before it gets the whole snapshot again.
@@ -239,16 +243,16 @@ impl WatchEventEncoder {
 /// Returns an event for each key of a page, and the marker if the snapshot ends with it.
 fn page_events(page: &Page, is_mid_snapshot: bool) -> Vec<Event> {
     let keys = page.entries.iter().map(|(key, value)| named("snapshot", &document(key, value, true)));
-    let end = (!is_mid_snapshot).then(|| reached("snapshot-end", page.revision).id(page.revision.to_string()));
+    let end = (!is_mid_snapshot).then(|| revision_event("snapshot-end", page.revision).id(page.revision.to_string()));
     keys.chain(end).collect()
 }
 
 /// Returns an event that contains only a revision.
-fn reached(name: &str, revision: Revision) -> Event {
+fn revision_event(name: &str, revision: Revision) -> Event {
     named(name, &WatchedRevision { revision: revision.0 })
 }
 
-fn gone(key: &str, why: KeyEnd, revision: Revision) -> KeyChange {
+fn deletion(key: &str, why: KeyEnd, revision: Revision) -> KeyChange {
     let why = match why {
         KeyEnd::Deleted => Deletion::Deleted,
         KeyEnd::SessionEnded => Deletion::SessionEnded,
@@ -259,7 +263,7 @@ fn gone(key: &str, why: KeyEnd, revision: Revision) -> KeyChange {
 
 /// Returns the revision from which to continue. A browser that reconnects sends it in a header, while the URL stays the
 /// same as in its first request. Otherwise it comes from the query.
-fn begin(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revision>, Diagnostic> {
+fn start_revision(from: Option<u64>, headers: &HeaderMap) -> Result<Option<Revision>, Diagnostic> {
     let last = headers.get("last-event-id").and_then(|value| value.to_str().ok());
     Ok(last.map(number).transpose()?.or(from).map(Revision))
 }
@@ -312,8 +316,8 @@ mod tests {
         let node = Arc::new(Quiet::default());
         let client = Client::new(node.clone(), Profile::WAN);
         let mut next = Revision(3);
-        let told = changes_after(&client, "a/", &mut next, Duration::from_secs(60)).await;
-        assert!(matches!(told, Err(Error::NoQuorum { .. })), "{told:?}");
+        let received = changes_after(&client, "a/", &mut next, Duration::from_secs(60)).await;
+        assert!(matches!(received, Err(Error::NoQuorum { .. })), "{received:?}");
         assert_eq!(next, Revision(9), "the next request begins here");
         assert_eq!(*node.0.lock(), [Revision(3), Revision(9)]);
     }
@@ -322,8 +326,8 @@ mod tests {
     async fn an_expired_wait_names_the_newest_revision_that_a_node_reports_unless_there_is_no_quorum() {
         let client = || Client::new(Arc::new(Quiet::default()), Profile::WAN);
         let newest = std::future::ready(Ok(Revision(12)));
-        let told = end_wait(&client(), "a/", Revision(3), newest).await.unwrap();
-        assert_eq!((told.changes.len(), told.next), (0, Revision(9)));
+        let received = end_wait(&client(), "a/", Revision(3), newest).await.unwrap();
+        assert_eq!((received.changes.len(), received.next), (0, Revision(9)));
         let refused = std::future::ready(Err(Diagnostic::from(Error::Busy)));
         assert!(end_wait(&client(), "a/", Revision(3), refused).await.is_err());
     }

@@ -17,9 +17,9 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
     let mut page = client.singletons("", u32::MAX).await?;
     while let Some(last) = page.last() {
         for one in &page {
-            messages(one, ("singleton", "has"), report);
+            check_messages(one, ("singleton", "has"), report);
             if one.counts.waiting >= MAX_MAILBOX.into() {
-                full(&one.name, &format!("the singleton `{}`", one.name.escape_debug()), report);
+                report_full_mailbox(&one.name, &format!("the singleton `{}`", one.name.escape_debug()), report);
             }
         }
         page = client.singletons(&last.name, u32::MAX).await?;
@@ -27,15 +27,15 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
     let mut page = client.actor_kinds("", u32::MAX).await?;
     while let Some(last) = page.last() {
         for kind in &page {
-            messages(kind, ("actors", "have"), report);
-            mailboxes(client, kind, report).await?;
+            check_messages(kind, ("actors", "have"), report);
+            check_mailboxes(client, kind, report).await?;
         }
         page = client.actor_kinds(&last.name, u32::MAX).await?;
     }
     Ok(())
 }
 
-fn messages(
+fn check_messages(
     ActorKindView { name, hosts, counts, .. }: &ActorKindView,
     (sort, have): (&str, &str),
     report: &ProblemReport,
@@ -54,7 +54,7 @@ fn messages(
 }
 
 /// Reports the first full mailbox of a kind. It lists actors only while the remaining messages could fill one.
-async fn mailboxes(client: &Client, kind: &ActorKindView, report: &ProblemReport) -> Result<(), Error> {
+async fn check_mailboxes(client: &Client, kind: &ActorKindView, report: &ProblemReport) -> Result<(), Error> {
     let (name, mut unseen, mut after) =
         (kind.name.escape_debug(), kind.counts.waiting, ActorId::durable(kind.name.clone(), ""));
     for _ in 0..PAGES_MAX {
@@ -64,7 +64,11 @@ async fn mailboxes(client: &Client, kind: &ActorKindView, report: &ProblemReport
         let query = ActorQuery::Actors { after: after.clone(), limit: u32::MAX };
         let page: Vec<ActorLine> = client.read(Query::Actors(query)).await?.try_into()?;
         if let Some(actor) = page.iter().find(|actor| actor.waiting >= MAX_MAILBOX) {
-            full(&kind.name, &format!("the actor `{}` of the kind `{name}`", actor.key.escape_debug()), report);
+            report_full_mailbox(
+                &kind.name,
+                &format!("the actor `{}` of the kind `{name}`", actor.key.escape_debug()),
+                report,
+            );
             return Ok(());
         }
         let Some(last) = page.last() else { return Ok(()) };
@@ -112,7 +116,7 @@ pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProb
     }
 }
 
-fn full(subject: &str, who: &str, report: &ProblemReport) {
+fn report_full_mailbox(subject: &str, who: &str, report: &ProblemReport) {
     let message = format!("the mailbox of {who} is full, and refuses messages");
     let hint = "the log of its host shows if a turn hangs or fails; otherwise send fewer messages, or spread \
                 them over more actors";

@@ -21,7 +21,7 @@ pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), 
         Capacity::of_room(room)
     };
     let severity_of = |resource| all.iter().find(|other| other.resource == resource).and_then(severity);
-    let is_news = |capacity: &&Capacity| match capacity.resource {
+    let is_worth_reporting = |capacity: &&Capacity| match capacity.resource {
         Resource::Tasks => severity(capacity) != severity_of(Resource::Backlog),
         // The problem about all data has already warned before this point.
         Resource::Keys => capacity.is_exhausted(),
@@ -29,7 +29,7 @@ pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), 
     };
     let steps_bytes = all.iter().find(|one| one.resource == Resource::Steps).map_or(0, |steps| steps.taken);
     let tight = all.iter().filter(|capacity| severity(capacity).is_some());
-    tight.filter(is_news).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
+    tight.filter(is_worth_reporting).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
     let (prefixes, archive) = tokio::join!(client.prefix_quotas(), archive::check(client, &all, report));
     prefixes?.iter().filter_map(problem_of_prefix).for_each(|problem| report.add(problem));
     archive

@@ -38,7 +38,7 @@ mod tests {
     fn a_restarted_node_shows_the_loss_that_a_voter_reports() {
         let heard = |nodes_down| {
             let tags = Alarms { nodes_down, ..Alarms::default() }.tags().collect();
-            reported(&[("n2".to_owned(), Alarms::of(&tags))])
+            reported(&[("n2".to_owned(), Alarms::from_tags(&tags))])
         };
         assert_eq!(heard(Some(333)).unwrap().message, "n2 reports that 333 nodes do not answer");
         assert_eq!(heard(None), None);

@@ -1,8 +1,8 @@
 //! `GET /v1/problems`: a list of everything that is wrong in the cluster, for operators.
 //!
 //! The checks read gossip, the links and the state of a single node, so they work without a quorum. They read with the
-//! permissions of the request, so a token with a prefix learns no other names. If there is a master, it adds its reasons
-//! why tasks wait.
+//! permissions of the request, so a token with a prefix learns no other names. If there is a master, it adds its
+//! reasons why tasks wait.
 //!
 //! # Invariants
 //!
@@ -59,8 +59,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     Ok(report.finish())
 }
 
-/// Returns the numbers of problems and of incomplete checks, for a scrape. It leaves out dead tasks, because their search
-/// may visit all tasks.
+/// Returns the numbers of problems and of incomplete checks, for a scrape. It leaves out dead tasks, because their
+/// search may visit all tasks.
 pub(super) async fn for_metrics(
     state: &HttpState,
     status: &Status,

@@ -17,7 +17,7 @@ use crate::http::cluster::masters;
 
 pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
     if !status.master_fresh {
-        let Diagnostic { message, hint, .. } = node.unled(status, "there is no master");
+        let Diagnostic { message, hint, .. } = node.explain_no_master(status, "there is no master");
         report.add(critical_if(true, warning(ProblemCode::NoMaster, "", message, hint.unwrap_or_default())));
     }
 }

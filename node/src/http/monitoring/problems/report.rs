@@ -44,9 +44,9 @@ impl ProblemReport {
 
     pub(super) fn add(&self, problem: ClusterProblem) {
         let FoundProblem { list, counts } = &mut *self.found.lock();
-        let alike = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
-        *alike += 1;
-        if *alike <= ALIKE_MAX {
+        let same_kind = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
+        *same_kind += 1;
+        if *same_kind <= SAME_KIND_MAX {
             list.problems.push(problem);
         } else {
             list.omitted += 1;
@@ -80,4 +80,4 @@ pub(super) fn critical_if(is_critical: bool, problem: ClusterProblem) -> Cluster
 }
 
 /// The greatest number of problems with the same code and severity. More would hide the other ones.
-const ALIKE_MAX: u64 = 10;
+const SAME_KIND_MAX: u64 = 10;

@@ -65,11 +65,11 @@ impl ClusterSymptoms<'_> {
 
     fn slow_disk(&self, node: NodeId, disk: SlowDisk) -> ClusterProblem {
         // A write needs a majority, so it waits for these disks only if the other voters are too few.
-        let delays_writes = |is_meant: fn(SlowDisk) -> bool| {
+        let delays_writes = |is_bad_enough: fn(SlowDisk) -> bool| {
             let is_unaffected = |voter: &&NodeId| {
                 let found = self.symptoms.get(voter).copied().unwrap_or_default();
                 let is_cut_off = self.master.is_some() && found.cut_off_from == self.master;
-                !self.silent_voters.contains(voter) && !is_cut_off && !found.disk.is_some_and(is_meant)
+                !self.silent_voters.contains(voter) && !is_cut_off && !found.disk.is_some_and(is_bad_enough)
             };
             let others = self.voters.iter().filter(is_unaffected).count();
             self.voters.contains(&node) && others <= self.voters.len() / 2

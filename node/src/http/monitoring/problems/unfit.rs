@@ -34,20 +34,20 @@ pub(super) async fn tasks(
     workers: &WorkersByKind<'_>,
     report: &ProblemReport,
 ) -> Result<(), Error> {
-    let sized: ResourceDemands =
+    let with_resources: ResourceDemands =
         client.read_if_known(Query::ResourceDemands { prefix: String::new() }).await?.unwrap_or_default();
     let later: LaterDemands =
         client.read_if_known(Query::LaterDemands { prefix: String::new() }).await?.unwrap_or_default();
-    for (what, is_cut) in [("resources of tasks", sized.is_cut), ("tasks that are not due", later.is_cut)] {
+    for (what, is_cut) in [("resources of tasks", with_resources.is_cut), ("tasks that are not due", later.is_cut)] {
         if is_cut {
             report.unchecked(what, "there are too many to look at all");
         }
     }
 
-    let due = due.iter().map(|demand| (demand.clone(), Resources::default())).chain(sized.demands);
+    let due = due.iter().map(|demand| (demand.clone(), Resources::default())).chain(with_resources.demands);
     let due = Vec::from_iter(due.filter(|(demand, _)| workers.contains_key(demand.kind.as_str())));
-    let answers = ask(master, &due).await.unwrap_or_default();
-    answers.values().filter_map(avoidance).for_each(|problem| report.add(problem));
+    let explanations = ask_master(master, &due).await.unwrap_or_default();
+    explanations.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
     // The three lists overlap, so the first one that contains a set of requirements supplies its number of tasks.
     let mut found = BTreeMap::<Requirements, UnmetNeed>::new();
@@ -55,7 +55,7 @@ pub(super) async fn tasks(
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
         if let Some(closest) =
-            answers.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
+            explanations.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
         {
             let need = unmet_part(need, &closest, &found);
             found.entry(need).or_insert(UnmetNeed { closest, tasks, due: Some(example) });
@@ -85,7 +85,7 @@ struct UnmetNeed {
 }
 
 /// Asks the master why the oldest example tasks wait. Returns its explanations by the index of their demand.
-async fn ask(master: Option<&Client>, due: &[(Demand, Resources)]) -> Option<BTreeMap<usize, TaskWait>> {
+async fn ask_master(master: Option<&Client>, due: &[(Demand, Resources)]) -> Option<BTreeMap<usize, TaskWait>> {
     let master = master.filter(|_| !due.is_empty())?;
     // If two demands have the same example, the later one has its resources.
     let mut indexes = BTreeMap::new();

@@ -4,7 +4,8 @@
 //!
 //! # Invariants
 //!
-//! * The check reads at least as far as the parser of the request would. So it can leave all other errors to the parser.
+//! * The check reads at least as far as the parser of the request would. So it can leave all other errors to the
+//!   parser.
 
 use std::collections::BTreeMap;
 use std::fmt;

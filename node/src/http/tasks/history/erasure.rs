@@ -130,20 +130,20 @@ impl<'a> ErasureProgress<'a> {
         let of_erased = |tasks: BTreeMap<TaskId, TaskId>| -> Vec<TaskId> {
             tasks.into_iter().filter(|(_, named)| !self.kept.contains(named)).map(|(task, _)| task).collect()
         };
-        let (mut left, replays, mut progressed) = (of_erased(parts), of_erased(replays), Instant::now());
+        let (mut remaining, replays, mut progressed) = (of_erased(parts), of_erased(replays), Instant::now());
         self.replays.extend(replays);
         loop {
-            let tasks = std::mem::take(&mut left);
+            let tasks = std::mem::take(&mut remaining);
             for part in tasks.chunks(PART) {
                 let erased = Erased::try_from(self.client.write(Operation::Erase(part.to_vec())).await?)?;
                 self.related += erased.count;
-                left.extend(erased.kept);
+                remaining.extend(erased.kept);
             }
-            if left.len() < tasks.len() {
+            if remaining.len() < tasks.len() {
                 progressed = Instant::now();
             }
-            if left.is_empty() || progressed.elapsed() >= RELEASE_MAX {
-                self.kept_related.extend(left);
+            if remaining.is_empty() || progressed.elapsed() >= RELEASE_MAX {
+                self.kept_related.extend(remaining);
                 return Ok(());
             }
             tokio::time::sleep(RELEASE_PAUSE).await;
@@ -152,9 +152,9 @@ impl<'a> ErasureProgress<'a> {
 
     fn answer(&self) -> ErasedTasks {
         let mut answer = ErasedTasks::default();
-        (answer.count, answer.kept) = (self.count, texts(&self.kept));
-        (answer.related, answer.kept_related) = (self.related, texts(&self.kept_related));
-        answer.replays = texts(&self.replays);
+        (answer.count, answer.kept) = (self.count, id_strings(&self.kept));
+        (answer.related, answer.kept_related) = (self.related, id_strings(&self.kept_related));
+        answer.replays = id_strings(&self.replays);
         answer.gaps = self.search.gaps.iter().copied().map(HistoryGap::from).collect();
         let before_upgrade = self.search.lacks_sources.then_some(BEFORE_UPGRADE);
         let of_others = (!admission::name_prefix().is_empty()).then_some(OF_OTHERS);
@@ -166,7 +166,7 @@ impl<'a> ErasureProgress<'a> {
 impl Drop for ErasureProgress<'_> {
     fn drop(&mut self) {
         if self.count > 0 {
-            let (named, count, related) = (texts(&self.named), self.count, self.related);
+            let (named, count, related) = (id_strings(&self.named), self.count, self.related);
             audit::record(&audit::AuditEvent::TasksErased { named, count, related, by: self.by.take() });
         }
     }
@@ -192,7 +192,7 @@ async fn erase_with_children(client: &Client, tasks: Vec<TaskId>) -> Result<Eras
     Ok(erased)
 }
 
-fn texts(tasks: &BTreeSet<TaskId>) -> Vec<String> {
+fn id_strings(tasks: &BTreeSet<TaskId>) -> Vec<String> {
     tasks.iter().map(TaskId::to_string).collect()
 }
 

@@ -73,7 +73,7 @@ impl<'a> RelatedSearch<'a> {
         let mut sources = self.possible_sources(named).await?;
         while !sources.is_empty() {
             let mut next = Vec::new();
-            for (task, found) in self.stemming_from(&sources).await? {
+            for (task, found) in self.derived_from(&sources).await? {
                 if named.contains(&task) || related.parts.contains_key(&task) {
                     continue;
                 }
@@ -108,7 +108,7 @@ impl<'a> RelatedSearch<'a> {
         Ok(sources.into_iter().collect())
     }
 
-    async fn stemming_from(&mut self, sources: &[(TaskId, Option<UnixTime>)]) -> Result<FoundTasks, Error> {
+    async fn derived_from(&mut self, sources: &[(TaskId, Option<UnixTime>)]) -> Result<FoundTasks, Error> {
         let mut found = FoundTasks::new();
         for part in sources.chunks(PART) {
             let (mut in_records, mut in_history) = (TaskSearch::default(), HistorySearch::new(u32::MAX));

@@ -15,7 +15,7 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
         state: state(&view),
         is_closed: view.is_closed,
         has_ended: view.ended.is_some(),
-        message: view.stop.map(|stop| in_words(stop, &view)),
+        message: view.stop.map(|stop| describe_stop(stop, &view)),
         total: counts.total(),
         expected_tasks: view.expected,
         waiting: counts.pending,
@@ -86,7 +86,7 @@ fn state(job: &JobView) -> JobState {
     }
 }
 
-fn in_words(stop: JobStop, job: &JobView) -> String {
+fn describe_stop(stop: JobStop, job: &JobView) -> String {
     match (stop, &job.failed_dependency, &job.cancel_reason) {
         (JobStop::Failures, Some(other), _) => format!("it waited for the job {other}, which ended without success"),
         (JobStop::Failures, None, _) => "it has reached its limit of failures".into(),

@@ -33,17 +33,18 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
     if !has_commands {
         // Without commands, only the requested resources and exceeded limits can be found. The tasks of a job are
         // usually alike, so the first ones show if any request resources.
-        let (mut first, mut range) = (Measures::default(), MemberRange::new(1, PART_SAMPLE as u32, MemberFilter::All));
+        let (mut first, mut range) =
+            (UsageSample::default(), MemberRange::new(1, PART_SAMPLE as u32, MemberFilter::All));
         range.with_outputs = false;
         first.read(&job, range).await?;
         let tasks = Vec::from_iter(first.tasks);
-        if largest_asked(&job.answer(client.describe(&tasks)).await?).is_empty() {
+        if largest_requested(&job.answer(client.describe(&tasks)).await?).is_empty() {
             usage.is_sample = first.ended < view.counts.done + view.counts.failed;
             usage.examined = tasks.len() as u64;
             return Ok(usage);
         }
     }
-    let (mut sample, mut failures) = (Measures::default(), Measures::default());
+    let (mut sample, mut failures) = (UsageSample::default(), UsageSample::default());
     for mut range in sampled_ranges(&view.counts) {
         range.with_outputs = has_commands;
         sample.read(&job, range).await?;
@@ -55,7 +56,7 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
     }
     let tasks = Vec::from_iter(sample.tasks.union(&failures.tasks).copied());
     usage.examined = tasks.len() as u64;
-    usage.largest_asked = largest_asked(&job.answer(client.describe(&tasks)).await?);
+    usage.largest_asked = largest_requested(&job.answer(client.describe(&tasks)).await?);
     usage.exceeded_limit = sample.exceeded_limit.max(failures.exceeded_limit);
     usage.cpu_ms = distribution(sample.cpu_ms, failures.cpu_ms);
     usage.peak_memory = distribution(sample.peak_memory, failures.peak_memory);
@@ -82,7 +83,7 @@ fn distribution(sample: Vec<u64>, failures: Vec<u64>) -> Option<JobDistribution>
 }
 
 /// Returns the largest amount of each resource. If the tasks have too many names, the standard ones stay.
-fn largest_asked(tasks: &[Option<TaskDetails>]) -> BTreeMap<String, u64> {
+fn largest_requested(tasks: &[Option<TaskDetails>]) -> BTreeMap<String, u64> {
     let mut largest = Resources::default();
     for (name, amount) in tasks.iter().flatten().flat_map(|task| task.definition.options.resources.iter()) {
         largest.set(name, amount.max(largest.get(name)));
@@ -92,7 +93,7 @@ fn largest_asked(tasks: &[Option<TaskDetails>]) -> BTreeMap<String, u64> {
 
 /// The resource usage in the results of some members.
 #[derive(Default)]
-struct Measures {
+struct UsageSample {
     /// The tasks of the members that the client may see, in any state.
     tasks: BTreeSet<TaskId>,
     /// The number of members that are done or have failed, with or without values.
@@ -102,7 +103,7 @@ struct Measures {
     exceeded_limit: Option<u64>,
 }
 
-impl Measures {
+impl UsageSample {
     async fn read(&mut self, job: &NamedJob, range: MemberRange) -> Answer<()> {
         let page = job.answer(job.calls.members(range, Duration::ZERO)).await?;
         page.members.iter().for_each(|member| self.add(member));

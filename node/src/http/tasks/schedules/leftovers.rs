@@ -9,7 +9,7 @@ use sdk::error::Error;
 
 /// Returns the tasks, newest first, and true if the search was completed. It cannot fail, because the removal is done.
 /// `reader` reads the details of the tasks that `client` may see.
-pub(super) async fn of(client: &Client, reader: &Client, schedule: &ScheduleDetails) -> (Vec<TaskId>, bool) {
+pub(super) async fn find(client: &Client, reader: &Client, schedule: &ScheduleDetails) -> (Vec<TaskId>, bool) {
     let (mut found, limit) = (Vec::new(), TIMEOUT.min(client.call_timeout() / 2));
     let searched = tokio::time::timeout(limit, search(client, reader, schedule, &mut found)).await;
     found.sort_unstable_by(|one, other| other.cmp(one));

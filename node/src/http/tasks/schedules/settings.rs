@@ -107,26 +107,26 @@ impl Edit {
     /// Changes the command and the hook, which share their environment variables.
     fn set_commands(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         if let Some(OrderParts { command, folder, env, send, send_names, returned }) = &self.exec {
-            edit_order(&mut schedule.task, |order| {
+            edit_command(&mut schedule.task, |input| {
                 if !command.is_empty() {
-                    order.command.clone_from(command);
+                    input.command.clone_from(command);
                 }
                 if folder.is_some() {
-                    (order.folder, order.preferred_folder, order.real_folder) = (folder.clone(), None, None);
-                    (order.send, order.send_names, order.returned) = (Vec::new(), Vec::new(), Vec::new());
+                    (input.folder, input.preferred_folder, input.real_folder) = (folder.clone(), None, None);
+                    (input.send, input.send_names, input.returned) = (Vec::new(), Vec::new(), Vec::new());
                 }
                 if let Some(send) = send {
-                    (order.send, order.send_names) = (send.clone(), send_names.clone());
+                    (input.send, input.send_names) = (send.clone(), send_names.clone());
                 }
-                returned.iter().for_each(|returned| order.returned.clone_from(returned));
-                if order.has_workspace() {
-                    *order = std::mem::take(order).without_directory();
+                returned.iter().for_each(|returned| input.returned.clone_from(returned));
+                if input.has_workspace() {
+                    *input = std::mem::take(input).without_directory();
                 }
             });
             edit_variables(schedule, |all| all.extend(env.clone()));
         }
-        let order = ExecPayload::of_task(&schedule.task.spec.kind, &schedule.task.spec.payload);
-        if order.is_none() && (self.exec.is_some() || schedule.task.spec.kind == exec::KIND) {
+        let input = ExecPayload::of_task(&schedule.task.spec.kind, &schedule.task.spec.payload);
+        if input.is_none() && (self.exec.is_some() || schedule.task.spec.kind == exec::KIND) {
             return Err(Diagnostic::new(
                 Code::Invalid,
                 "these settings need a command, and the schedule would have none",
@@ -134,8 +134,8 @@ impl Edit {
             .hint("give one with `tenure schedule set NAME -- COMMAND`"));
         }
         if let Some(mut hook) = self.hook.clone() {
-            let inherited = order.unwrap_or_default().env;
-            edit_order(&mut hook.task, |own| {
+            let inherited = input.unwrap_or_default().env;
+            edit_command(&mut hook.task, |own| {
                 let mut named = std::mem::replace(&mut own.env, inherited);
                 own.env.append(&mut named);
             });
@@ -152,12 +152,12 @@ fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result
         ScheduleSetting::Overlap => schedule.overlap = overlap(None)?,
         ScheduleSetting::Missed => schedule.missed = missed(None)?,
         ScheduleSetting::Payload => task.spec.payload.clear(),
-        ScheduleSetting::Folder => edit_order(task, |order| {
-            (order.folder, order.preferred_folder, order.real_folder) = (None, None, None);
+        ScheduleSetting::Folder => edit_command(task, |input| {
+            (input.folder, input.preferred_folder, input.real_folder) = (None, None, None);
         }),
         ScheduleSetting::Env => edit_variables(schedule, BTreeMap::clear),
-        ScheduleSetting::Send => edit_order(task, |order| (order.send, order.send_names) = (Vec::new(), Vec::new())),
-        ScheduleSetting::Return => edit_order(task, |order| order.returned.clear()),
+        ScheduleSetting::Send => edit_command(task, |input| (input.send, input.send_names) = (Vec::new(), Vec::new())),
+        ScheduleSetting::Return => edit_command(task, |input| input.returned.clear()),
         ScheduleSetting::Delivery => set_delivery(task, standard.delivery),
         ScheduleSetting::Retries => reset_retries(task),
         ScheduleSetting::Backoff => {
@@ -207,13 +207,13 @@ fn reset_retries(task: &mut TaskDefinition) {
 
 fn edit_variables(schedule: &mut ScheduleDefinition, edit: impl Fn(&mut BTreeMap<String, Word>)) {
     for task in schedule.on_failure.iter_mut().map(|hook| &mut hook.task).chain([&mut schedule.task]) {
-        edit_order(task, |order| edit(&mut order.env));
+        edit_command(task, |input| edit(&mut input.env));
     }
 }
 
 /// Changes the input of a task, if it is a command.
-fn edit_order(task: &mut TaskDefinition, edit: impl FnOnce(&mut ExecPayload)) {
-    let Some(mut order) = ExecPayload::of_task(&task.spec.kind, &task.spec.payload) else { return };
-    edit(&mut order);
-    task.spec.payload = serde_json::to_vec(&order).expect("an order is plain data").into();
+fn edit_command(task: &mut TaskDefinition, edit: impl FnOnce(&mut ExecPayload)) {
+    let Some(mut input) = ExecPayload::of_task(&task.spec.kind, &task.spec.payload) else { return };
+    edit(&mut input);
+    task.spec.payload = serde_json::to_vec(&input).expect("an order is plain data").into();
 }

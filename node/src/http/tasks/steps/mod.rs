@@ -29,7 +29,7 @@ use security::audit;
 use self::actions::Report;
 pub(super) use self::suspension::SuspensionReport;
 use super::jobs::answer::member;
-use super::task::{about, parsed_or_default, task_id};
+use super::task::{naming_task, parsed_or_default, task_id};
 use super::workers::read;
 use crate::http::HttpState;
 use crate::http::access::admission;
@@ -63,7 +63,7 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
         || actions::invalid("`since` is not a cursor").hint("use the `cursor` of an earlier response, or 0");
     let since = query.since.map(|text| StepCursor::parse(&text).ok_or_else(malformed)).transpose()?;
     let (found, calendar) = tokio::join!(state.answer(read_steps(&client, wanted, since)), state.calendar());
-    let (page, cursor) = found.map_err(|why| about(task, why))?;
+    let (page, cursor) = found.map_err(|why| naming_task(task, why))?;
     let mut answer = Steps::<Step>::default();
     if let Some((cursor, is_partial)) = cursor {
         (answer.cursor, answer.is_partial) = (Some(cursor.to_string()), is_partial);
@@ -92,7 +92,7 @@ async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStep
     let example = r#"{"fence": 7, "name": "charge", "task": {"kind": "refund", "payload": 42}}"#;
     let NewStepUndo { fence, name, task, .. } = read(body::counted(body, &shapes::WITH_TASK)?, example)?;
     let action = StepAction::Undo { fence: Fence(fence), by: Box::new(task.definition()?) };
-    for_attempt(&state, &headers, (id, name), action).await
+    change_for_attempt(&state, &headers, (id, name), action).await
 }
 
 async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreStep>) -> Answer<ChangedStep> {
@@ -100,25 +100,25 @@ async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreS
     let report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
     let (name, action) = (report.name.clone(), actions::store(report)?);
     let action = state.answer(sdk::compat::steps::fitting(&state.client(&headers), action)).await?;
-    for_attempt(&state, &headers, (id, name), action).await
+    change_for_attempt(&state, &headers, (id, name), action).await
 }
 
 async fn retry(state: HttpState, headers: HeaderMap, id: Name, body: Body<RetryStep>) -> Answer<ChangedStep> {
     let failed = read(body, r#"{"fence": 7, "name": "mail", "tries": 1, "error": "no answer", "pause_ms": 1000}"#)?;
     let action = actions::retry(&failed)?;
-    for_attempt(&state, &headers, (id, failed.name), action).await
+    change_for_attempt(&state, &headers, (id, failed.name), action).await
 }
 
 async fn blame(state: HttpState, headers: HeaderMap, id: Name, body: Body<BlameStep>) -> Answer<ChangedStep> {
     let BlameStep { fence, name, .. } = read(body, r#"{"fence": 7, "name": "charge"}"#)?;
-    for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
+    change_for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
 }
 
 async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepWait>) -> Answer<ChangedStep> {
     let body = body::counted(body, &shapes::STEP_WAIT)?;
     let new = read(body, r#"{"fence": 7, "name": "rest", "for": "time", "timeout_ms": 60000}"#)?;
     let action = actions::wait(&new)?;
-    for_attempt(&state, &headers, (id, new.name), action).await
+    change_for_attempt(&state, &headers, (id, new.name), action).await
 }
 
 async fn withdraw(state: HttpState, headers: HeaderMap, id: Name, body: Body<WithdrawStep>) -> Answer<ChangedStep> {
@@ -126,7 +126,7 @@ async fn withdraw(state: HttpState, headers: HeaderMap, id: Name, body: Body<Wit
     let action = StepAction::Withdraw { fence: Fence(fence), is_cancelled, requeued_as };
     // The fencing token is checked first, so only the step can be missing.
     let missing = Diagnostic::new(Code::NotFound, format!("{id} has no step `{}`", name.escape_debug()));
-    let changed = for_attempt(&state, &headers, (id, name), action).await;
+    let changed = change_for_attempt(&state, &headers, (id, name), action).await;
     changed.map_err(|why| if why.code == Code::NotFound { missing } else { why })
 }
 
@@ -134,12 +134,12 @@ async fn children(state: HttpState, headers: HeaderMap, id: Name, body: Body<New
     let example = r#"{"fence": 7, "name": "pack", "total": 1, "first": 1, "tasks": [{"kind": "pack", "payload": 1}]}"#;
     let new = read(body::counted(body, &shapes::STEP_CHILDREN)?, example)?;
     let action = actions::children(&new)?;
-    for_attempt(&state, &headers, (id, new.name), action).await
+    change_for_attempt(&state, &headers, (id, new.name), action).await
 }
 
 async fn skip(state: HttpState, headers: HeaderMap, id: Name, body: Body<SkipStep>) -> Answer<ChangedStep> {
     let SkipStep { name, .. } = read(body, r#"{"name": "rest"}"#)?;
-    for_client(&state, &headers, (id, name), StepAction::Skip).await
+    change_for_client(&state, &headers, (id, name), StepAction::Skip).await
 }
 
 async fn signal(
@@ -151,7 +151,7 @@ async fn signal(
     let NewSignal { value, value_encoding, .. } =
         parsed_or_default(body).map_err(|why| why.hint(r#"send for example {"value": true}"#))?;
     let action = StepAction::Signal(actions::value(value, value_encoding.as_ref())?);
-    for_client(&state, &headers, step, action).await
+    change_for_client(&state, &headers, step, action).await
 }
 
 async fn queue(
@@ -167,7 +167,7 @@ async fn queue(
     state
         .answer(client.send_signal_raw(task, &queued.name, &queued.id, value))
         .await
-        .map_err(|why| about(task, why))?;
+        .map_err(|why| naming_task(task, why))?;
     record_signal(task, "send", Some(queued.name.clone()));
     Ok(queued)
 }
@@ -190,14 +190,14 @@ async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<Resum
     let hint = r#"values are strings, as in {"step": "charge", "value": "42"}"#;
     let remedy = actions::remedy(parsed_or_default(body).map_err(|why| why.hint(hint))?)?;
     let (task, mut resumed) = (task_id(&id)?, ResumedTask::default());
-    state.answer(state.client(&headers).resume_task(task, remedy)).await.map_err(|why| about(task, why))?;
+    state.answer(state.client(&headers).resume_task(task, remedy)).await.map_err(|why| naming_task(task, why))?;
     record_signal(task, "resume", None);
     resumed.task = task.to_string();
     Ok(resumed)
 }
 
 /// Changes a step, and responds without dates. A node without the log would need a further round trip for them.
-async fn for_attempt(
+async fn change_for_attempt(
     state: &HttpState,
     headers: &HeaderMap,
     step: (Name, Name),
@@ -208,7 +208,7 @@ async fn for_attempt(
 }
 
 /// Signals or skips a step, and responds with dates.
-async fn for_client(
+async fn change_for_client(
     state: &HttpState,
     headers: &HeaderMap,
     step: (Name, Name),
@@ -242,7 +242,7 @@ async fn change(
     if let Some(why) = written.as_ref().err().and_then(|error| reworded(task, error)) {
         return Err(why);
     }
-    state.answer(std::future::ready(written)).await.map_err(|why| about(task, why))
+    state.answer(std::future::ready(written)).await.map_err(|why| naming_task(task, why))
 }
 
 /// Rewords a refusal for a step. The usual messages speak of a lock, or of a job that a client can change.

@@ -108,8 +108,9 @@ impl ListRequest {
         }
     }
 
-    /// Uses the oldest query that has all conditions, so that as many lists as possible work during an upgrade. A cluster
-    /// with an archive gets the newest one, which has the prefix of a token, so that the files of other teams are skipped.
+    /// Uses the oldest query that has all conditions, so that as many lists as possible work during an upgrade. A
+    /// cluster with an archive gets the newest one, which has the prefix of a token, so that the files of other teams
+    /// are skipped.
     async fn find(&self, range: TaskRange, limit: u32) -> Result<SearchResult, Error> {
         let (client, filter) = (&self.client, self.search.filter.clone());
         let TaskSearch { job, schedule, parent, roots, held, .. } = &self.search;
@@ -148,8 +149,8 @@ impl ListRequest {
                 let last = rows.last().map(|row| row.view.id);
                 return Ok((rows, last));
             }
-            let goes_on = rows.len() < limit && begin.elapsed() < search_time(&self.client);
-            let Some(last) = next.filter(|_| goes_on) else { return Ok((rows, next)) };
+            let continues = rows.len() < limit && begin.elapsed() < search_time(&self.client);
+            let Some(last) = next.filter(|_| continues) else { return Ok((rows, next)) };
             range = search::beyond(range, last);
         }
     }

@@ -333,7 +333,7 @@ async fn a_node_that_has_been_ready_does_not_report_that_its_start_waits() {
     fixture.toy.has_quorum.store(false, Ordering::SeqCst);
     let node: Arc<dyn NodeAccess> = toy_node(&fixture.toy, &fixture.http_workers);
     node.readiness().has_been_ready.store(true, Ordering::Relaxed);
-    let report = crate::cluster::waiting::say(Arc::downgrade(&node));
+    let report = crate::cluster::waiting::log_until_ready(Arc::downgrade(&node));
     tokio::time::timeout(Duration::from_secs(60), report).await.expect("it ends without a master");
 }
 
