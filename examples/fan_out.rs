@@ -20,7 +20,7 @@ async fn count_words(server: String, page: usize) -> Result<usize, TaskError> {
     Ok(PAGES[page].split(' ').count())
 }
 
-/// The parent. Each wait ends its attempt. The next one starts from the top, and finished steps return at once.
+/// The parent. Each wait ends its attempt. The next one starts from the top, and finished steps return immediately.
 #[task]
 async fn count_book(cx: &TaskCx, pages: usize) -> Result<usize, TaskError> {
     let inputs = (0..pages).map(|page| ("mirror".to_owned(), page)).collect::<Vec<_>>();

@@ -1,4 +1,4 @@
-//! The smallest complete program: one node, one kind of task, one result.
+//! The smallest complete program: one node, one task type, one result.
 //!
 //! ```text
 //! cargo run -p tenure --example hello
@@ -17,7 +17,7 @@ async fn greet(cx: &TaskCx, name: String) -> Result<String, TaskError> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // With `ephemeral`, the example leaves no folder behind. With `data_dir`, no acknowledged write is lost.
+    // With `ephemeral`, the example leaves no directory behind. With `data_dir`, no acknowledged write is lost.
     let node = Node::builder("hello").ephemeral().task::<greet>().start().await?;
     node.ready().await;
 

@@ -1,5 +1,5 @@
-//! A lock: three workers change one number in turn, each with a greater fence. A worker that has lost the lock cannot
-//! change the number any more.
+//! A lock: three workers change one number in turn, each with a greater fencing token. A worker that has lost the lock
+//! cannot change the number any more.
 //!
 //! ```text
 //! cargo run -p tenure --example lock
@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     assert_eq!(client.kv().get("stock").await?.expect("it was counted").value, "3");
 
-    // Several readers can hold the lock together. A writer then gets an error at once.
+    // Several readers can hold the lock together. A writer then gets an error immediately.
     let (one, two) = (client.lock("inventory").shared().await?, client.lock("inventory").shared().await?);
     match client.lock("inventory").await {
         Err(Error::Held { .. }) => println!("two readers are in, so no writer is"),
@@ -48,7 +48,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     drop((one, two));
 
-    // A former holder may not know yet that it has lost the lock. A write that checks the fence is then refused.
+    // A former holder may not know yet that it has lost the lock. A write that checks the fencing token is then
+    // refused.
     let slow = client.lock("inventory").wait_long().await?;
     let late = held(&slow);
     slow.release().await?;

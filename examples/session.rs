@@ -1,4 +1,4 @@
-//! A session: its keys and rights end with it, and its owner is notified.
+//! A session: its keys and locks end with it, and its owner is notified.
 //!
 //! ```text
 //! cargo run -p tenure --example session
@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("the session is over for its owner: {}", session.lost().await);
     assert!(session.expires_in().is_zero());
 
-    // If a session is closed, nobody has to wait until it expires.
+    // If a session is closed, no other client has to wait until it expires.
     let session = client.session(Duration::from_secs(60)).await?;
     session.close().await?;
 

@@ -11,7 +11,7 @@ use ractor_cluster::RactorClusterMessage;
 use tenure::prelude::*;
 use tenure::testing::TestCluster;
 
-/// Hands out growing tickets from its memory. The fence puts them above those of all earlier instances.
+/// Hands out growing tickets from its memory. The fencing token puts them above the tickets of all earlier instances.
 struct Tickets;
 
 #[derive(RactorClusterMessage)]

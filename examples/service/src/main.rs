@@ -1,4 +1,5 @@
-//! A service that makes thumbnails, in three identical copies. One process is one copy: the application and a node of Tenure.
+//! A service that makes thumbnails, in three identical copies. One process is one copy: the application and a node of
+//! Tenure.
 //!
 //! ```text
 //! export TENURE_JOIN=127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403
@@ -10,9 +11,9 @@
 //! | each thumbnail is recorded once, whichever copy dies | tasks with a key, and effects |
 //! | at most two licences of the codec are in use | a semaphore, asked for by the handler |
 //! | one copy removes scratch files | an election |
-//! | all copies hear of a new size at once | a watched key |
+//! | all copies learn of a new size immediately | a watched key |
 //! | everybody sees which copies run | a key that ends with its session |
-//! | figures of its own | an actor of its own, and `metrics` |
+//! | metrics of its own | an actor of its own, and `metrics` |
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -102,7 +103,7 @@ async fn clean_up(client: &Client, session: &Session, name: &str) -> Result<(), 
     }
 }
 
-/// Follows the size that thumbnails shall have, and shows it beside the name of this copy.
+/// Watches the configured size of thumbnails, and shows it beside the name of this copy.
 async fn follow(client: &Client, session: &Session, name: &str, size: &AtomicU32) -> Result<(), Error> {
     let here = format!("copies/{name}");
     client.kv().put(here.as_str(), "").ephemeral(session).await?;
@@ -142,7 +143,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     node.ready().await;
 
     let (client, name) = (node.client(), node.name().to_owned());
-    // Other copies of this machine see this process end, and the session with it. Elsewhere it ends after this time.
+    // A copy on the same machine sees this process die, and ends its session. Otherwise the session expires after this
+    // time.
     let seconds = std::env::var("SESSION_SECONDS").map_or(Ok(10), |seconds| seconds.parse())?;
     let session = client.session(Duration::from_secs(seconds)).label(&name).await?;
     let mut stop = signal(SignalKind::terminate())?;

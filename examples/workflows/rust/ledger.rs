@@ -20,7 +20,7 @@ pub fn crash_after(cx: &TaskCx, step: &str) -> Result<(), TaskError> {
     crash_once(&format!("killed after {}", cx.once_key_of(step)))
 }
 
-/// Prints the ledger in this folder, and checks that no stored step ran again. Returns the number of keys that ran.
+/// Prints the ledger in this directory, and checks that no stored step ran again. Returns the number of keys that ran.
 pub fn check(folder: &Path) -> io::Result<usize> {
     let ledger = fs::read_to_string(folder.join(FILE))?;
     print!("{ledger}");
@@ -48,5 +48,5 @@ fn note(line: &str) -> io::Result<()> {
     File::options().create(true).append(true).open(FILE)?.write_all(format!("{line}\n").as_bytes())
 }
 
-/// The name of the ledger in the folder of the workers.
+/// The name of the ledger in the directory of the workers.
 const FILE: &str = "ledger";

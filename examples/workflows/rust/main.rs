@@ -1,4 +1,4 @@
-//! Workflows that gather, race, take queued signals and begin anew. Their worker is a process of its own, which dies of
+//! Workflows that gather, race, take queued signals and restart. Their worker is a process of its own, which dies of
 //! SIGKILL in the code of each step and after each step. All results are right, and no stored step runs again.
 //!
 //! ```text
@@ -69,7 +69,7 @@ async fn run_patterns(client: &Client) -> Outcome {
     Ok(())
 }
 
-/// Waits until the task has come to this step.
+/// Waits until the task has reached this step.
 async fn reach(client: &Client, task: TaskId, name: &str) -> Outcome {
     let reached = async {
         while !client.steps(task).await?.iter().any(|step| step.name == name) {

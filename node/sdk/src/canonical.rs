@@ -1,7 +1,8 @@
 //! JSON in which hash maps and hash sets are sorted. All other values have their usual bytes.
 //!
-//! Their own order differs between equal values. It cannot be corrected afterwards, because a set looks like a list in
-//! JSON.
+//! Two equal hash maps can iterate in different orders, and so get different JSON. Sorting makes the JSON comparable,
+//! for example to see whether a turn has changed an actor's state. It must happen during the serialization, because a
+//! set looks like a list in JSON.
 
 use std::any::type_name;
 

@@ -81,16 +81,16 @@ pub struct Client {
     timeout: Duration,
     /// The timers of the cluster, as far as the creator of this client knows them.
     profile: Profile,
-    /// The session of all rights that name no other session. It is opened when it is first needed.
+    /// The session that owns all claims for which the caller names no session. It is opened when it is first needed.
     shared: Arc<Mutex<Option<Session>>>,
     /// Consistency of reads: linearizable or stale.
     consistency: Consistency,
-    /// Permits for requests that claim or release a right. Such a request continues after its caller has stopped
-    /// waiting.
+    /// Permits for requests that claim or release a coordination primitive. Such a request continues after its caller
+    /// has stopped waiting.
     ways: Arc<Semaphore>,
-    /// The slot of the attempt that has got this client.
+    /// The slot of the attempt to which this client was given.
     pub(crate) slot: Slot,
-    /// The [depth](protocol::sharding::Callers::depth) of the actor that has got this client.
+    /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given.
     #[cfg(feature = "ractor-0-16")]
     pub(crate) actor_depth: Option<Arc<std::sync::atomic::AtomicU8>>,
     memo: Arc<Memo>,
@@ -133,13 +133,13 @@ pub trait Backend: Send + Sync + 'static {
     /// Opens a session and renews it until it is ended.
     fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>>;
 
-    /// Ends a session that is kept, in the background.
+    /// Ends a session that [`Self::keep`] has opened, in the background.
     fn end(&self, session: SessionId);
 
     /// The node in whose process this client runs, with its incarnation, if there is one.
     fn host(&self) -> Option<protocol::state::Host>;
 
-    /// Returns the way to sharded actors, if this transport has links.
+    /// Returns the router for messages to sharded actors, if this transport has links.
     fn router(&self) -> Option<actors::router::Router> {
         None
     }
@@ -169,7 +169,8 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(std::future::ready(Err(TaskError::fatal("this worker cannot receive files"))))
     }
 
-    /// Returns the date, from which the first run of a schedule follows. A test cluster can move it forward.
+    /// Returns the wall-clock time, from which the first run of a schedule is computed. A test cluster can move it
+    /// forward.
     fn date(&self) -> protocol::UnixTime {
         protocol::UnixTime(actors::unix_ms())
     }
@@ -179,7 +180,7 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Returns the beginning of all names that the calls may use. It is empty unless a token limits them.
+    /// Returns the prefix of all names that the calls may use. It is empty unless a token limits them.
     fn name_prefix(&self) -> &str {
         ""
     }
@@ -321,8 +322,8 @@ impl Client {
         self.full().await.unwrap_or_else(|| self.busy())
     }
 
-    /// Returns the report about a cluster without room for further tasks. `None` if there is room, or if the figures
-    /// cannot be read.
+    /// Returns the diagnostic for a cluster whose quota allows no further tasks. Returns `None` if the cluster is not
+    /// full, or if its usage cannot be read.
     async fn full(&self) -> Option<Diagnostic> {
         let client = self.clone().timeout(STATS_TIMEOUT);
         let room = client.quota().await.ok()?;
@@ -377,8 +378,8 @@ impl Client {
         Ok(self.write(Operation::EndSession { session, cause: ClientEnd::Killed }).await?.try_into()?)
     }
 
-    /// Waits for a permit to send a request that continues until its result is known. Calls without such a permit are
-    /// not delayed.
+    /// Waits for a permit to send a claim or a release, which continues until its result is known. The permits keep
+    /// such requests from crowding out the client's other calls.
     pub(crate) async fn way(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.ways).acquire_owned().await.expect("nobody closes it")
     }
@@ -391,6 +392,7 @@ impl Client {
         &self.outbox
     }
 
+    /// Returns the replies of actors that this process has received and not yet confirmed.
     pub(crate) fn received(&self) -> &Received {
         &self.memo.received
     }
@@ -420,6 +422,7 @@ impl Client {
         Self { shared: Arc::default(), ..self.clone() }
     }
 
+    /// Sends work. If the cluster may be too old for it, the work is first adapted to the cluster's version.
     async fn call(&self, mut work: CallWork, mut timeout: Duration) -> Result<Answer, Error> {
         if !self.memo.version.covers(compat::needed_by(&work)) {
             let began = tokio::time::Instant::now();
@@ -457,14 +460,14 @@ pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
     let patient = client.clone().timeout(LONG);
     loop {
         match patient.read(query.clone()).await {
-            // This error may come at once if the client has stopped.
+            // This error may come immediately if the client has stopped.
             Err(Error::NoQuorum { .. }) => tokio::time::sleep(PAUSE).await,
             answered => return answered,
         }
     }
 }
 
-/// Repeats a request until the cluster answers it. A repetition must do no harm. Cancellation safe.
+/// Repeats a request until the cluster responds. A repetition must do no harm. Cancellation safe.
 pub(crate) async fn until_answered(client: &Client, work: CallWork) -> Result<Answer, Error> {
     loop {
         match client.call(work.clone(), LONG).await {
@@ -482,7 +485,7 @@ pub fn kept(opened: Result<KeptSession, Answer>) -> Result<KeptSession, Error> {
     })
 }
 
-/// Returns the error for an answer that does not fit the question. The cluster is newer than this client, or there is a
+/// Returns the error for a response that does not fit its request. The cluster is newer than this client, or there is a
 /// bug.
 pub fn unexpected(answer: &Answer) -> Error {
     UnexpectedAnswer::from(answer.clone()).into()
@@ -499,7 +502,7 @@ const LONG: Duration = Duration::from_secs(3600);
 /// Pause before an unanswered query is repeated.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
-/// Time limit for each figure in the report about a full cluster.
+/// Time limit for each query for the diagnostic about a full cluster.
 const STATS_TIMEOUT: Duration = Duration::from_millis(500);
 
 #[cfg(test)]

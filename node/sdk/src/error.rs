@@ -337,8 +337,8 @@ impl From<Refused> for Error {
                 None => StepRefusal::of(&refusal).map_or_else(|| Self::Invalid(in_words(&refusal)), Self::Step),
             },
             Refused::Settled => Self::Settled,
-            // The cluster refuses a call as stale only after the client has dropped its answer. So the caller does not
-            // know the outcome.
+            // The cluster refuses a call as stale only after the client has dropped its response. So the caller does
+            // not know the outcome.
             Refused::Stale(_) => Self::SessionExpired { maybe_applied: true },
         }
     }
@@ -444,7 +444,7 @@ fn newest_holder(fence: Fence) -> String {
     if fence.0 == 0 { "no holder is known".into() } else { format!("its newest holder has fence {fence}") }
 }
 
-/// Returns the limits of calls, for users. [`full`] describes a cluster without room for further tasks.
+/// Returns the limits of calls, for users. [`full`] describes a cluster whose quota allows no further tasks.
 fn limits_of_calls() -> String {
     let (calls, writes, replies) = (grouped(CALLS_MAX as u64), WAITING_MAX >> 20, MAX_REPLY_BYTES >> 20);
     format!(
@@ -453,8 +453,8 @@ fn limits_of_calls() -> String {
     )
 }
 
-/// Returns the report about a submission that found no room, while `waiting` tasks wait. `None` if there is room, so
-/// the submission failed for another reason.
+/// Returns the diagnostic for a submission that did not fit into the quota, while `waiting` tasks wait. Returns `None`
+/// if the cluster is not full, so that the submission has failed for another reason.
 pub(crate) fn full(room: &Room, waiting: u64) -> Option<Diagnostic> {
     if room.backlog + LARGE_SUBMISSION < room.backlog_limit {
         return None;
@@ -481,7 +481,7 @@ fn grouped(number: u64) -> String {
     text
 }
 
-/// Room that a large submission needs, in bytes. If less is left, the cluster counts as full.
+/// The free quota that a large submission needs, in bytes. If less is left, the cluster counts as full.
 const LARGE_SUBMISSION: u64 = 4 * 1024 * 1024;
 
 /// Flags of `tenure node` that appear in hints, with the equivalent methods of `tenure::Builder`.

@@ -1,4 +1,4 @@
-//! The words for the codes with which the cluster refuses requests.
+//! The messages for the codes with which the cluster rejects requests.
 
 use api::parse::memory_text;
 use api::text::quoted;
@@ -8,6 +8,7 @@ use protocol::state::bounds::{
 };
 use protocol::state::{Refusal, RefusalCode, Resources};
 
+/// Returns the message for a rejection.
 pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, prefix, .. }: &Refusal) -> String {
     match *code {
         RefusalCode::UNKNOWN_FIELD => {
@@ -190,8 +191,8 @@ pub(crate) fn hint_for_full_task_share(message: &str) -> Option<String> {
     })
 }
 
-/// Returns the words for a request beyond the quota of a prefix. Clients wait for room if "the cluster is full"
-/// ([`api::compat::is_cluster_full`]), so a request that can never fit gets other words.
+/// Returns the message for a request beyond the quota of a prefix. Clients wait for free quota if a message says "the
+/// cluster is full" ([`api::compat::is_cluster_full`]), so a request that can never fit gets another message.
 fn full_prefix(Refusal { prefix, prefix_quota, quota, number, .. }: &Refusal) -> String {
     let limit = format!("the prefix `{}`, whose quota is {}", prefix.escape_debug(), memory_text(*prefix_quota));
     let raise =

@@ -8,13 +8,13 @@ use api::diagnostic::{Code, Diagnostic};
 
 use crate::error::StartError;
 
-/// The operating system refused a thread or a timer that the actors need.
+/// Returns the error for a thread or a timer that the operating system has refused to create.
 fn system(error: &io::Error) -> StartError {
     let why = format!("cannot create a thread or a timer: {error}");
     StartError::new(Diagnostic::new(Code::Internal, why).hint("check the limits of this process with `ulimit -a`"))
 }
 
-/// The actors did not start.
+/// Explains why the node's internal actors did not start.
 pub fn node_runtime(error: actors::StartError) -> StartError {
     StartError::new(match error {
         actors::StartError::Profile(why) => Diagnostic::new(Code::Config, format!("inconsistent profile: {why}")),
@@ -34,6 +34,7 @@ pub fn node_runtime(error: actors::StartError) -> StartError {
     })
 }
 
+/// Explains why the data directory cannot be opened.
 fn store(error: &StoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {
@@ -68,7 +69,7 @@ fn store(error: &StoreError) -> Diagnostic {
     }
 }
 
-/// The data folder was written by another version of this program.
+/// Explains that another version of this program has written the data directory.
 fn other_version(diagnostic: Diagnostic, is_earlier: bool) -> Diagnostic {
     let (cause, hint) = if is_earlier {
         (
@@ -84,6 +85,7 @@ fn other_version(diagnostic: Diagnostic, is_earlier: bool) -> Diagnostic {
     diagnostic.cause(cause).hint(hint)
 }
 
+/// Explains why the node cannot listen for links.
 fn links(error: &cluster::StartError) -> Diagnostic {
     match error {
         cluster::StartError::Listen { addr, source } if source.kind() == io::ErrorKind::AddrInUse => {
@@ -101,7 +103,7 @@ fn links(error: &cluster::StartError) -> Diagnostic {
     }
 }
 
-/// An address can be reached from outside this machine, and the node has no secret.
+/// Returns the diagnostic for a node that has no secret, although other machines can reach its address.
 pub fn not_loopback(why: &str) -> Diagnostic {
     Diagnostic::new(Code::Config, why).hint(
         "run `tenure secret new > NAME.secret`, copy the file to every machine, and use it on each with \

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * After the cluster has accepted a message, every error but the actor's own says that it may have been executed.
+//! * After the cluster has accepted a message, every error except the actor's own failure says that it may have been
+//!   executed.
 
 use std::collections::HashMap;
 use std::future::IntoFuture;
@@ -56,8 +57,8 @@ pub(super) enum ResultSource<R> {
     Accepted(fn(MessageId) -> R),
 }
 
-/// The calls whose replies this process has. The next message to their kind tells the cluster, which then deletes the
-/// replies before they expire.
+/// The calls whose replies this process has received, by actor type. The next message to that type confirms them, and
+/// the cluster then deletes the replies before they expire.
 #[derive(Debug, Default)]
 pub(crate) struct Received(Mutex<HashMap<SetId, Vec<MessageId>>>);
 
@@ -88,7 +89,8 @@ impl<R> Call<R> {
         Self { keep, ..self }
     }
 
-    /// Decides if a failure frees the once key. A key that only guards against late copies of one request must stay.
+    /// Decides if a failure frees the idempotency key. A key that only guards against late copies of one request must
+    /// stay.
     #[doc(hidden)]
     pub fn frees_key(self, frees_key: bool) -> Self {
         Self { frees_key, ..self }
@@ -160,7 +162,7 @@ impl ActorRequests {
             match self.write(messages.clone(), self.client.received().take(kind)).await? {
                 Sent::Accepted(ids) => return Ok(ids),
                 Sent::MailboxFull => return Err(Error::MailboxFull),
-                // A last try without time for its answer would leave the outcome unknown.
+                // A last try without enough time for its response would leave the outcome unknown.
                 Sent::NoHost if self.left() < pause + self.client.call_timeout() / 4 => {
                     return Err(Error::NoHost(kind.name.to_string()));
                 }
@@ -177,7 +179,8 @@ impl ActorRequests {
         result.map_err(|failure| self.error(failure))
     }
 
-    /// Does the same for a call with a once key. A failure is confirmed at once, because another process may retry.
+    /// Waits for the reply to a call with an idempotency key. A failure is confirmed immediately, which frees the key,
+    /// because another process may retry the call.
     async fn keyed_reply(&self, id: MessageId, frees_key: bool) -> Result<Bytes, Error> {
         let result = self.result(id).await?;
         if frees_key && result.as_ref().is_err_and(ActorFailure::is_transient) {
@@ -187,6 +190,7 @@ impl ActorRequests {
         result.map_err(|failure| self.error(failure))
     }
 
+    /// Appends messages to the mailbox, and confirms the replies that were `received`.
     async fn write(&self, messages: Vec<NewMessage>, received: Vec<MessageId>) -> Result<Sent, Error> {
         let ActorId { kind, key } = self.actor.clone();
         let action = ActorAction::Send { key, messages, received };
@@ -194,6 +198,7 @@ impl ActorRequests {
         Ok(self.client.clone().timeout(self.left()).write(operation).await?.try_into()?)
     }
 
+    /// Waits for the result of the turn that handles a message.
     async fn result(&self, id: MessageId) -> Result<TurnResult, Error> {
         loop {
             let query = Query::Actors(ActorQuery::Reply(self.actor.clone(), id));
@@ -205,7 +210,8 @@ impl ActorRequests {
         }
     }
 
-    /// Returns the error for a failed call. A refused turn has no effect, but a singleton has only its reply refused.
+    /// Returns the error for a failed call. A durable actor's turn has no effect if the cluster refuses it. A singleton
+    /// has already handled the call, and only its reply was refused.
     fn error(&self, mut failure: ActorFailure) -> Error {
         if let (SetPurpose::Singleton, ActorFailure::Refused(why)) = (self.actor.kind.purpose, &mut failure) {
             why.push_str("; but the singleton has handled the call");
@@ -225,13 +231,13 @@ impl Received {
     }
 }
 
-/// Refuses a message that is too large, before it takes room in the log.
+/// Refuses a message that is too large, before it takes space in the log.
 fn checked(body: Bytes) -> Result<Bytes, Error> {
     let (len, limit) = (body.len() as u64, MAX_ACTOR_VALUE as u64);
     if len > limit { Err(Error::TooLarge { len, limit }) } else { Ok(body) }
 }
 
-/// The default time for which a once key is stored, and the longest time for a reply without one.
+/// The default retention of an idempotency key, and the longest retention of a reply to a call without a key.
 const KEEP: Duration = Duration::from_secs(3600);
 
 /// The first and the longest pause between two tries.

@@ -1,5 +1,8 @@
-//! The tasks with which a node hosts the actors of its application. Each hosts one kind, under one session
-//! after the other.
+//! The Tokio tasks with which a node hosts the actors of its application, one task for each actor type (`kind`).
+//!
+//! Suppose that three nodes register the actor type `Account`. Each node opens a session, and joins the type's set of
+//! hosts with it. The cluster divides the type's shards among these sessions, and each node runs the actors of its
+//! shards. A node that shuts down first *drains*: it hands its shards over to the other hosts.
 //!
 //! # Invariants
 //!
@@ -47,9 +50,10 @@ pub struct Hosted {
 /// The code that works under one session.
 #[derive(Clone)]
 enum SessionDriver {
-    /// The mailboxes are in the log, and an [`ActorHost`] decides.
+    /// Durable actors and singletons: the mailboxes are in the replicated state, and an [`ActorHost`] makes the
+    /// decisions.
     Log(Arc<NewRunner>),
-    /// Messages come over the links. The function returns the reason for its end.
+    /// Sharded actors: messages come over the links. The function returns the reason for its end.
     #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only sharded actors use it"))]
     Links(Arc<dyn Fn(HostSession) -> BoxFuture<'static, Error> + Send + Sync>),
 }
@@ -64,7 +68,7 @@ pub(super) trait ActorRunner: Send {
 
     fn stop(&mut self, _: Fence) {}
 
-    /// Stops what can be stopped in order without the cluster, and waits for that.
+    /// Stops the actors gracefully, as far as that is possible without the cluster, and waits for them.
     fn close(&mut self) -> BoxFuture<'static, ()> {
         async {}.boxed()
     }
@@ -73,7 +77,7 @@ pub(super) trait ActorRunner: Send {
 /// The requests and handlers in progress. An error ends the host.
 pub(super) type HostFutures = JoinSet<Result<(), Error>>;
 
-/// The results of the jobs. Their number is bounded by the orders of the host.
+/// The results of the [`HostFutures`]. Their number is bounded, because each one follows from an order of the host.
 type JobResults = mpsc::UnboundedReceiver<HostInput>;
 
 /// A session in the set of hosts of one kind.
@@ -91,7 +95,7 @@ pub(super) struct HostSession {
     inputs: mpsc::UnboundedSender<HostInput>,
 }
 
-/// The hosts of one node. Dropping this stops them at once.
+/// The hosts of one node. Dropping this stops them immediately.
 #[derive(Debug, Default)]
 pub struct ActorHosts {
     tasks: JoinSet<()>,
@@ -115,9 +119,9 @@ pub(super) struct HostLifecycle {
     pub(super) leaving: CancellationToken,
     /// The node hosts the kind no longer.
     ended: CancellationToken,
-    /// The cluster knows that the end of the turns that still run is no crash.
+    /// The node has left the set of hosts, so the cluster does not take the end of a running turn for a crash.
     left: CancellationToken,
-    /// The node is leaving, and so many voters have left that the cluster cannot answer.
+    /// The node is leaving, and so many voters have left that the cluster cannot respond.
     pub(super) no_quorum: CancellationToken,
     /// The session under which a singleton runs on this node, while it does.
     running: watch::Sender<Option<SessionId>>,
@@ -174,8 +178,8 @@ impl ActorHosts {
         }
     }
 
-    /// Passes all actors on to other nodes, and completes the batches in progress within `time`. When `no_quorum`
-    /// resolves, nothing is passed on any more, but singletons and sharded actors still stop in order.
+    /// Hands all actors over to other nodes, and completes the batches in progress within `time`. When `no_quorum`
+    /// resolves, nothing is handed over any more, but singletons and sharded actors still stop gracefully.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
         self.kinds.iter().for_each(|kind| kind.leaving.cancel());
         let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
@@ -193,7 +197,8 @@ impl ActorHosts {
     }
 }
 
-/// Returns true if the log refuses all that a former host of this kind does, so that its session may end early.
+/// Returns true if the cluster rejects everything that a former host of this type does. Its session may then safely end
+/// early.
 fn is_fenced(kind: &SetId) -> bool {
     kind.purpose == SetPurpose::Actors
 }
@@ -245,7 +250,7 @@ impl Hosted {
     async fn keep(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
         let HostLifecycle { joined, leaving, left, ended, .. } = &*signals;
         let _ended = ended.clone().drop_guard();
-        // An ordinary ractor actor has no turns to hand over, so its guard is dropped at once.
+        // An ordinary ractor actor has no turns to hand over, so its guard is dropped immediately.
         let _left = Some(left.clone().drop_guard()).filter(|_| is_fenced(&self.kind));
         let mut pause = BACKOFF.first;
         loop {
@@ -269,6 +274,7 @@ impl Hosted {
         }
     }
 
+    /// Opens a session, and joins the set of hosts with it.
     async fn join(
         &self,
         client: &Client,
@@ -333,13 +339,14 @@ impl Hosted {
 }
 
 impl HostSession {
+    /// Changes this session's membership in the set of hosts. Retries until the cluster responds.
     pub(super) async fn change(&self, action: ShardAction) -> Result<(), Error> {
         let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
         self.request(CallWork::Write(Operation::Shards(operation))).await
     }
 
-    /// Waits until the state of this node contains the session. A host reads its mail from that state, so its actors
-    /// would stand still while the node receives a snapshot.
+    /// Waits until the state of this node contains the session. A host reads the mailboxes from that state, so its
+    /// actors would stand still while the node receives a snapshot.
     async fn catch_up(&self) -> Result<(), Error> {
         let (local, began) = (self.client.clone().stale(), Instant::now());
         while local.status().await?.revision.0 < self.session.id().0 {
@@ -391,7 +398,7 @@ impl HostSession {
                 Err(why) = join_all(&mut jobs) => return why,
                 _ = inputs.recv_many(&mut arrived, usize::MAX) => {}
             }
-            // The other handlers of the same mail may be about to end. Their reports then share one write.
+            // The other handlers of the same fetch may be about to end. Their reports then share one write.
             if matches!(arrived.last(), Some(HostInput::Ran { .. })) && host.batches() > arrived.len() {
                 tokio::task::yield_now().await;
                 arrived.extend(std::iter::from_fn(|| inputs.try_recv().ok()));
@@ -413,7 +420,7 @@ impl HostSession {
                 let client = self.client.clone();
                 self.spawn(jobs, async move {
                     let mail = mail.await?;
-                    // The version may have risen during the wait. After an error, the host goes by the old one.
+                    // The version may have risen during the wait. After an error, the host uses the old version.
                     let _ = client.version().await;
                     Ok(mail.map_or(HostInput::Left, HostInput::Mail))
                 });
@@ -439,7 +446,8 @@ impl HostSession {
     }
 }
 
-/// Accepts the refusal of a repeated request after the member has left. It may still have turns to complete.
+/// Treats [`Error::NotFound`] as success: a repeated request gets it after the session has left the set. The host may
+/// still have turns to complete.
 pub(super) fn has_left(why: Error) -> Result<(), Error> {
     if why == Error::NotFound { Ok(()) } else { Err(why) }
 }
@@ -455,7 +463,7 @@ pub(super) async fn join_all(jobs: &mut HostFutures) -> Result<(), Error> {
 /// The time that a node has to release its shards, also if its drain time is shorter.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
 
-/// The shortest pause between two looks at the state of this node.
+/// The shortest pause between two checks of the state of this node.
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);
 
 /// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.

@@ -1,8 +1,9 @@
-//! Gathers the messages that the callers of one client send at the same moment into one request.
+//! Batches the messages to actors that concurrent callers of one client send, so that they share one request.
 //!
-//! A caller joins a group, and yields once, so that the other ready tasks can join. The first one to continue closes the
-//! group, and so does a message that cannot join it. No caller waits for a timer or for another request, and any of them
-//! drives the request.
+//! Suppose that a hundred Tokio tasks each call an actor of the same type. The first caller opens a *group* with its
+//! message, and yields once, so that the other ready tasks can add theirs. The first caller that continues closes the
+//! group and starts the request. A message that cannot join the group closes it, too. No caller waits for a timer or
+//! for another request, and any caller can drive the request.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -16,8 +17,8 @@ use protocol::state::{ActorAction, ActorId, ActorOperation, NewMessage, Operatio
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// The newest group of each kind, for the clients that have one backend and may write. So messages of two tokens share
-/// no request.
+/// The newest group for each actor type. Only clients that have the same backend and may write share an outbox, so
+/// messages that are sent with different tokens never share a request.
 #[derive(Default)]
 pub(crate) struct Outbox(Mutex<HashMap<SetId, Weak<OutboxGroup>>>);
 
@@ -33,6 +34,7 @@ enum GroupStage {
     Sent(OutboxRequest),
 }
 
+/// A message with the key of its actor.
 type Keyed = (Arc<str>, NewMessage);
 type Results = Arc<[Result<Sent, Refused>]>;
 type OutboxRequest = Shared<BoxFuture<'static, Result<Results, Error>>>;
@@ -94,6 +96,7 @@ impl OutboxGroup {
         Ok(sent.ok_or_else(|| Error::UnreadableReply("the cluster has not answered every message".into()))??)
     }
 
+    /// Closes the group if it is still open, and returns its request.
     fn close(&self) -> OutboxRequest {
         let mut stage = self.stage.lock();
         let request = match &mut *stage {

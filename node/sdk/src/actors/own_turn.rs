@@ -1,4 +1,5 @@
-//! The detection of a call that waits for its own turn. It would block its actor, and take effect after its failure.
+//! Detects a durable actor that calls itself. The call would wait for the turn that makes it, so it would block the
+//! actor, and take effect only after that turn has failed.
 
 use protocol::state::ActorId;
 

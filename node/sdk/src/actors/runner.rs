@@ -88,10 +88,11 @@ async fn take_turn<A: DurableActor>(
     // Two equal hash maps differ in the order of their JSON.
     let is_unchanged = || before.is_some() && before == Canonical::of(&state);
     let is_same = |known: &Bytes| *known == json || (is_reordering(known, &json) && is_unchanged());
-    // A question to an actor that does not exist must not create it.
+    // A message that leaves the default state unchanged must not create an actor that does not exist.
     if turn.is_deleted || (stored.is_none() && encode("state", &A::State::default()).is_ok_and(|it| is_same(&it))) {
         return Ok(Handled { reply, state: None, effects });
     }
+    // If the state has not changed, its stored JSON is kept.
     let json = stored
         .filter(|&(known, version)| version == A::VERSION && is_same(known))
         .map_or(&json, |(known, _)| known)
@@ -102,7 +103,7 @@ async fn take_turn<A: DurableActor>(
     Ok(Handled { reply, state: Some(json), effects })
 }
 
-/// Returns true if both have the same bytes in any order. They do not if decoding has filled in a new field.
+/// Returns true if both slices have the same bytes, in any order. They differ if decoding has filled in a new field.
 fn is_reordering(one: &[u8], other: &[u8]) -> bool {
     let counts = |bytes: &[u8]| {
         let mut counts = [0u32; 256];

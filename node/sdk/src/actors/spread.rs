@@ -1,4 +1,7 @@
 //! The task that spreads the singletons of a node over the other nodes that offer them.
+//!
+//! The first node that starts gets all singletons, because it is their only host. When other nodes offer them, too,
+//! this task gives up one singleton at a time, until the node runs no more than its share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +37,7 @@ pub(super) async fn run(client: Client, node: Arc<str>, singletons: Vec<Offered>
     }
 }
 
-/// Returns true if it has given up a singleton. Its host then stops it in order, and joins again.
+/// Returns true if it has given up a singleton. Its host then stops it gracefully, and joins again.
 async fn yield_one(client: &Client, node: &str, singletons: &[Offered]) -> Result<bool, Error> {
     let mut sets = Vec::new();
     for (set, _) in singletons {

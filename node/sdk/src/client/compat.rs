@@ -1,7 +1,7 @@
 //! Adapts the client's requests to clusters of earlier versions.
 //!
-//! A node of an earlier release drops a request that it does not know, without an answer. So the client checks each
-//! request before it sends it. A process with the log reads the version there, and any other one asks the cluster.
+//! A node of an earlier release drops a request that it does not know, without a response. So the client checks each
+//! request before it sends it. A process with the log reads the version there, and any other process asks the cluster.
 //!
 //! # Invariants
 //!
@@ -39,7 +39,7 @@ impl SeenVersion {
     }
 }
 
-/// Returns the first cluster version that has this work.
+/// Returns the first cluster version that supports this request.
 pub(super) fn needed_by(work: &CallWork) -> Version {
     match work {
         CallWork::Read(query, _) => query.since(),
@@ -72,16 +72,18 @@ pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) ->
 /// Returns true if a request waits for its version: in a new cluster, and for shards and actors, which an application
 /// uses as soon as its node starts.
 ///
-/// Other requests are refused at once. An upgrade seems complete for as long as its last old node is down, and an
+/// Other requests are refused immediately. An upgrade seems complete for as long as its last old node is down, and an
 /// optional request, such as the warning before a result, must not hold up its caller meanwhile.
 fn is_worth_waiting(seen: Option<Version>, needed: Version, consistency: Consistency) -> bool {
     needed == Version::V6 || (seen == Some(Version::FIRST) && consistency == Consistency::Linearizable)
 }
 
-/// Returns a version whose requests the cluster understands. It is the newest one if that is below `wanted`.
+/// Returns a version whose requests the cluster understands. The result may be outdated if it is at least `wanted`.
+/// Otherwise it is the cluster's newest version.
 ///
-/// Before version 6, a process without the log goes by the builds, because old nodes cannot tell the version. If all
-/// builds are new enough and the version has not risen yet, the leader refuses what it must.
+/// Before version 6, nodes cannot report the cluster version, so a process without the log uses the version of the
+/// oldest node's build. If all builds are new enough but the cluster version has not risen yet, the leader rejects the
+/// requests that it cannot accept.
 pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consistency) -> Result<Version, Error> {
     let seen = &client.memo.version;
     if seen.covers(wanted) || read_own_log(client).await {
@@ -95,7 +97,7 @@ pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consis
     Ok(seen.get().filter(|seen| *seen >= Query::Version.since()).unwrap_or(oldest))
 }
 
-/// Waits until the cluster has this version. Fails at once if a node's build is too old for it.
+/// Waits until the cluster has this version. Fails immediately if a node's build is too old for it.
 pub(super) async fn await_rise(client: &Client, version: Version) -> Result<(), Error> {
     let (began, has_risen) = (Instant::now(), || client.memo.version.covers(version));
     while !(has_risen() || (read_own_log(client).await && has_risen())) {
@@ -153,6 +155,7 @@ pub(super) fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Re
     .boxed()
 }
 
+/// Returns the error for a request that needs a newer cluster version.
 pub(super) fn too_early(version: Version) -> Error {
     Error::Invalid(format!(
         "this needs cluster version {version}; the version rises when all voters are up, and all nodes run this release"

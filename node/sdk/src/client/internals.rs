@@ -21,8 +21,8 @@ use crate::error::Error;
 use crate::handler::traces::SubmitSpan;
 use crate::tasks::{details, submission};
 
-/// The private methods of [`Client`]. `tenure` does not re-export this trait, so its methods cannot clash with those
-/// that an application adds to the client.
+/// The private methods of [`Client`]. `tenure` does not re-export this trait, so its methods cannot clash with the
+/// methods that an application adds to the client.
 #[doc(hidden)]
 #[expect(async_fn_in_trait, reason = "callers use only `Client`, so they see that its futures are `Send`")]
 pub trait ClientInternals {
@@ -38,7 +38,7 @@ pub trait ClientInternals {
     /// Sends a query with the consistency of this client. A refusal is an error.
     async fn read(&self, query: Query) -> Result<Answer, Error>;
 
-    /// Sends a query that the asked node answers from its own state.
+    /// Sends a query that the contacted node serves from its own state.
     async fn read_stale(&self, query: Query) -> Result<Answer, Error>;
 
     /// Executes an operation once. A refusal is an error.
@@ -58,10 +58,11 @@ pub trait ClientInternals {
     /// Returns true if the cluster has certainly reached this version. This decides between two encodings.
     async fn has_reached(&self, version: Version) -> Result<bool, Error>;
 
-    /// Returns an error if the cluster is too old for a feature. Each query and operation is checked without this.
+    /// Returns an error if the cluster is too old for a feature. Queries and operations need no such call, because the
+    /// client checks each of them.
     async fn require(&self, version: Version) -> Result<(), Error>;
 
-    /// Waits until the cluster has the newest version. Fails at once if a node is too old for it.
+    /// Waits until the cluster has the newest version. Fails immediately if a node is too old for it.
     async fn await_newest_version(&self) -> Result<(), Error>;
 
     /// Returns true if the builds of all nodes with a session speak this version, even if it has not risen yet.
@@ -83,8 +84,8 @@ pub trait ClientInternals {
     /// Renews a session that was opened with [`Self::open_session`].
     async fn renew_session(&self, session: SessionId) -> Result<(), Error>;
 
-    /// Waits for changes of keys after a revision. If there are none for some time, returns the revision that the asked
-    /// node has reached.
+    /// Waits for changes of keys after a revision. If there are none for some time, returns the revision that the
+    /// contacted node has reached.
     async fn changes(&self, prefix: &str, after: Revision, timeout: Duration) -> Result<Changes, Error>;
 
     /// Returns the first acknowledged changes after a revision, even if there are none. Before cluster version 11, a node
@@ -97,7 +98,7 @@ pub trait ClientInternals {
     /// Returns the task as soon as it has ended, or its current state after `timeout`.
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error>;
 
-    /// Creates a token for a client whose own token has the name `by`, if it needs one.
+    /// Creates a token. `by` is the name of the caller's own token, if it has one, for the audit log.
     async fn create_token_by(
         &self,
         by: Option<String>,
@@ -106,7 +107,7 @@ pub trait ClientInternals {
         ttl: Option<Duration>,
     ) -> Result<Token, Error>;
 
-    /// Revokes a token for a client whose own token has the name `by`, if it needs one.
+    /// Revokes a token. `by` is the name of the caller's own token, if it has one, for the audit log.
     async fn revoke_token_by(&self, by: Option<String>, name: String) -> Result<(), Error>;
 
     /// Returns the valid token with this hash, or all tokens.
@@ -238,7 +239,7 @@ impl ClientInternals for Client {
         if !timeout.is_zero() {
             match self.call(CallWork::Read(Query::Await(task), self.consistency), timeout).await {
                 Ok(answer) => return Ok(answer.try_into()?),
-                // A task that takes longer is no error. The query below reports any real problem.
+                // A task that takes longer is not an error. The query below reports any real problem.
                 Err(Error::NoQuorum { .. }) => {}
                 Err(error) => return Err(error),
             }

@@ -18,7 +18,7 @@ pub async fn was_paused(cx: &TaskCx) -> Option<bool> {
     (cx.attempt().number > 1 && is_current(cx.client()).await).then(|| cx.was_paused())
 }
 
-/// A cluster version never falls, so a stale answer will do, and the call needs no master.
+/// Returns true if the cluster has version 10. A version never falls, so a stale read will do, and needs no master.
 async fn is_current(client: &Client) -> bool {
     client.clone().stale().speaks(Version::V10).await == Ok(true)
 }

@@ -1,4 +1,5 @@
-//! Tasks and schedules in a cluster before version 8, which has a query for each fact.
+//! Reads the details of tasks and schedules from a cluster before version 8. Such a cluster has a separate query for
+//! each fact, so the client sends several queries and combines their responses.
 
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ pub(crate) async fn part_of_rows(client: &Client) -> Result<TaskPart, Error> {
     Ok(if client.speaks(Version::V9).await? { TaskPart::Row } else { TaskPart::Brief })
 }
 
-/// Puts the answer to [`Query::Details`] together. Its parts are read at different revisions.
+/// Assembles the response to [`Query::Details`]. Its parts are read at different revisions.
 pub(crate) async fn tasks(
     client: &Client,
     tasks: &[TaskId],
@@ -50,6 +51,7 @@ pub(crate) async fn tasks(
     Ok(found)
 }
 
+/// Reads the further facts that `part` asks for.
 async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) -> Result<(), Error> {
     let task = details.task;
     // A task that has had an attempt waits for no other one.
@@ -72,7 +74,7 @@ async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) ->
     Ok(())
 }
 
-/// Puts the answer to [`Query::ScheduleDetails`] together. Only the client's token limits the names on a page.
+/// Assembles the response to [`Query::ScheduleDetails`]. Only the client's token limits the names on a page.
 pub(crate) async fn schedules(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
     let query = match range {
         ScheduleRange::Named(name) => Query::Schedule(name),

@@ -1,4 +1,4 @@
-//! Requests to clusters of earlier versions, and the reading of their answers.
+//! Requests to clusters of earlier versions, and the reading of their responses.
 
 pub mod attempts;
 pub(crate) mod batches;

@@ -1,6 +1,8 @@
 //! Replays and retries in a cluster before version 9. The client builds each replay, and submits it.
 //!
-//! A task that died while it waited for other tasks has a replay that waits for them again, or for their replays.
+//! Suppose that t2 depended on t1 and died because t1 failed. If both are replayed, the replay of t2 must wait for the
+//! replay of t1, so that replay must be submitted first. A task, its replay, the replay of that replay and so on form a
+//! *line*.
 //!
 //! # Invariants
 //!
@@ -63,12 +65,14 @@ async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Ve
 struct Replays<'a> {
     client: &'a Client,
     wanted: &'a ReplaySettings,
-    /// Each dead task with a needed task that its replay lacks, and that replay.
+    /// The replays that are not submitted yet. Each entry has the dead task, a dependency that its replay lacks, if
+    /// any, and the replay.
     gathered: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
     done: BTreeMap<TaskId, Replayed>,
 }
 
 impl Replays<'_> {
+    /// Builds the replay of a dead task, or records why the task is left out.
     async fn add(&mut self, dead: TaskDetails) -> Result<(), Error> {
         let (options, choice) = (&dead.definition.options, self.wanted.choice);
         let child = options.parent.filter(|_| options.is_child).map(|parent| Replayed::Child(parent.task));

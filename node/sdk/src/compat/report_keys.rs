@@ -1,5 +1,5 @@
-//! Reports that old clusters have in keys, without a check of their fences: checkpoints and progress in version 3, and
-//! the output of a cancelled command until version 7.
+//! Reports of attempts in old clusters, which store them in ordinary keys and do not check their fencing tokens. This
+//! applies to checkpoints and progress in version 3, and to the output of a cancelled command up to version 7.
 
 use std::time::Duration;
 
@@ -80,7 +80,7 @@ pub(crate) async fn checkpoint_query(client: &Client, task: TaskId) -> Result<Qu
 
 /// Adds the removal of the checkpoint's key to the effects, because it may have been written before version 4.
 pub(crate) fn remove_checkpoint(effects: &Effects, task: TaskId) {
-    // If there is no room for another effect, the checkpoint stays until it expires.
+    // If the attempt has reached the limit of its effects, the checkpoint stays until it expires.
     let _ = effects.delete(checkpoint_key(task));
 }
 

@@ -11,7 +11,8 @@ use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::tasks::submit::PAUSE;
 
-/// Returns an action without the detail of its error, or a patch as a plain value, if the cluster is too old for that.
+/// Returns an action in a form that the cluster understands. For an old cluster, a failure loses its detail, and a
+/// patch becomes a plain value.
 pub async fn fitting(client: &Client, action: StepAction) -> Result<StepAction, Error> {
     Ok(match action {
         StepAction::FailWithDetail { fence, message, took, .. } if !client.speaks(Version::V9).await? => {
@@ -64,6 +65,7 @@ pub(crate) async fn why_unsupported(client: &Client, action: &StepAction) -> Opt
     is_old.then(|| format!("{what} needs cluster version 9; upgrade all nodes"))
 }
 
+/// Returns true if the cluster has this version. Retries while the cluster is unavailable.
 pub(super) async fn knows(client: &Client, version: Version) -> bool {
     loop {
         match client.speaks(version).await {

@@ -15,7 +15,7 @@ pub(crate) fn reworded(stored: &str) -> String {
     abridged(WORDINGS.iter().find_map(better).as_deref().unwrap_or(stored), MAX_REFUSAL).into_owned()
 }
 
-/// Whole stored texts with their replacements. `{}` stands for a part that is kept.
+/// Whole stored messages with their replacements. `{}` stands for a part that is kept.
 const WORDINGS: &[(&str, &str)] = &[
     (
         "the semaphore has {} permits for all who use it now",

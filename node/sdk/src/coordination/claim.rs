@@ -1,11 +1,16 @@
-//! A claim, from the request for a right to its end.
+//! Claims: a session's request for a lock or another coordination primitive, which the identifiers call a `right`.
+//!
+//! Suppose that a process asks for a lock that is taken. The cluster records a claim and returns its id (`enter`). The
+//! claim waits in line until the lock is granted to it (`granted`), and exists until the process releases it. The
+//! process may stop waiting at any of these points, and must then not leave a claim behind: that claim would get the
+//! lock, and block all other processes until its session ends.
 //!
 //! # Invariants
 //!
-//! * A claim is withdrawn when its caller stops waiting, even if the cluster's answer arrives later.
+//! * A claim is withdrawn when its caller stops waiting, even if the cluster's response arrives later.
 //! * [`Error::Held`] is returned only if the cluster has reported it and has removed this claim.
-//! * Pending claims and releases never block other calls, even if the cluster does not answer.
-//! * A right that is dropped is released in the background. At the latest, it ends with its session.
+//! * Pending claims and releases never block other calls, even if the cluster does not respond.
+//! * A claim whose handle is dropped is released in the background. At the latest, it ends with its session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,14 +30,14 @@ use super::watch::look;
 use crate::client::{Client, ClientInternals as _, long};
 use crate::error::Error;
 
-/// A request for a right.
+/// A request for a coordination primitive.
 #[derive(Clone, Debug)]
 pub struct ClaimRequest {
-    /// The right to claim.
+    /// The primitive to claim.
     pub right: RightId,
     /// The session that owns the claim.
     pub session: SessionId,
-    /// The way in which the right is held.
+    /// The mode in which the primitive is held, such as exclusive or shared.
     pub mode: Mode,
     /// The value that the holder publishes.
     pub value: Bytes,
@@ -40,7 +45,7 @@ pub struct ClaimRequest {
     pub timeout: WaitLimit,
 }
 
-/// The time to wait for the grant of a right.
+/// The time to wait for the grant of a primitive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitLimit {
     /// Do not wait.
@@ -60,7 +65,7 @@ impl WaitLimit {
         }
     }
 
-    /// Returns the time limit for an answer of the cluster. `timeout` is the client's timeout.
+    /// Returns the time limit for a response from the cluster. `timeout` is the client's timeout.
     pub(super) fn at_most(self, timeout: Duration) -> Duration {
         match self {
             Self::UpTo(span) => span.min(timeout),
@@ -77,11 +82,12 @@ pub struct ClaimHandle {
     claim: ClaimId,
     /// Runs the withdrawal, because the handle may be dropped outside of a runtime.
     runtime: Handle,
+    /// True if dropping the handle must not withdraw the claim, because it has ended or the caller has taken it over.
     is_over: bool,
 }
 
 impl ClaimHandle {
-    /// Claims a right and waits until it is granted. Cancellation safe: dropping the future withdraws the claim.
+    /// Claims a primitive and waits until it is granted. Cancellation safe: dropping the future withdraws the claim.
     ///
     /// If the wait fails, the reason is known within the client's timeout: [`Error::Held`] from the cluster, or
     /// [`Error::NoQuorum`].
@@ -90,7 +96,7 @@ impl ClaimHandle {
         let (began, timeout) = (Instant::now(), request.timeout);
         let (claim, fence) = Self::enter(client, request).await?;
         let grant = match fence {
-            // The answer to the claim does not contain the item of a queue or the round of a barrier.
+            // The response to the claim does not contain the item of a queue or the round of a barrier.
             Some(fence) if !says_more => Grant { fence, round: fence, item: None },
             _ => match timeout.after(began.elapsed()) {
                 WaitLimit::UpTo(left) => match tokio::time::timeout(left, claim.granted()).await {
@@ -103,8 +109,9 @@ impl ClaimHandle {
         Ok((claim, grant))
     }
 
-    /// Sends a claim, with the time limit of the client or of the request. If the future is dropped, the request
-    /// continues, and its claim is withdrawn afterwards.
+    /// Sends a claim, and returns its handle, with the fencing token if the claim was granted immediately. The time
+    /// limit is the shorter of the client's and the request's. If the future is dropped, the request continues, and its
+    /// claim is withdrawn afterwards.
     pub async fn enter(client: &Client, request: ClaimRequest) -> Result<(Self, Option<Fence>), Error> {
         let runtime = Handle::current();
         let (sender, mut receiver) = oneshot::channel();
@@ -127,13 +134,13 @@ impl ClaimHandle {
             return entered;
         }
         receiver.close();
-        // A claim is withdrawn when its answer arrives. Until then it may exist, and a barrier may count it.
+        // A claim is withdrawn when its response arrives. Until then it may exist, and a barrier may count it.
         let maybe_applied = begun.load(Ordering::SeqCst);
         Err(nobody(timeout, maybe_applied))
     }
 
-    /// Withdraws the claim and returns [`Error::Held`]. Returns the grant instead if the right was granted at the last
-    /// moment.
+    /// Withdraws the claim and returns [`Error::Held`]. Returns the grant instead if the primitive was granted at the
+    /// last moment.
     async fn leave_line(self) -> Result<(Self, Grant), Error> {
         let (client, right) = (self.client.clone(), self.right.clone());
         let timeout = client.call_timeout();
@@ -172,7 +179,7 @@ impl ClaimHandle {
         self.claim
     }
 
-    /// Returns the id of the right.
+    /// Returns the id of the primitive.
     pub fn right(&self) -> &RightId {
         &self.right
     }
@@ -188,8 +195,8 @@ impl ClaimHandle {
         self.claim
     }
 
-    /// Releases the right, or withdraws the claim, and waits until that is done. A claim that does not exist any more
-    /// counts as released. If the future is dropped, the release continues in the background.
+    /// Releases the primitive, or withdraws the claim, and waits until that is done. A claim that does not exist any
+    /// more counts as released. If the future is dropped, the release continues in the background.
     pub(crate) async fn release(mut self) -> Result<(), Error> {
         release(&self.client, self.right.clone(), (self.session, self.claim)).await?;
         self.is_over = true;
@@ -203,7 +210,7 @@ impl ClaimHandle {
         written(self.client.write(operation).await?)
     }
 
-    /// Ends the right for good.
+    /// Settles the claim: records the outcome of a `Once`, or permanently removes the item that was taken from a queue.
     pub async fn settle(mut self, outcome: Bytes) -> Result<Revision, Error> {
         let (right, session, claim) = (self.right.clone(), self.session, self.claim);
         let operation = Operation::Right(RightOperation::Settle { right, session, claim, outcome });
@@ -270,7 +277,7 @@ fn grant(answer: Answer) -> Result<Option<Grant>, Error> {
     }
 }
 
-/// Returns the error for a request without an answer.
+/// Returns the error for a request that got no response in time.
 fn nobody(waited: Duration, maybe_applied: bool) -> Error {
     Error::NoQuorum { maybe_applied, waited, master: None }
 }
@@ -299,7 +306,7 @@ pub async fn forget(client: &Client, right: &RightId) -> Result<Revision, Error>
     Ok(revision)
 }
 
-/// Returns the revision of a write.
+/// Extracts the revision from the response to a write.
 pub fn written(answer: Answer) -> Result<Revision, Error> {
     Ok(answer.try_into()?)
 }

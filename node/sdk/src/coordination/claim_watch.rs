@@ -1,13 +1,13 @@
 //! Watches the claims that a session of this process holds, and reports those that have ended.
 //!
 //! A claim can end before its session, because another client may release it in the session's name. Therefore each
-//! session that holds claims keeps one query open at a node. The node answers when one of these claims has ended.
+//! session that holds claims keeps one query open at a node. The node responds when one of these claims has ended.
 //!
 //! # Invariants
 //!
 //! * An ended claim never becomes valid again: claim ids are not reused.
-//! * The number of queries does not grow with the number of claims. A new claim is included after a short pause, not at
-//!   once.
+//! * The number of queries does not grow with the number of claims. A new claim is included after a short pause, not
+//!   immediately.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl WatchedClaim {
 
 impl Drop for WatchedClaim {
     fn drop(&mut self) {
-        // Receivers are not notified. The open query ends by itself when the claim is released.
+        // Receivers are not notified. The open query ends anyway when the claim is released.
         self.held.send_if_modified(|held| {
             held.remove(&self.claim);
             false
@@ -77,7 +77,7 @@ impl Drop for WatchedClaim {
     }
 }
 
-/// Sends queries until the session is dropped.
+/// Keeps one query open for the watched claims, until the session is dropped.
 async fn ask(client: Client, session: SessionId, mut held: watch::Receiver<WatchedClaims>) {
     loop {
         let claims = standing(&mut held);
@@ -106,6 +106,7 @@ fn standing(held: &mut watch::Receiver<WatchedClaims>) -> Vec<ClaimId> {
     held.iter().filter(|(_, over)| !*over.borrow()).map(|(claim, _)| *claim).take(MAX_OWNED).collect()
 }
 
+/// Sets the flags of the claims that have ended.
 fn note(held: &watch::Receiver<WatchedClaims>, ended: &[ClaimId]) {
     let held = held.borrow();
     for over in ended.iter().filter_map(|claim| held.get(claim)) {

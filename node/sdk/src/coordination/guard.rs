@@ -1,4 +1,5 @@
-//! The common interface of all rights that can be lost: the fence, the remaining time, and a way to stop work in time.
+//! The common interface of all coordination primitives that can be lost: the fencing token, the remaining time, and a
+//! way to stop work in time.
 
 use std::future::Future;
 use std::pin::pin;
@@ -74,7 +75,8 @@ pub trait Guard: Send + Sync {
         F::Output: Send;
 }
 
-/// Runs `work` until a right has ended. `check` decides before every step, and `over` waits for the end.
+/// Runs `work` until its guard is lost. `check` is called before every poll, and returns the time until the next check.
+/// `lost` waits for the loss of the guard.
 pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
     mut pauses: TestPauses<'_>,
     check: impl Fn() -> Result<Duration, Lost>,

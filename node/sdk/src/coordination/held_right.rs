@@ -1,4 +1,9 @@
-//! A right that this process holds, and the request for one.
+//! The two halves that all coordination primitives share: [`Acquire`] requests a primitive, and [`HeldRight`] holds it.
+//!
+//! For example, `client.lock("db")` returns an `Acquire<LockGuard>`. Awaiting it sends a claim and waits for the grant.
+//! The resulting `LockGuard` is a thin wrapper around a `HeldRight`, which knows until when the lock is valid.
+//! Elections, semaphores, barriers, groups and queues wrap it in the same way. The identifiers call such a primitive a
+//! `right`.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -18,11 +23,12 @@ use crate::coordination::claim_watch::WatchedClaim;
 use crate::coordination::session::{Lost, Session};
 use crate::error::Error;
 
-/// A right that this process holds, until its session or its claim ends.
+/// A coordination primitive that this process holds, until its session or its claim ends.
 pub struct HeldRight {
     claim: ClaimHandle,
     grant: Grant,
     session: Session,
+    /// Reports if the claim ends before its session, because another client has released it.
     watched: WatchedClaim,
 }
 
@@ -31,22 +37,23 @@ impl HeldRight {
         &self.grant
     }
 
-    /// Returns the time for which the right is certainly valid.
+    /// Returns the time for which the grant is certainly valid.
     pub(super) fn left(&self) -> Duration {
         self.validity().left(self.session.clock().now())
     }
 
-    /// Checks if the next step of work may begin. Returns the time until the next check, or the reason why the right
-    /// has ended. It is called before every step, and again after the returned time.
+    /// Checks that the guarded work may be polled again. Returns the time until the next check, or the reason why the
+    /// grant is lost. It is called before every poll, and again after the returned time.
     pub(super) fn step(&self) -> Result<Duration, Lost> {
         self.session.step(self.watched.is_over())
     }
 
+    /// Returns the pauses that a test cluster simulates for this client.
     pub(super) fn pauses(&self) -> TestPauses<'_> {
         self.session.pauses()
     }
 
-    /// Waits until the right has ended, and returns the reason.
+    /// Waits until the grant is lost, and returns the reason.
     pub(super) async fn over(&self) -> Lost {
         tokio::select! {
             biased;
@@ -63,13 +70,14 @@ impl HeldRight {
         &self.claim
     }
 
-    /// Releases the right. The session is kept until that is done, even if this is its last owner.
+    /// Releases the primitive. The session is kept until that is done, even if this is its last owner.
     pub(super) async fn release(self) -> Result<(), Error> {
         let Self { claim, session: _lives, .. } = self;
         claim.release().await
     }
 
-    /// Ends the right for good. The session is kept until that is recorded, even if this is its last owner.
+    /// Records the outcome of a `Once`, or permanently removes the item that was taken from a queue. The session is
+    /// kept until that is recorded, even if this is its last owner.
     pub(super) async fn settle(self, outcome: Bytes) -> Result<Revision, Error> {
         let Self { claim, session: _lives, .. } = self;
         claim.settle(outcome).await
@@ -212,13 +220,14 @@ struct PendingAcquire {
 }
 
 impl PendingAcquire {
-    /// Claims the right and waits for the grant. The result is valid when it is returned.
+    /// Claims the primitive and waits for the grant. The result is valid when it is returned.
     async fn take(&self, session: Session) -> Result<HeldRight, Error> {
         let (right, value, timeout) = (self.right.clone(), self.value.clone(), self.time_left());
         let request = ClaimRequest { right, session: session.id(), mode: self.mode, value, timeout };
         // After an outage, the cluster may still grant a claim whose session has long expired by our clock.
         match (ClaimHandle::take(&self.client, request).await, session.step(false)) {
             (Ok((claim, grant)), Ok(_)) => Ok(HeldRight { watched: session.watch(claim.id()), claim, grant, session }),
+            // The session has expired by our clock: `Silence` means that no renewal was confirmed in time.
             (Ok(_), Err(_)) | (Err(Error::NotHeld { .. }), Err(Lost::Silence)) => {
                 // Dropping the claim withdraws it, but a barrier may have counted it.
                 Err(Error::SessionExpired { maybe_applied: self.right.kind == RightKind::Barrier })
@@ -227,7 +236,8 @@ impl PendingAcquire {
         }
     }
 
-    /// Does the same under the client's shared session, and begins again under a new one if that has ended.
+    /// Claims the primitive under the client's shared session, and starts again under a new session if that one has
+    /// ended.
     async fn take_with_shared_session(&self) -> Result<HeldRight, Error> {
         let (mut has_waited, mut was_ended) = (false, false);
         loop {
@@ -254,5 +264,5 @@ impl PendingAcquire {
     }
 }
 
-/// The pause before a waiter asks for a new session again.
+/// The delay before a waiting caller tries again to open a session.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,8 +1,9 @@
-//! Rights for applications: locks, elections, semaphores, barriers, groups, queues, shards, one-time work, and counters.
+//! Coordination primitives for applications: locks, elections, semaphores, barriers, groups, queues, shards, one-time
+//! work, and counters. Released names such as `RightId` call a coordination primitive a *right*.
 //!
-//! Each file contains one of them. A right that can be lost is a [`Guard`]: it has a fence, knows until when it is
-//! valid, and stops the work under it before the cluster grants the right to another session. Claims are granted in
-//! strict order. Dropping the future of a claim withdraws it.
+//! Each primitive has its own file. A process that holds one gets a [`Guard`], which has a fencing token, knows until
+//! when it is valid, and stops the work under it before the cluster grants the primitive to another session. Claims are
+//! granted in strict order. Dropping the future of a claim withdraws it.
 
 mod barrier;
 pub mod claim;

@@ -126,6 +126,7 @@ impl Once {
         Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, |held| held)
     }
 
+    /// Reads and decodes the outcome that an earlier run has recorded.
     async fn known<T: DeserializeOwned, E>(&self) -> Result<T, OnceError<E>> {
         let bytes = self.outcome().await?.ok_or(Error::NotFound)?;
         // A record without an outcome also counts as success.

@@ -1,6 +1,7 @@
-//! The pause of a node in a test cluster, as the guards of its client see it.
+//! Simulated process pauses, with which a test cluster freezes the guards of one client.
 //!
-//! A test may hold a guard in its own task, which the test cluster cannot stop. So the guard stands still by itself.
+//! Suppose that a test pauses a node while the test's own Tokio task holds a lock through that node's client. The test
+//! cluster cannot stop that task. So the guard checks a switch before each poll, and polls no work while it is set.
 
 use std::task::{Context, Poll, Waker};
 

@@ -1,8 +1,10 @@
 //! A membership in a group that is restored whenever it ends.
 //!
-//! A membership excludes no other client, so its session need not be given up when a renewal is late. No session
-//! expires while the cluster has no master, and a new master gives each session a full TTL. A member that keeps
-//! renewing the same session therefore stays listed through an outage, and watchers of the group see no change.
+//! Suppose that a web server registers its address in a group, and the cluster then loses its master for a minute. A
+//! lock would have to be given up. But a membership excludes no other client, so its session need not be given up when
+//! a renewal is late. No session expires while the cluster has no master, and a new master gives each session a full
+//! TTL. A member that keeps renewing the same session therefore stays listed through the outage, and watchers of the
+//! group see no change.
 //!
 //! # Invariants
 //!
@@ -41,6 +43,7 @@ pub struct Registration {
     is_listed: watch::Receiver<bool>,
     /// The task leaves the group when this is dropped.
     stop: oneshot::Sender<()>,
+    /// The result of leaving the group, which the task sends at its end.
     left: oneshot::Receiver<Result<(), Error>>,
 }
 

@@ -1,10 +1,10 @@
-//! Client sessions. A session owns keys and rights in the cluster, and they end with it.
+//! Client sessions. A session owns keys and coordination primitives in the cluster, and they end with it.
 //!
 //! # Invariants
 //!
-//! * A session ends for its owner before the cluster gives its rights to another session, if clocks keep their error
-//!   bound. The owner counts the time from the moment at which it sent the last successful renewal, with a clock that
-//!   also runs while the machine sleeps.
+//! * A session ends for its owner before the cluster grants its locks and other primitives to another session, if
+//!   clocks keep their error bound. The owner counts the time from the moment at which it sent the last successful
+//!   renewal, with a clock that also runs while the machine sleeps.
 //! * A session that is not renewed in time is lost. An ended session never becomes valid again.
 
 use std::future::IntoFuture;
@@ -108,12 +108,12 @@ impl Client {
         Opening { client: self.clone(), ttl, label: String::new(), fast_release: false, timeout: self.call_timeout() }
     }
 
-    /// Returns the session of all rights of this client that name no other session. A lost session is replaced by a new
-    /// one. The function itself returns an error after `timeout`, so the caller learns the reason.
+    /// Returns the session that owns all claims of this client for which the caller names no session. A lost session is
+    /// replaced by a new one. The function applies `timeout` itself, so that its error can give the reason.
     pub(crate) async fn shared_session(&self, timeout: Duration) -> Result<Session, Error> {
         let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
         let began = Instant::now();
-        // Other callers may hold the lock, one after the other, while they wait for the same answer.
+        // Other callers may hold the lock, one after the other, while they wait for the same response.
         let mut shared = tokio::time::timeout(timeout, self.shared().lock()).await.map_err(nobody)?;
         if let Some(session) = shared.as_ref().filter(|session| !session.is_lost()) {
             return Ok(session.clone());
@@ -294,7 +294,8 @@ impl Session {
         *self.inside.validity.borrow()
     }
 
-    /// Checks if the next step of work under a right of this session may begin, and returns the time until the next check.
+    /// Checks that work under a claim of this session may be polled again. Returns the time until the next check, or
+    /// the reason why the claim is lost.
     pub(crate) fn step(&self, has_right_ended: bool) -> Result<Duration, Lost> {
         let (validity, clock) = (self.validity().of_claim(has_right_ended), self.clock());
         GuardPolicy::WORK.step(validity, clock.now()).map(|look| clock.until(look))
@@ -305,6 +306,7 @@ impl Session {
         &self.inside.clock
     }
 
+    /// Returns the pauses that a test cluster simulates for this client.
     pub(crate) fn pauses(&self) -> TestPauses<'_> {
         TestPauses::new(self.inside.client.backend().pause())
     }

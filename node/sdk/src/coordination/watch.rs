@@ -1,4 +1,4 @@
-//! Reads the state of a right, once or after every change.
+//! Reads the state of a coordination primitive (a `right`), once or after every change.
 
 use std::time::Duration;
 
@@ -9,30 +9,32 @@ use protocol::{ClusterId, Fence, Revision};
 use crate::client::{Client, ClientInternals as _, PAUSE, long};
 use crate::error::Error;
 
-/// Returns a right with all its holders. This may take several queries.
+/// Returns a primitive with all its holders. This may take several queries.
 pub async fn look(client: &Client, right: &RightId) -> Result<RightView, Error> {
     let first = page(client, right, Fence(0)).await?;
     complete(client, right, first).await
 }
 
-/// Waits until a right has changed since `after`, and returns it with all its holders. Cancellation safe.
+/// Waits until a primitive has changed since `after`, and returns it with all its holders. Cancellation safe.
 pub(crate) async fn changed(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
     let first = changed_page(client, right, after).await?;
     complete(client, right, first).await
 }
 
-/// Returns a right with one page of its holders: those with fences greater than `after`.
+/// Returns a primitive with one page of the holders whose fencing tokens are greater than `after`.
 pub async fn page(client: &Client, right: &RightId, after: Fence) -> Result<RightView, Error> {
     Ok(client.read(Query::Right { right: right.clone(), after }).await?.try_into()?)
 }
 
-/// Waits until a right has changed since `after`, and returns it with the first page of its holders. Cancellation safe.
+/// Waits until a primitive has changed since `after`, and returns it with the first page of its holders. Cancellation
+/// safe.
 pub async fn changed_page(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
     Ok(long(client, Query::AwaitRight { right: right.clone(), after }).await?.try_into()?)
 }
 
-/// Returns a stream of a right with all its holders: the current state, and then the new one after changes. Some states
-/// may be skipped. After the first state, the stream waits through an outage. It ends after any other error.
+/// Returns a stream of the states of a primitive, each with all its holders: the current state, and then the new one
+/// after changes. Some states may be skipped. After the first state, the stream waits through an outage. It ends after
+/// any other error.
 pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result<RightView, Error>> + Send {
     futures_util::stream::unfold(Some((client, right, None)), |state| async move {
         let (client, right, seen) = state?;
@@ -55,7 +57,7 @@ pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result
     })
 }
 
-/// Waits until the client hears another cluster, in which a right may have the same revision and other holders.
+/// Waits until another cluster responds to the client. There, a primitive may have the same revision and other holders.
 async fn replaced(client: &Client, cluster: Option<ClusterId>) {
     if cluster.is_none() {
         return std::future::pending().await;
@@ -65,7 +67,7 @@ async fn replaced(client: &Client, cluster: Option<ClusterId>) {
     }
 }
 
-/// Adds the holders of the remaining pages. Starts again if the right has changed in the meantime.
+/// Adds the holders of the remaining pages. Starts again if the primitive has changed in the meantime.
 async fn complete(client: &Client, right: &RightId, mut view: RightView) -> Result<RightView, Error> {
     while view.has_more {
         let after = view.holders.last().map_or(Fence(0), |holder| holder.fence);

@@ -1,4 +1,4 @@
-//! The environment variables that tell a program its processors, memory and GPUs.
+//! The environment variables that tell a program its CPU cores, memory and GPUs.
 
 use protocol::worker::Allocation;
 
@@ -24,7 +24,7 @@ pub(super) const MEMORY: &str = "TENURE_TASK_MEMORY";
 /// The variable with the number of CPUs.
 pub(super) const CPUS: &str = "TENURE_TASK_CPUS";
 
-/// The variables with the number of processors. Without them, libraries start a thread for each one of the machine.
+/// The variables with the number of CPUs. Without them, libraries start a thread for each core of the machine.
 pub const THREADS: [&str; 8] = [
     CPUS,
     "OMP_NUM_THREADS",

@@ -1,7 +1,7 @@
 //! The conversions between [`TaskError`] and the errors of applications.
 //!
-//! `?` must work on errors that are not `Send`, such as that of `Mutex::lock`. So the general conversion starts from
-//! `Box<dyn Error>`, and coherence allows no second one from `Box<dyn Error + Send + Sync>`.
+//! `?` must work on errors that are not `Send`, such as the error of `Mutex::lock`. So the general conversion starts
+//! from `Box<dyn Error>`, and coherence allows no second one from `Box<dyn Error + Send + Sync>`.
 
 use std::error::Error;
 use std::{fmt, iter};
@@ -46,7 +46,7 @@ impl IntoTaskError<Self> for Box<dyn Error + Send + Sync> {
     }
 }
 
-/// Lets `?` put an error of ours that does not implement `Error` into those of applications.
+/// Lets `?` put an error of ours that does not implement `Error` into the error types of applications.
 macro_rules! wrappable {
     ($ours:ty) => {
         impl From<$ours> for anyhow::Error {
@@ -105,6 +105,7 @@ pub(crate) fn text_with_causes(error: &dyn Error) -> String {
     causes.fold(error.to_string(), |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") })
 }
 
+/// Converts any error. If a [`TaskError`] is among its causes, the result is that error with the longer message.
 fn converted(error: &dyn Error) -> TaskError {
     let message = text_with_causes(error);
     match causes(error).find_map(|cause| cause.downcast_ref()) {

@@ -42,7 +42,7 @@ use crate::handler::task_error::TaskError;
 pub struct Effects {
     /// `None` after the attempt has ended.
     gathered: Mutex<Option<Vec<TaskEffect>>>,
-    /// The effects of the steps whose code runs.
+    /// The effects of each step whose code is running.
     steps: Mutex<Vec<Arc<Self>>>,
 }
 
@@ -135,8 +135,8 @@ impl Effects {
         self.gathered.lock().take().unwrap_or_default()
     }
 
-    /// Runs the code of a step, and passes the effects that it adds here on to `step`. Later attempts skip that code,
-    /// so they would be lost otherwise.
+    /// Runs the code of a step, and redirects the effects that it adds to the attempt into the effects of `step`. Later
+    /// attempts skip that code, so these effects would otherwise be lost when this attempt is suspended or fails.
     pub(crate) async fn divert<T>(&self, step: &Arc<Self>, code: impl Future<Output = T>) -> T {
         self.steps.lock().push(Arc::clone(step));
         let returned = IN_STEP.scope(Arc::clone(step), code).await;
@@ -156,8 +156,9 @@ impl Effects {
         self.gathered.lock().iter().flatten().map(TaskEffect::size).sum()
     }
 
-    /// Returns the effects of the step that the caller is part of. Threads and spawned tasks count as part of the only
-    /// one. A future that the handler polls beside the step does not, because each attempt runs it.
+    /// Returns the effects of the step that the caller is part of. A thread or a spawned task counts as part of the
+    /// running step if there is exactly one. A future that the handler polls beside the step is not part of it, because
+    /// each attempt runs that future again.
     fn step_of_caller(&self) -> Result<Option<Arc<Self>>, EffectError> {
         match self.steps.lock().as_slice() {
             [] => Ok(None),
@@ -167,6 +168,7 @@ impl Effects {
         }
     }
 
+    /// Checks an effect against the limits and adds it, to the caller's step if there is one.
     fn gather(&self, effect: TaskEffect) -> Result<&Self, EffectError> {
         if let Some(step) = self.step_of_caller()? {
             return step.gather(effect).map(|_| self);

@@ -83,6 +83,7 @@ fn visible(list: &str) -> Vec<String> {
     ids
 }
 
+/// Returns true if the string can be the id of one GPU.
 fn is_id(text: &str) -> bool {
     (1..=ID_MAX).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte))

@@ -11,14 +11,14 @@
 //! parents, because the kernel has already killed the command. So such a command has a [`ProcessMark`], and the janitor
 //! kills all processes that have inherited it.
 //!
-//! A message is the number of a group that runs, or the negative number of one that has ended: an `i32` in this
+//! A message is the id of a process group that runs, or the negated id of a group that has ended: an `i32` in this
 //! machine's byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after
 //! its end. A pipe never mixes such short messages.
 //!
 //! # Invariants
 //!
-//! * The janitor knows a group only until the leader of the group is collected, so the group's number cannot belong
-//!   to another group.
+//! * The janitor knows a group only until the leader of the group is reaped, so the group's id cannot belong to another
+//!   group.
 //! * The janitor is told a mark before any process has it. Each mark is random, and serves one command.
 
 use std::collections::BTreeSet;
@@ -35,7 +35,7 @@ use nix::unistd::Pid;
 use parking_lot::Mutex;
 use platform::{ProcessMark, ProcessSession, system};
 
-/// The hidden verb of the janitor.
+/// The hidden subcommand of `tenure` that runs the janitor.
 pub const VERB: &str = "janitor";
 
 /// The connection to a janitor, held by the process that starts the groups.
@@ -73,7 +73,7 @@ impl Janitor {
     }
 }
 
-/// A mark that the janitor, if there is one, knows until this value is dropped.
+/// A mark that is registered with the janitor, if there is one, until this value is dropped.
 pub(crate) struct NotedMark {
     pub(crate) mark: ProcessMark,
     janitor: Option<Arc<Janitor>>,
@@ -141,7 +141,7 @@ fn left(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<ProcessMark>) {
     (groups, marks)
 }
 
-/// A pipe in which messages gather before each read, so that not each of them wakes the janitor.
+/// A pipe that lets messages accumulate before each read, so that the janitor does not wake up for every message.
 struct Batched<P>(P);
 
 impl<P: Read + AsFd> Read for Batched<P> {
@@ -154,7 +154,7 @@ impl<P: Read + AsFd> Read for Batched<P> {
     }
 }
 
-/// Time for which messages gather, in milliseconds. Even the smallest pipe holds those of 128 commands.
+/// Time for which messages accumulate, in milliseconds. Even the smallest pipe holds the messages of 128 commands.
 const GATHER_MS: u8 = 20;
 
 #[cfg(test)]

@@ -1,7 +1,13 @@
-//! The state of the steps of one attempt, and the halt of its handler. The module `steps` has their requests.
+//! The journal: everything that one attempt knows about the steps of its task. The module `steps` sends the requests.
 //!
-//! A step that must end the attempt records a **halt**, and its future never resolves. So the handler cannot catch the
-//! halt, and cannot take a branch that a later attempt would not take (W2 in `docs/internals/rules.md`).
+//! Suppose that a handler awaits a sleep of one day. The attempt must end here, so that its slot becomes free. The step
+//! records a **halt**, which is the outcome with which the attempt ends, and its future never resolves. So the handler
+//! cannot catch the halt, and cannot take a branch that a later attempt would not take (W2 in
+//! `docs/internals/rules.md`; the other codes in this file are on the same page).
+//!
+//! A **setback** is an outcome of a step that the handler may either catch or fail with: an error, a timeout or a
+//! failed child. A wait for a signal is **withdrawn** when the handler has dropped it or does not reach it, so that it
+//! does not keep the signal from other waits.
 //!
 //! # Invariants
 //!
@@ -27,16 +33,17 @@ use crate::handler::known_steps::{KnownSteps, Update};
 use crate::handler::open_steps::{OpenSteps, StepTicket};
 use crate::handler::task_error::{ErrorCause, TaskError};
 
-/// The steps of one attempt. It is created at the first one.
+/// The steps of one attempt. The journal is created when the handler reaches its first step.
 #[derive(Default)]
 pub(crate) struct StepJournal {
+    /// The first halt with any cause but [`ErrorCause::Outcome`].
     halt: OnceLock<TaskError>,
-    /// The first halt with [`ErrorCause::Outcome`].
+    /// The first halt with [`ErrorCause::Outcome`]. It takes precedence over `halt`.
     hold: OnceLock<TaskError>,
     /// The first step that was dropped between the beginning of its code and its end.
     pub(crate) cut_off: OnceLock<String>,
-    /// The mistake of a handler that has dropped a step in favour of one whose order is not stored. It does not count if
-    /// the handler fails.
+    /// The error for a handler that has dropped a step because another step returned first, although the order of that
+    /// other step is not stored. The error is ignored if the handler fails.
     pub(crate) lost_race: OnceLock<TaskError>,
     /// Set when the stored steps have been read.
     pub(crate) loaded: OnceCell<()>,
@@ -46,34 +53,35 @@ pub(crate) struct StepJournal {
     known: Mutex<Option<KnownSteps>>,
     /// Set when the attempt has warned of a value that is read in another order.
     pub(crate) order_warning: OnceLock<()>,
-    /// The first of a list that only grows, so the code of a step can borrow its context for as long as the attempt's.
+    /// The head of a linked list of step contexts. The list only grows, so the code of a step can borrow its context
+    /// for as long as the attempt's context lives.
     contexts: OnceLock<Box<StepCx>>,
 }
 
 #[derive(Default)]
 struct JournalFacts {
-    /// The stored steps to which the attempt has not come.
+    /// The stored steps that the attempt has not reached.
     stored: BTreeMap<String, StepRecord>,
-    /// The steps to which it has come.
+    /// The names of the steps that the attempt has reached.
     used: BTreeSet<String>,
-    /// The number of all these steps.
+    /// The number of stored and new steps together.
     count: usize,
     /// True if the attempt has stored a step.
     has_stored: bool,
     /// The last step whose outcome it has stored.
     last_ended: Option<String>,
-    /// True if an operator has drained the worker, according to the last answer.
+    /// True if an operator has drained the worker, according to the last response.
     is_draining: bool,
     /// The number of steps that have returned an error, a timeout or a failed child.
     setbacks: usize,
-    /// The number of setbacks after which the cluster has learned of a further step.
+    /// The number of setbacks after which the cluster knows that the handler has continued.
     announced: usize,
     failures: Vec<FailedStep>,
-    /// The setbacks after which the handler has come to no further step.
+    /// The steps whose setbacks the handler has not followed with another step.
     last_setbacks: Vec<String>,
     /// The waits for signals that the handler has dropped, until their withdrawal begins.
     cancelled: Vec<String>,
-    /// The stored waits that the cluster has marked as unreceived, until their withdrawal begins.
+    /// The stored waits that must be withdrawn unless the attempt reaches them, until their withdrawal begins.
     unreceived: Vec<String>,
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
@@ -93,6 +101,7 @@ pub(crate) enum Setback {
 }
 
 impl Setback {
+    /// Returns the setback in the outcome of a step, if there is one.
     pub(crate) fn of(record: &StepRecord) -> Option<Self> {
         match record.outcome {
             Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => Some(Self::Failure),
@@ -106,7 +115,7 @@ impl Setback {
 struct FailedStep {
     name: String,
     began: StepTicket,
-    /// The newest ticket at its end.
+    /// The ticket of the newest step at the time when this step ended.
     ended: StepTicket,
 }
 
@@ -155,7 +164,7 @@ impl fmt::Debug for StepCx {
 }
 
 impl StepJournal {
-    /// Ends the attempt with this error, unless it has a halt of the same or a higher rank.
+    /// Records a halt with this error, unless the attempt already has a halt of the same or a higher precedence.
     pub(crate) fn halt(&self, error: TaskError) {
         let place = if error.fault() == ErrorCause::Outcome { &self.hold } else { &self.halt };
         place.get_or_init(|| error);
@@ -169,7 +178,7 @@ impl StepJournal {
         self.open.lock()
     }
 
-    /// Returns false if the attempt has had a step with this name.
+    /// Notes that the handler has reached a step. Returns false if the attempt has already used this name.
     pub(crate) fn claim(&self, name: &str) -> bool {
         let mut facts = self.facts.lock();
         facts.last_setbacks.clear();
@@ -181,7 +190,7 @@ impl StepJournal {
         let cursor = self.known.lock().get_or_insert_with(|| client.step_cache().take(task)).cursor();
         let batches = self.facts.lock().withdrawn_batches;
         let update = Update::read(client, task, cursor).await?;
-        // It may show a signal that has returned to the queue since then.
+        // A withdrawal has ended during the read, so the result may show a signal that has since returned to the queue.
         if self.facts.lock().withdrawn_batches != batches && self.loaded.initialized() {
             return Ok(());
         }
@@ -192,7 +201,7 @@ impl StepJournal {
         Ok(())
     }
 
-    /// Takes the steps of the first read for those that were stored before this attempt.
+    /// Notes the result of the first read: these steps were stored before this attempt.
     pub(crate) fn note_loaded(&self) {
         let known = self.known.lock();
         let mut facts = self.facts.lock();
@@ -211,7 +220,8 @@ impl StepJournal {
         self.facts.lock().withdrawals.clone()
     }
 
-    /// Returns the batch of withdrawals that is in flight, or else a new one if any wait needs it.
+    /// Returns the batch of withdrawals that is in flight, or starts a new batch if any wait needs one. `send` gets the
+    /// name of each wait, with true if the handler has dropped it, and false if the handler has not reached it.
     pub(crate) fn begin_withdrawals(
         &self,
         has_checkpoint: bool,
@@ -230,7 +240,7 @@ impl StepJournal {
         withdrawals.clone()
     }
 
-    /// Notes the answers to a batch of withdrawals, unless another step has done so.
+    /// Notes the responses to a batch of withdrawals, unless another step has done so.
     pub(crate) fn note_withdrawn(&self, batch: &Withdrawals, records: Vec<StepRecord>) {
         let mut facts = self.facts.lock();
         if facts.withdrawals.take_if(|known| known.ptr_eq(batch)).is_none() {
@@ -248,14 +258,14 @@ impl StepJournal {
         self.known.lock().iter_mut().for_each(|known| known.keep_children(ended, children));
     }
 
-    /// Leaves the steps that were read to the next attempt of the task on this worker.
+    /// Puts the steps that were read into the worker's cache, for the next attempt of the task.
     pub(crate) fn hand_on(&self, client: &Client, task: TaskId) {
         if let Some(known) = self.known.lock().take() {
             client.step_cache().put(task, known);
         }
     }
 
-    /// Returns true if an earlier attempt has come to a step to which this one has not.
+    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet.
     pub(crate) fn is_behind(&self) -> bool {
         let is_withdrawn = |step: &StepRecord| step.kind == StepKind::Signal && step.attempt > 0;
         self.facts.lock().stored.values().any(|step| step.began.is_some() || is_withdrawn(step))
@@ -274,7 +284,7 @@ impl StepJournal {
         self.facts.lock().count
     }
 
-    /// Notes the answer to a change of a step.
+    /// Notes the cluster's response to a change of a step.
     pub(crate) fn note_answer(&self, record: &StepRecord) {
         self.open().note_end(record);
         let mut facts = self.facts.lock();
@@ -308,7 +318,7 @@ impl StepJournal {
         }
     }
 
-    /// Returns the setbacks on which the handler has built nothing.
+    /// Returns the steps whose setbacks the handler has not followed with another step.
     pub(crate) fn last_setbacks(&self) -> Vec<String> {
         self.facts.lock().last_setbacks.clone()
     }
@@ -319,11 +329,12 @@ impl StepJournal {
         (facts.announced < facts.setbacks).then_some(facts.setbacks)
     }
 
+    /// Notes that the cluster knows that the handler has continued after this number of setbacks.
     pub(crate) fn note_announced(&self, setbacks: usize) {
         self.facts.lock().announced = setbacks;
     }
 
-    /// Returns a step that has failed, and the failed steps that were open beside it.
+    /// Returns the names of this failed step and of the failed steps that were open at the same time.
     pub(crate) fn failed_with(&self, name: &str) -> BTreeSet<String> {
         let facts = self.facts.lock();
         let Some(own) = facts.failures.iter().rfind(|failure| failure.name == name) else { return BTreeSet::new() };
@@ -342,7 +353,7 @@ impl StepJournal {
 }
 
 impl Drop for StepJournal {
-    /// Drops the contexts without a recursion of a thousand levels.
+    /// Drops the contexts in a loop. The default drop would recurse once for each of up to a thousand steps.
     fn drop(&mut self) {
         let mut next = self.contexts.take();
         while let Some(mut context) = next {

@@ -1,9 +1,13 @@
-//! The steps that a worker has read. It keeps them while their task sleeps, so a wake-up transfers only the new ones.
+//! A worker's cache of the steps of suspended tasks.
+//!
+//! Suppose that a workflow has 500 finished steps and then sleeps. Its next attempt needs the outcomes of all of them.
+//! If that attempt runs on the same worker, it takes them from this cache, and reads only the new steps. A *cursor*
+//! tells the cluster which steps the worker already has.
 //!
 //! # Invariants
 //!
-//! * The cluster confirms the kept steps at each read, so an outdated entry costs time and changes no outcome.
-//! * The cache has a limited size. The tasks that were suspended first give way.
+//! * The cluster confirms the cached steps at each read, so an outdated entry costs time and changes no outcome.
+//! * The cache has a limited size. The tasks that were suspended first are evicted first.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -24,6 +28,7 @@ pub(crate) struct KnownSteps {
 /// The result of one read.
 pub(crate) struct Update {
     steps: Vec<StepRecord>,
+    /// True if the steps that the cursor covers were left out.
     is_partial: bool,
     cursor: StepCursor,
 }
@@ -39,8 +44,10 @@ struct KnownStepTable {
     bytes: usize,
 }
 
+/// The cache entry of one task.
 struct KnownStep {
     steps: KnownSteps,
+    /// The position in the order of insertion. The entry with the lowest number is evicted first.
     age: u64,
     bytes: usize,
 }
@@ -69,7 +76,7 @@ impl KnownSteps {
         self.cursor
     }
 
-    /// Applies a read that was made with its cursor.
+    /// Applies the result of a read that was made with [`Self::cursor`].
     pub(crate) fn apply(&mut self, Update { steps, is_partial, cursor }: Update) {
         self.by_name.retain(|_, step| is_partial && step.end_order > 0);
         self.by_name.extend(steps.into_iter().map(|step| (step.name.clone(), step)));
@@ -80,7 +87,7 @@ impl KnownSteps {
         self.by_name.values()
     }
 
-    /// Keeps the children of an ended step, which were too large to come with it.
+    /// Keeps the children of an ended step, which were too large to be included in its record.
     pub(crate) fn keep_children(&mut self, ended: &StepRecord, children: &[MemberView]) {
         let known = self.by_name.get_mut(&ended.name);
         if let Some(step) = known.filter(|step| step.end_order > 0 && step.children == ended.children) {
@@ -90,7 +97,7 @@ impl KnownSteps {
 }
 
 impl StepCache {
-    /// Removes the steps of a task, for the attempt that begins.
+    /// Removes the steps of a task from the cache, and returns them for the attempt that begins.
     pub(crate) fn take(&self, task: TaskId) -> KnownSteps {
         self.0.lock().remove(task).unwrap_or_default()
     }
@@ -124,7 +131,7 @@ impl KnownStepTable {
     }
 }
 
-/// The size of all kept steps, in bytes.
+/// The maximum size of all cached steps, in bytes.
 const CACHE_BYTES: usize = 32 << 20;
 
 #[cfg(test)]

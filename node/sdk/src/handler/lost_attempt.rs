@@ -1,7 +1,7 @@
 //! The previous attempt of a task, for the handler of the next one.
 //!
 //! The end of the previous attempt is read from the history of the task. An attempt that was suspended at a step has no
-//! line for its end, and is no lost attempt.
+//! history line for its end, and does not count as lost.
 
 use std::time::Duration;
 
@@ -95,13 +95,15 @@ impl LostAttempt {
         Some(Self { number, skipped, node, end, checkpoint: None })
     }
 
+    /// Returns an attempt about which only its number is known.
     fn unknown(number: u32, has_steps: bool) -> Self {
+        // In a task with steps, any earlier attempt may have been suspended.
         let skipped = if has_steps { number - 1 } else { 0 };
         Self { number, skipped, node: None, end: AttemptEnd::Unknown, checkpoint: None }
     }
 }
 
-/// Returns the end in this line, if it is that of an attempt that may have begun.
+/// Returns the end of an attempt that this history line records, unless the attempt certainly never began.
 fn end_in(line: &HistoryLine) -> Option<AttemptEnd> {
     match &line.what {
         HistoryEvent::Failed(message) => Some(AttemptEnd::Failed(message.clone())),
@@ -147,6 +149,7 @@ impl TaskCx {
         past_of(self).await.0
     }
 
+    /// Reads the task with its history. For a task with steps, this retries until the cluster responds.
     async fn read_view(&self, client: &Client) -> Result<TaskView, Error> {
         loop {
             match client.wait(self.task(), Duration::ZERO).await {
@@ -168,7 +171,8 @@ impl TaskCx {
     }
 }
 
-/// Returns [`TaskCx::previous`] and the last checkpoint. After a suspension, there is no previous attempt to bring it.
+/// Returns [`TaskCx::previous`] and the last checkpoint. The checkpoint is returned separately, because there is no
+/// previous attempt after a suspension.
 pub async fn past_of(cx: &TaskCx) -> (Option<LostAttempt>, Option<Bytes>) {
     let present = cx.attempt().number;
     if present <= 1 {

@@ -1,4 +1,4 @@
-//! The running of a task: the handler, what it gets, and what it reports.
+//! The execution of a task on a worker: the handler, its context, and its reports.
 
 pub mod allocation;
 pub mod conversions;

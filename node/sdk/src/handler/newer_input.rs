@@ -1,9 +1,11 @@
-//! Tells the input of newer code from a wrong one. During a deployment, the first must wait for a newer worker.
+//! Distinguishes an input that newer code has produced from an invalid input. During a deployment, a task with a newer
+//! input must wait for a newer worker instead of failing.
 
 use serde::de::DeserializeOwned;
 use serde_json::{Error, Value};
 
-/// Returns true if `input`, whose text gave this error as a `T`, has a further variant, field or parameter.
+/// Returns true if `input`, which could not be decoded as a `T` because of `error`, has an additional variant, field or
+/// parameter.
 pub(super) fn is_newer<T: DeserializeOwned>(input: &Value, error: &Error) -> bool {
     let error = error.to_string();
     let has_second_parameter = |list: &Vec<Value>| list.len() > 1 && T::deserialize(&list[0]).is_ok();

@@ -1,12 +1,22 @@
-//! The steps that a handler awaits side by side, and the order in which they return (W23 in `docs/internals/rules.md`).
+//! The steps that a handler awaits concurrently, and the order in which they return (W23 in `docs/internals/rules.md`).
 //!
-//! A step that has its outcome waits for its **turn**. Whenever the handler is at rest, the driver gives the turn to the
-//! open step that the cluster has ended first. New work begins only when no open step has an outcome, so the loser of
-//! a race is dropped before it can run again.
+//! Suppose that a handler races a signal against a timer, and the timer wins. Later the signal arrives, too, and the
+//! task runs again. Now both steps have a stored outcome, but the timer must win again, or the handler would take
+//! another branch. So the cluster numbers the steps in the order in which they end, and each attempt returns them in
+//! that order.
 //!
-//! A deployment may have **added** a step in front of stored ones. That step has no outcome, or one that is younger than
-//! all that followed. It goes first while a stored step to which the handler has not come is due, because the handler
-//! may come to that step only through it. Otherwise a race that is long decided would get another winner.
+//! A step is **open** from its beginning until it returns to the handler. A step that has its outcome waits for its
+//! **turn** to return. The handler is **at rest** when it has reacted to the last outcome and only waits. Then the
+//! driver (`steps::driver`) gives the turn to the open step that has ended first. New work begins only when no open
+//! step has an outcome, so the loser of a race is dropped before it can run again.
+//!
+//! A deployment may have **added** a step in front of stored steps. The added step has no outcome, or its outcome is
+//! newer than the outcomes of all steps behind it. It goes first whenever the next stored step in the order is one that
+//! the handler has not reached, because the handler may reach that step only through the added one. Otherwise a race
+//! that was decided long ago would get another winner.
+//!
+//! A handler may also hold a step without polling it, as a buffered stream does. A **roll call** finds such steps: it
+//! wakes the steps, and counts for each one the wake-ups that no poll has followed.
 //!
 //! # Invariants
 //!
@@ -24,7 +34,7 @@ use protocol::state::StepRecord;
 pub(crate) struct OpenSteps {
     steps: BTreeMap<StepTicket, OpenStep>,
     newest: StepTicket,
-    /// The newest ticket at the time when a step last returned.
+    /// The value of `newest` when a step last returned. Any step up to this ticket that is still open was overtaken.
     overtaken: StepTicket,
     /// True if the order of the step that returned last is stored.
     is_order_stored: bool,
@@ -41,9 +51,10 @@ pub(crate) struct OpenSteps {
 #[derive(Default)]
 struct EndOrder {
     by_name: HashMap<String, StepEndMark>,
-    /// The numbers of the stored steps to which the attempt has not come.
+    /// The numbers of the stored steps that the attempt has not reached.
     unreached: BTreeSet<u32>,
-    /// True if the handler may skip stored steps because of a checkpoint, so that these are no sign of added ones.
+    /// True if the handler may skip stored steps because of a checkpoint, so that an unreached step does not indicate
+    /// an added step.
     has_checkpoint: bool,
     /// All ends up to this number are known.
     complete: u32,
@@ -65,18 +76,19 @@ pub(crate) struct StepTicket(u64);
 struct OpenStep {
     name: String,
     phase: StepPhase,
-    /// True if it returns without an outcome, like the start of a timer. Such steps go first.
+    /// True if the step returns without an outcome, like the start of a timer. Such steps go first.
     is_start: bool,
     /// The number of the last step that had returned in the stored order when this one was opened.
     opened_after: u32,
-    /// The time at which an earlier attempt has begun it. It is never if none has, and zero if that is not known.
+    /// The time at which an earlier attempt began the step. It is `NEVER` if no attempt did, and zero if the time is
+    /// unknown.
     began: ClusterTime,
     waker: Waker,
     /// The record that has ended its wait.
     ready: Option<Box<StepRecord>>,
     /// The number of roll calls since the handler last polled it.
     missed_calls: u8,
-    /// The number of changes at the time when it was last called because others waited for it.
+    /// The value of [`OpenSteps::changes`] when the step was last woken because other steps were waiting for it.
     called_at: u64,
 }
 
@@ -100,7 +112,8 @@ pub(crate) enum StepPhase {
 /// The next event of a handler that is at rest.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NextStepEvent {
-    /// This step returns. It has this number, or zero if its order is not stored or it was added.
+    /// This step returns. The number is its position in the stored order, or zero if its order is not stored or the
+    /// step was added.
     Return(StepTicket, u32),
     /// The steps without an outcome begin.
     Begin,
@@ -113,6 +126,7 @@ pub(crate) enum NextStepEvent {
 }
 
 impl OpenSteps {
+    /// Opens a step, and returns its ticket.
     pub(crate) fn enter(&mut self, name: &str, is_start: bool) -> StepTicket {
         self.newest.0 += 1;
         self.changes += 1;
@@ -129,7 +143,7 @@ impl OpenSteps {
         self.ends.unreached = stored.map(|record| record.end_order).filter(|order| *order > 0).collect();
     }
 
-    /// Notes that the handler has come to a stored step.
+    /// Notes that the handler has reached a stored step.
     pub(crate) fn note_reached(&mut self, ticket: StepTicket, stored: &StepRecord) {
         self.ends.unreached.remove(&stored.end_order);
         let began = stored.began.or((stored.attempt > 0).then_some(ClusterTime(0)));
@@ -148,7 +162,7 @@ impl OpenSteps {
         }
     }
 
-    /// Returns true if a stored step to which the attempt has not come has ended before the one with this number.
+    /// Returns true if a stored step that the attempt has not reached has ended before the step with this number.
     pub(crate) fn lacks_end_before(&self, order: u32) -> bool {
         self.ends.unreached.first().is_some_and(|first| *first < order)
     }
@@ -179,7 +193,8 @@ impl OpenSteps {
         self.changes
     }
 
-    /// Returns true if the handler drops this step because of the outcome of another one, and not because of a clock.
+    /// Returns true if the handler drops this step because of the outcome of another one, and not because a timeout
+    /// outside of the steps has expired.
     pub(crate) fn has_lost_race(&self, ticket: StepTicket) -> bool {
         ticket <= self.overtaken && (self.is_reacting || self.steps.get(&ticket).is_some_and(|it| !it.is_polled()))
     }
@@ -239,7 +254,7 @@ impl OpenSteps {
         (holders, self.steps.len() - holders)
     }
 
-    /// Notes the answer to a change of a step.
+    /// Notes the cluster's response to a change of a step.
     pub(crate) fn note_end(&mut self, record: &StepRecord) {
         let ends = &mut self.ends;
         if record.end_order > 0 {
@@ -251,7 +266,7 @@ impl OpenSteps {
         }
     }
 
-    /// Notes the steps that a read has brought, and wakes the parked ones whose records are ready.
+    /// Notes the steps that a read has returned, and wakes the parked ones whose records are ready.
     pub(crate) fn note_read<'a>(&mut self, records: impl Iterator<Item = &'a StepRecord>) {
         let ready: BTreeMap<&str, &StepRecord> =
             records.filter(|record| is_ready(record)).map(|record| (record.name.as_str(), record)).collect();
@@ -275,7 +290,11 @@ impl OpenSteps {
         self.is_reacting = false;
     }
 
-    /// Returns the next event of a handler that is at rest.
+    /// Returns the next event of a handler that is at rest. Only the steps that the handler polls are considered.
+    ///
+    /// 1. If no step has a position in the order, the steps without an outcome may begin.
+    /// 2. Otherwise the step with the lowest position is the candidate, but a step that was added before it goes first.
+    /// 3. The candidate returns, unless it is still working, or the attempt must first read the steps again.
     pub(crate) fn next(&self) -> NextStepEvent {
         let polled = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
         let Some((rank, ticket)) = polled().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min() else {
@@ -316,7 +335,7 @@ impl OpenSteps {
             match next {
                 NextStepEvent::Return(chosen, _) if chosen == *ticket => step.phase = StepPhase::Active,
                 NextStepEvent::Begin if step.phase == StepPhase::Beginning => step.phase = StepPhase::Active,
-                // The call shows whether the handler still polls the step.
+                // The wake-up shows whether the handler still polls the step.
                 NextStepEvent::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
                 _ => continue,
             }
@@ -326,7 +345,8 @@ impl OpenSteps {
         has_woken
     }
 
-    /// Returns true if a step began only after this end, and a stored step is missing between its opening and that end.
+    /// Returns true if a step was added by a deployment: it began only after `end`, and the handler has not reached a
+    /// stored step that ended between the opening of this step and `end`.
     fn is_added_before(&self, step: &OpenStep, end: StepEndMark) -> bool {
         let missing = self.ends.unreached.range(step.opened_after..).next();
         !self.ends.has_checkpoint && missing.is_some_and(|order| *order < end.order) && Some(step.began) >= end.time
@@ -340,6 +360,7 @@ impl OpenSteps {
 }
 
 impl OpenStep {
+    /// Wakes the step for a roll call. The call counts as missed until the handler polls the step.
     fn call(&mut self) {
         self.missed_calls = self.missed_calls.saturating_add(1);
         self.waker.wake_by_ref();
@@ -356,5 +377,6 @@ fn is_ready(record: &StepRecord) -> bool {
     record.began.is_some() && (record.outcome.is_some() || (record.tries > 0 && !record.is_resting))
 }
 
-/// A step that has missed so many roll calls would keep its attempt from ever ending.
+/// The number of missed roll calls after which a step does not count as active. Otherwise it would keep its attempt
+/// from ever ending.
 const MISSED_CALLS_MAX: u8 = 3;

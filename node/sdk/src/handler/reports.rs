@@ -2,7 +2,7 @@
 //!
 //! | report | place | lifetime |
 //! |---|---|---|
-//! | log | the node that runs the attempt (`task_logs`) | as long as the history, unless newer output needs the room |
+//! | log | the node that runs the attempt (`task_logs`) | as long as the history, unless newer output needs the space |
 //! | progress | the replicated state | until an attempt ends without a suspension |
 //! | checkpoint | the replicated state | until the task is done, or its record is removed |
 //!
@@ -10,7 +10,7 @@
 //!
 //! * The progress of a task is written at most once per `PROGRESS_EVERY`, however often it changes. If a write fails,
 //!   the next change repeats it, and the attempt continues. A suspension writes it once more.
-//! * The log refuses the reports of an attempt that was replaced, by their fence.
+//! * The replicated state rejects the reports of an attempt that was replaced, because their fencing token is outdated.
 //! * The checkpoint is removed together with the result of the task.
 
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Reports {
         }
     }
 
-    /// Tries to store the last progress at once, because it stays visible while the task waits.
+    /// Tries to store the last progress immediately, because it stays visible while the task waits.
     pub(crate) async fn flush_progress(&self, cx: &TaskCx) {
         let last = match &*self.0.progress.lock() {
             ProgressChannel::Reported(sender) => TaskProgress::clone(&sender.borrow()),
@@ -143,17 +143,17 @@ impl Reports {
     }
 }
 
-/// Stores a report of the attempt with this fence.
+/// Stores a report of the attempt with this fencing token.
 async fn store(client: &Client, task: TaskId, fence: Fence, report: AttemptReport) -> Result<(), Error> {
     Ok(client.write(Operation::Report { task, fence, report }).await?.try_into()?)
 }
 
-/// Stores a wait or a warning of an attempt.
+/// Stores a report of this attempt, such as the task that it waits for, or a warning.
 pub async fn store_detail(client: &Client, cx: &TaskCx, report: AttemptReport) -> Result<(), Error> {
     store(client, cx.task(), cx.fence(), report).await
 }
 
-/// Stores the delay that a failing attempt asks for. Tries for as long as the attempt may run.
+/// Stores the retry delay that a failing attempt asks for. Tries for as long as the attempt may run.
 pub async fn store_delay(cx: &TaskCx, delay: Duration) {
     let stored = async {
         while let Err(error) = store_detail(cx.client(), cx, AttemptReport::RetryAfter(delay)).await {

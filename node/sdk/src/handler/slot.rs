@@ -1,4 +1,8 @@
-//! The slot of an attempt. A handler lends it while it waits for another task, which may need that very slot.
+//! The slot of an attempt, which a handler *lends* to its worker while it waits for another task.
+//!
+//! Suppose that a worker has one slot, and a handler on it submits a child task and awaits the result. The child needs
+//! that very slot, so both would wait forever. Therefore the wait tells the worker that the slot is free for another
+//! attempt, until the handler continues.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -9,13 +13,15 @@ use parking_lot::Mutex;
 use protocol::TaskId;
 use protocol::state::Parent;
 
-/// The slot of an attempt. The default is one that no worker knows.
+/// The slot of an attempt. The default slot belongs to no worker, and is never lent.
 #[derive(Clone, Default)]
 pub struct Slot {
     lender: Option<Arc<Lender>>,
+    /// The attempt that has this slot. It becomes the parent of the tasks that its handler submits.
     holder: Option<Parent>,
 }
 
+/// Counts the waits of one handler. The slot is lent while there is at least one.
 struct Lender {
     waits: Mutex<WaitCounts>,
     /// Tells the worker whether the slot is lent.
@@ -47,12 +53,12 @@ impl Slot {
         Self { holder, ..self }
     }
 
-    /// Returns the attempt that has this slot, or else that of the calling handler, if there is one.
+    /// Returns the attempt that has this slot, or else the attempt of the calling handler, if there is one.
     pub(crate) fn holder(&self) -> Option<Parent> {
         self.holder.or_else(Self::current_holder)
     }
 
-    /// Returns the attempt of the calling handler. A task that a handler has spawned has none.
+    /// Returns the attempt of the calling handler. A Tokio task that a handler has spawned has none.
     pub(crate) fn current_holder() -> Option<Parent> {
         CURRENT.try_with(|slot| slot.holder).ok()?
     }
@@ -72,7 +78,8 @@ impl Slot {
         Some(SlotWait::begin(Lender::current()?, task))
     }
 
-    /// Waits for a task or a job. Meanwhile this slot is lent, or else that of the calling handler, if there is one.
+    /// Waits for a task or a job. Meanwhile this slot is lent, or else the slot of the calling handler, if there is
+    /// one.
     pub(crate) async fn lend_during<T>(&self, task: Option<TaskId>, wait: impl Future<Output = T>) -> T {
         let Some(lender) = self.lender() else { return wait.await };
         let mut wait = pin!(wait);
@@ -103,6 +110,7 @@ impl Lender {
         CURRENT.try_with(|slot| slot.lender.clone()).ok()?
     }
 
+    /// Changes the number of waits for a task, and tells the worker when the first wait begins or the last wait ends.
     fn count(&self, task: Option<TaskId>, change: isize) {
         // The lock keeps the messages in order.
         let mut waits = self.waits.lock();
@@ -130,5 +138,6 @@ impl Drop for SlotWait {
     }
 }
 
-/// A shorter wait lends nothing, because each change of a worker's slots is an entry of the log.
+/// The time after which a wait lends its slot. Shorter waits do not, because each change of a worker's slots takes an
+/// entry in the replicated log.
 pub(crate) const SHORT_WAIT: Duration = Duration::from_millis(5);

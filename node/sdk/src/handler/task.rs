@@ -14,8 +14,8 @@
 //!
 //! # Invariants
 //!
-//! * The result of a handler counts only if the log accepts it under the attempt's fence. This happens at most once per
-//!   task.
+//! * The result of a handler counts only if the log accepts it under the attempt's fencing token. This happens at most
+//!   once per task.
 //! * The effects in `effects()` are written together with that result, or not at all.
 //! * All attempts of a task have the same `once_key()`, so a system that remembers these keys sees one effect.
 
@@ -216,7 +216,7 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
     }
 }
 
-/// Returns true if an input that does not fit pauses its task instead of failing it.
+/// Returns true if an input that cannot be decoded pauses its task instead of failing it.
 async fn waits_for_other_code(cx: &TaskCx, is_newer: bool) -> bool {
     // A bad deployment must neither undo the steps of the task or its parent, nor skip the undo of a step.
     let is_in_workflow = cx.has_steps() || cx.is_child() || cx.undoes_step();
@@ -231,8 +231,8 @@ pub(crate) fn unreadable(step: &str, what: &str, error: &impl Display, remedy: &
     TaskError::suspended(Suspension::pause(step, &why))
 }
 
-/// Decodes JSON, also with the additions of text editors. Empty input counts as `null`, so a task without input needs
-/// no payload.
+/// Decodes JSON, and tolerates what text editors add to a file. Empty input counts as `null`, so a task without input
+/// needs no payload.
 pub(crate) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, serde_json::Error> {
     let text = api::parse::text_of_file(payload);
     serde_json::from_slice(if text.is_empty() { b"null" } else { &text })

@@ -59,7 +59,7 @@ pub struct TaskCx {
     time_limit: Option<Instant>,
     /// False if the task runs at most once.
     pub(crate) may_repeat: bool,
-    /// True if the handler may decline the attempt even though it could run it.
+    /// True if the handler may decline the attempt in favour of another worker, even though it could run the attempt.
     pub(crate) may_pass_on: bool,
     /// The uploads that the task holds.
     pub(crate) uploads: Vec<protocol::state::UploadHash>,
@@ -79,11 +79,11 @@ pub struct TaskCx {
 #[derive(Debug)]
 struct Shared {
     cluster: Arc<str>,
-    /// A [`default_key`] is set at its first use, because few handlers read it.
+    /// The idempotency key. A [`default_key`] is computed only at its first use, because few handlers read it.
     once_key: OnceLock<String>,
     effects: Effects,
-    /// The beginning of the keys of the steps, if the task is a replay, has restarted, or has the idempotency key of
-    /// undone work.
+    /// The prefix of the idempotency keys of the steps, if the task is a replay, has restarted, or has the idempotency
+    /// key of undone work.
     resumed_key: Option<String>,
     journal: OnceLock<Box<StepJournal>>,
     pauses_on_errors: AtomicBool,
@@ -126,13 +126,17 @@ impl StopSignal {
 }
 
 impl TaskCx {
+    /// Creates the context of the attempt that `run` describes.
     #[doc(hidden)]
     pub fn new(run: &Run, cluster: impl Into<Arc<str>>, ending: impl Into<StopSignal>, client: Client) -> Self {
         let grant = &run.grant;
         let cluster: Arc<str> = cluster.into();
+        // The idempotency key of the task is derived from its parent's step, or chosen by the submitter.
         let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
         let given_key = child_key.or_else(|| grant.once_key.clone());
         let key = |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
+        // The steps of a replay use the key of the original task. A suffix makes their keys new after an undo or a
+        // restart.
         let resumed_key = run.options.resumes.as_ref().map(|first| {
             let key = key(first.once_key.as_deref(), first.task);
             match run.options.key_round {
@@ -197,7 +201,7 @@ impl TaskCx {
         self.shared.journal.get_or_init(Box::default)
     }
 
-    /// Returns the journal if the attempt has come to a step.
+    /// Returns the journal if the attempt has reached a step.
     pub(crate) fn begun_journal(&self) -> Option<&StepJournal> {
         self.shared.journal.get().map(Box::as_ref)
     }
@@ -454,7 +458,7 @@ impl TaskCx {
 #[doc(hidden)]
 #[expect(async_fn_in_trait, reason = "callers use only `TaskCx`, so they see that its futures are `Send`")]
 pub trait TaskCxInternals {
-    /// Sets the place for the reports of the attempt. Without it, its log is dropped.
+    /// Sets the destination of the attempt's reports. Without a destination, its log is discarded.
     fn reporting_to(self, reports: Reports) -> Self;
 
     /// Sets the lease of the worker.
@@ -484,10 +488,10 @@ pub trait TaskCxInternals {
     /// Returns true if the cluster has recorded a pause of the task.
     fn was_paused(&self) -> bool;
 
-    /// Returns that step, if the cluster knows it.
+    /// Returns the step that this task undoes, if the cluster knows it.
     fn undone_step(&self) -> Option<&UndoneStep>;
 
-    /// Returns the beginning of the idempotency keys of the task's steps. A replay keeps it if it takes the steps over.
+    /// Returns the prefix of the idempotency keys of the task's steps. A replay keeps it if it takes the steps over.
     fn step_key(&self) -> &str;
 
     /// Returns the resources and the GPUs of the attempt.
@@ -499,16 +503,17 @@ pub trait TaskCxInternals {
     /// Returns the signal that ends the attempt.
     fn ending(&self) -> &StopSignal;
 
-    /// Asks for more time to end, if that is possible. Processes need longer than futures.
+    /// Asks for a longer grace period after a stop, if that is possible. Processes need longer to end than futures.
     fn need_time(&self);
 
     /// Returns the time that the handler has to end after the attempt was told to stop.
     fn grace(&self) -> Duration;
 
-    /// Returns a guard until whose end the attempt keeps its resources, even after its handler. Call this once.
+    /// Returns a guard that keeps the attempt's resources reserved until it is dropped, even after the handler has
+    /// ended. Call this once.
     fn hold_resources(&self) -> DropGuard;
 
-    /// Waits for the end of that guard, if there is one.
+    /// Waits until the guard of [`Self::hold_resources`] is dropped, if there is one.
     async fn resources_freed(&self);
 
     /// Stores the progress in the background.
@@ -631,6 +636,7 @@ fn default_key(cluster: &str, task: TaskId) -> String {
 /// Pause before a checkpoint is sent again in an outage.
 const CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
 
-/// The number of children of a step whose commands have results as large as those of single tasks. So a small step
-/// seldom depends on files, which a parent of release 0.8.0 does not load, and a large one does not fill the cluster.
+/// The number of a step's children whose commands may have results as large as a single task's. Later children must
+/// keep their results small, like the members of a job. So a small step seldom depends on output files, which a parent
+/// of release 0.8.0 does not load, and a large step does not fill the cluster.
 const ROOMY_CHILDREN: u64 = 16;

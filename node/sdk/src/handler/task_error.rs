@@ -34,7 +34,7 @@ pub struct TaskError {
     message: String,
     next: RetryRequest,
     output: Bytes,
-    /// The step that has stored or caused this error. Like the fault, it makes no difference to a comparison.
+    /// The step that has stored or caused this error. Comparisons ignore it, as they ignore `fault`.
     step: Option<Box<str>>,
     fault: ErrorCause,
     cause: Option<FailureCause>,
@@ -43,16 +43,18 @@ pub struct TaskError {
 /// The cause of an error. Only failed work is a reason to undo steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ErrorCause {
+    /// The work of the task has failed.
     Work,
     /// A limit is exceeded, or a rule is broken.
     Rule,
-    /// The same after the code of a step has run. Each further attempt would run it again.
+    /// A limit is exceeded or a rule is broken after the code of a step has run. Each further attempt would run that
+    /// code again.
     Outcome,
     /// The handler has panicked outside of steps, or its result cannot be sent.
     Bug,
 }
 
-/// The next attempt that an error asks for.
+/// The kind of retry that an error asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RetryRequest {
     None,
@@ -110,7 +112,7 @@ impl TaskError {
         Self::fatal(why).caused_by(ErrorCause::Rule)
     }
 
-    /// Creates the end of an attempt that has stopped at a step. It is no failure.
+    /// Creates the outcome of an attempt that is suspended at a step. It is not a failure.
     #[doc(hidden)]
     #[must_use]
     pub fn suspended(suspension: Suspension) -> Self {
@@ -167,8 +169,8 @@ impl TaskError {
         Self { next: RetryRequest::Elsewhere { could_run }, ..self }
     }
 
-    /// Creates the error of a node that cannot store the files of a command. A node without room declines the attempt,
-    /// so the command waits for another node.
+    /// Creates the error of a node that cannot store the files of a command. A node without disk space declines the
+    /// attempt, so the command waits for another node.
     #[doc(hidden)]
     #[must_use]
     pub fn unstored(what: &str, error: &io::Error) -> Self {
@@ -181,7 +183,7 @@ impl TaskError {
         }
     }
 
-    /// Returns the argument of `declining`.
+    /// Returns `could_run` if the attempt was declined; see `declining`.
     #[doc(hidden)]
     #[must_use]
     pub fn decline(&self) -> Option<bool> {
@@ -215,6 +217,7 @@ impl TaskError {
         Self { message, ..self }
     }
 
+    /// Names the step that has stored or caused this error.
     pub(crate) fn at(self, step: &str) -> Self {
         Self { step: Some(step.into()), ..self }
     }

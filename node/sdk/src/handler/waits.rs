@@ -1,7 +1,10 @@
-//! The reports of an attempt about the task for which it waits. The cluster finds deadlocks with them.
+//! Reports to the cluster which task an attempt is waiting for, so that the cluster can detect deadlocks.
 //!
-//! The oldest awaited task is enough: either it is stuck, or it ends and the next one is reported. Each report is an
-//! entry of the log, so only a wait that two looks in a row have seen is reported.
+//! Suppose that the handler of t1 awaits the result of t2, while t2 waits for a limit that t1 holds. The cluster sees
+//! the second wait, but only the worker sees the first.
+//!
+//! Reporting the oldest awaited task is enough: either it is stuck, or it ends and the next task is reported. Each
+//! report takes an entry in the replicated log, so a wait is reported only if two checks in a row have seen it.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -35,19 +38,19 @@ pub async fn follow_in(cx: &TaskCx, oldest: impl Fn() -> Option<TaskId>) -> Infa
     follow(oldest, |task| store_detail(cx.client(), cx, AttemptReport::Awaits(task)).err_into()).await
 }
 
-/// The results of the looks at the waits of one attempt.
+/// The results of the periodic checks of the waits of one attempt.
 #[derive(Default)]
 struct WaitChecks {
-    /// The awaited task at the last look.
+    /// The awaited task at the last check.
     seen: Option<TaskId>,
-    /// The same task, if the look before saw it, too.
+    /// The same task, if the previous check saw it, too.
     lasting: Option<TaskId>,
     /// True if the last report must be repeated.
     must_repeat: bool,
 }
 
 impl WaitChecks {
-    /// Takes the next look. Returns true if `lasting` must be reported.
+    /// Notes the result of the next check. Returns true if `lasting` must be reported.
     fn needs_report(&mut self, awaited: Option<TaskId>) -> bool {
         let reported = self.lasting;
         (self.seen, self.lasting) = (awaited, awaited.filter(|_| awaited == self.seen));
@@ -64,7 +67,7 @@ impl WaitChecks {
     }
 }
 
-/// Interval between two looks at the waits of an attempt.
+/// Interval between two checks of the waits of an attempt.
 const LOOK: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

@@ -79,7 +79,7 @@ static BEFORE: OnceLock<u64> = OnceLock::new();
 static IS_OWN: AtomicBool = AtomicBool::new(false);
 
 /// Minimum number of files that are kept from HTTP connections, if that is not more than half. It is enough for 60
-/// commands at once, or for 30 commands and 40 other nodes on the same machine.
+/// concurrent commands, or for 30 commands and 40 other nodes on the same machine.
 const KEPT_MIN: u64 = 384;
 
 /// An upper bound: a node never opens as many files.

@@ -1,6 +1,6 @@
 //! Ports: listening at one, and the search for free ones.
 //!
-//! A node has one port number: TCP for its links and UDP for its gossip. If a whole cluster is started at once, each
+//! A node has one port number: TCP for its links and UDP for its gossip. If a whole cluster is started together, each
 //! node needs all addresses before it starts, and keeps its address after a crash. Therefore these ports lie outside
 //! the range that the kernel uses for outgoing connections. Otherwise a connection of another program could take the
 //! port while the node is down.

@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
-/// The thread and its runtime. Dropping it stops all its tasks at once.
+/// The thread and its runtime. Dropping it stops all its tasks immediately.
 pub struct ServiceThread {
     handle: Handle,
     stop: CancellationToken,

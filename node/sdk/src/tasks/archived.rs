@@ -1,5 +1,5 @@
-//! The removal of archived tasks. The cluster's state does not know their kinds or their children, so the client looks
-//! them up and names them.
+//! The removal of archived tasks. The replicated state knows neither their task types nor their children, so the client
+//! looks them up, and lists the id of each task to remove.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use super::search::find_by_origin;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// An archived task, and the tasks that go with it.
+/// An archived task, and the tasks that are removed with it.
 pub struct TaskFamily {
     /// The task.
     pub root: TaskId,
@@ -26,7 +26,7 @@ pub async fn exist(client: &Client) -> Result<bool, Error> {
     Ok(client.read_if_known::<ArchiveStats>(Query::Archive).await?.is_some_and(|archive| archive.tasks > 0))
 }
 
-/// Returns the families of those of these tasks that are archived and meet the condition.
+/// Returns the family of each given task that is archived and meets the condition.
 pub async fn families(
     client: &Client,
     tasks: &[TaskId],
@@ -56,7 +56,7 @@ async fn descendants(client: &Client, root: TaskId) -> Result<Vec<TaskId>, Error
     Ok(all)
 }
 
-/// Removes those of these tasks that are archived, and returns their number.
+/// Removes the given tasks from the archive, and returns the number of tasks that were in it.
 pub async fn remove(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
     let mut count = 0;
     for part in tasks.chunks(MAX_FORGOTTEN) {
@@ -65,7 +65,8 @@ pub async fn remove(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
     Ok(count)
 }
 
-/// Removes those of these tasks that are archived and are no children, with their descendants. Returns their number.
+/// Removes each given task that is archived and is not a child, together with its descendants. Returns the number of
+/// removed tasks, without the descendants.
 pub(super) async fn remove_families(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
     let (mut count, mut single) = (0, Vec::new());
     for TaskFamily { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {

@@ -1,7 +1,7 @@
 //! Attached tasks: they are cancelled when the client that waits for their results has gone.
 //!
-//! `tenure map` and `tenure submit --wait` print the results of their tasks. Without the client, nobody needs these
-//! results. So the client opens a session and names it in its tasks' option `attached_to`. The node that runs an
+//! `tenure map` and `tenure submit --wait` print the results of their tasks. When the client has gone, these results
+//! are not needed. So the client opens a session and names it in its tasks' option `attached_to`. The node that runs an
 //! attempt watches this session, and cancels the task when the session has ended. A session ends when its client is
 //! killed, disconnected for too long, or lost with its machine.
 //!
@@ -9,10 +9,10 @@
 //!
 //! # Invariants
 //!
-//! * A task is cancelled only if the cluster reports that the session has ended. If there is no answer, the task
+//! * A task is cancelled only if the cluster reports that the session has ended. If there is no response, the task
 //!   continues.
 //! * A task is not cancelled if its first step has detached it before the session ended.
-//! * An attempt begins only if its session was alive at most `LOOK` ago, or if the cluster does not answer for
+//! * An attempt begins only if its session was alive at most `LOOK` ago, or if the cluster does not respond for
 //!   `TIMEOUT`. It does not begin if it must stop in the meantime.
 
 use std::collections::HashMap;
@@ -56,10 +56,12 @@ pub struct SessionWatcher {
 
 /// A request of an attempt to the cluster. An attempt sends at most two.
 enum SessionRequest {
+    /// Checks a session periodically, and publishes its state.
     Follow(SessionId, watch::Sender<SessionLiveness>),
     Cancel(TaskId),
     /// Cancels a task whose attempt has begun, and so may have detached it.
     CancelIfAttached(TaskId),
+    /// Stores the output of a cancelled task.
     Keep(TaskId, Fence, Bytes),
 }
 
@@ -67,7 +69,7 @@ enum SessionRequest {
 pub struct SessionRequests(mpsc::UnboundedReceiver<SessionRequest>);
 
 impl SessionWatcher {
-    /// Creates an empty table, and the orders that [`SessionRequests::serve`] executes for it.
+    /// Creates an empty table, and the requests that [`SessionRequests::serve`] executes for it.
     pub fn new() -> (Self, SessionRequests) {
         let (orders, received) = mpsc::unbounded_channel();
         (Self { sessions: Mutex::default(), orders }, SessionRequests(received))
@@ -86,7 +88,7 @@ impl SessionWatcher {
         tokio::select! {
             biased;
             () = &mut cancelled => return None,
-            // If the cluster does not answer, the attempt begins, and is cancelled later if necessary.
+            // If the cluster does not respond, the attempt begins, and is cancelled later if necessary.
             _ = tokio::time::timeout(TIMEOUT, life.wait_for(|life| *life != SessionLiveness::Unknown)) => {}
         }
         if *life.borrow() == SessionLiveness::Ended {
@@ -119,6 +121,7 @@ impl SessionWatcher {
         }
     }
 
+    /// Returns the state of a session. All attempts that are attached to it share one periodic check.
     fn follow(&self, session: SessionId) -> watch::Receiver<SessionLiveness> {
         let mut sessions = self.sessions.lock();
         // Remove the sessions that are no longer watched.
@@ -182,7 +185,7 @@ async fn cancel(client: Client, task: TaskId) {
     loop {
         match client.write(Operation::Cancel { task, reason: REASON.into() }).await {
             Err(error) if Error::is_retryable(&error) => tokio::time::sleep(LOOK).await,
-            // The task is cancelled, or has ended by itself.
+            // The task is cancelled, or had already finished.
             _ => return,
         }
     }
@@ -252,7 +255,7 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// Interval between two reads of that output.
 const OUTPUT_LOOK: Duration = Duration::from_millis(50);
 
-/// Time for which an attempt waits for the first answer about its session.
+/// Time for which an attempt waits for the first response about its session.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * A dead task is replayed once, however often a client asks for it.
-//! * A task is not listed if another one has taken up its work, even if the record of that one is gone.
+//! * A task is not listed if it has been replayed, even if the record of the replay has been removed.
 //! * The child of a step is not listed. Its parent handles the failure, or is dead itself.
 
 use std::time::{Duration, Instant};
@@ -170,6 +170,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn drop_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
+        // Adds the tasks that these tasks replay, then the tasks that those replay, and so on.
         let (mut all, mut followed) = (tasks.to_vec(), 0);
         while followed < all.len() {
             let known = self.describe(&all[followed..]).await?;

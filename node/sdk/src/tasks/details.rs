@@ -1,4 +1,4 @@
-//! Reads of whole tasks.
+//! Queries for the details of tasks. A `TaskPart` selects how much of each task is returned.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::compat;
 use crate::error::Error;
 
-/// Returns the first of these tasks, as many as fit into one answer, but at least one.
+/// Returns the first of these tasks, as many as fit into one response, but at least one.
 pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<Vec<Option<TaskDetails>>, Error> {
     let tasks = &tasks[..tasks.len().min(PAGE as usize)];
     let found: Vec<_> = match client.read_if_known(Query::Details(tasks.to_vec(), part)).await? {
@@ -57,7 +57,7 @@ pub async fn rows(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDe
     all(client, tasks, compat::details::part_of_rows(client).await?).await
 }
 
-/// Returns the kinds of the tasks that have a record. They never change, so this seldom needs a round trip to the
+/// Returns the task types of the tasks that have a record. They never change, so this seldom needs a round trip to the
 /// master.
 pub async fn kinds(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, String>, Error> {
     let mut found = all(&client.clone().stale(), tasks, TaskPart::Brief).await?;

@@ -48,7 +48,7 @@ impl Client {
     }
 }
 
-/// All that an explanation rests on.
+/// The facts on which the explanation of one task is based.
 #[derive(Clone, Debug)]
 pub struct ExplanationFacts {
     pub(crate) task: TaskView,
@@ -58,9 +58,9 @@ pub struct ExplanationFacts {
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task waits, the external workers follow.
     pub(crate) nodes: Vec<WorkerView>,
-    /// The answer to the question why it waits, if the cluster has given one.
+    /// The cluster's reasons why the task waits, if it has given any.
     answer: Option<TaskWait>,
-    /// True if the version of the cluster is too low for that question.
+    /// True if the version of the cluster is too low to ask for these reasons.
     needs_upgrade: bool,
     /// Its steps and children, if it waits for children, is closing, or has ended without a result.
     steps: StepFacts,
@@ -371,8 +371,8 @@ impl ExplanationFacts {
         (!runner.name.is_empty()).then_some(runner)
     }
 
-    /// Returns the time to live of the session of the worker that had this attempt. If a node has no session, that of
-    /// another node is taken, because the nodes of a cluster normally have the same timers.
+    /// Returns the time to live of the session of the worker that had this attempt. If the node has no session, the
+    /// session of another node is used, because the nodes of a cluster normally have the same timers.
     fn ttl(&self, attempt: u32) -> Option<Duration> {
         let session_of = |worker: NodeId| self.nodes.iter().find(|view| view.node == worker);
         let session = match self.runner(attempt) {

@@ -1,4 +1,8 @@
-//! Held tasks: irreversible work that a lost cluster may have done, or made needless, before a restore or a recovery.
+//! Held tasks: tasks that wait for an operator's decision after a restore or a recovery.
+//!
+//! Suppose that an at-most-once payment was waiting when a backup was made. The lost cluster may have run it
+//! afterwards, so the restored cluster must not simply start it. An operator checks what has happened, and releases or
+//! drops the task.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -59,7 +63,7 @@ impl Client {
     }
 }
 
-/// Releases or drops the held ones of these tasks. Returns their number.
+/// Releases or drops each given task that is held. Returns the number of these tasks.
 pub async fn decide(client: &Client, verdict: HeldVerdict, tasks: &[TaskId]) -> Result<u64, Error> {
     let mut decided = 0;
     for part in tasks.chunks(DECIDED_AT_ONCE) {
@@ -112,5 +116,5 @@ const HELD: &str = "held: it may have run before a restore or a recovery";
 /// The same for the undo task of a step.
 const HELD_UNDO: &str = "held: the task that it undoes may have continued before a restore or a recovery";
 
-/// The number of tasks in one command. A longer step would delay heartbeats.
+/// The number of tasks in one command. Applying a longer command would delay heartbeats.
 const DECIDED_AT_ONCE: usize = 256;

@@ -50,7 +50,7 @@ pub async fn find(client: &Client, mut search: HistorySearch, timeout: Duration)
             break;
         }
     }
-    // The files of release 0.8.0 have texts with escape sequences.
+    // The files of release 0.8.0 have strings with escape sequences.
     for text in found.tasks.iter_mut().flat_map(|task| [&mut task.message, &mut task.error]) {
         *text = plain(text).into_owned();
     }
@@ -71,7 +71,7 @@ pub async fn kinds(client: &Client, mut tasks: BTreeSet<TaskId>) -> Result<BTree
         };
         kinds.insert(id, newest.kind);
         if !tasks.is_empty() {
-            // Most others have ended just before, so one page spares them their searches.
+            // Most of the other tasks have ended shortly before this one, so one page saves a search for each of them.
             let mut search = HistorySearch::new(PAGE);
             (search.before, search.job) = (Some(newest.serial), newest.job.map(|(name, _)| name));
             let earlier = find(client, search, Duration::ZERO).await?.tasks;

@@ -60,7 +60,7 @@ impl From<Hook> for state::Hook {
     }
 }
 
-/// Returns the task of a hook as answers show it.
+/// Returns the task of a hook in the form in which HTTP responses show it.
 pub fn described(TaskDefinition { spec, options, .. }: &TaskDefinition) -> types::Hook {
     let exec = ExecPayload::of_task(&spec.kind, &spec.payload);
     let command = exec.map(|exec| Schedule::command_line(exec.command.iter().map(|word| &word.0)));

@@ -1,17 +1,18 @@
-//! Detects an idempotency key that belongs to another task type, or to one that has ended without a result.
+//! Detects an idempotency key that belongs to another task type, or to a task that has ended without a result. Released
+//! names call an idempotency key a `once_key`.
 //!
-//! All kinds share their idempotency keys, and a program may rely on that to start only one of several tasks. So such a
-//! submission succeeds and is not fresh. Only the request for its result fails.
+//! All task types share their idempotency keys, and a program may rely on that to start only one of several tasks. So
+//! such a submission succeeds and returns the existing task. Only the request for its result fails.
 
 use protocol::TaskId;
 use protocol::state::{TaskDetails, TaskSpec, TaskStage};
 
-/// The idempotency key and the kind of a submission.
+/// The idempotency key and the task type of a submission.
 #[derive(Clone, Debug)]
 pub struct KeyUse {
     /// The idempotency key.
     pub key: String,
-    /// The submitted kind.
+    /// The submitted task type.
     pub kind: String,
 }
 
@@ -22,7 +23,7 @@ impl KeyUse {
         Some(Self { key: spec.once_key.clone()?, kind: spec.kind.clone() })
     }
 
-    /// Returns a message if the key has led to a task of another kind.
+    /// Returns a message if the key has led to a task of another type.
     #[must_use]
     pub fn conflict(&self, task: TaskId, found: &str) -> Option<String> {
         let Self { key, kind } = self;
@@ -32,8 +33,8 @@ impl KeyUse {
     }
 }
 
-/// Returns a message if an idempotency key has led to a task that has ended without a result. A drawn key gets none,
-/// because it only repeats the request that has submitted the task.
+/// Returns a message if an idempotency key has led to a task that has ended without a result. There is no message for a
+/// key that Tenure has generated, because such a key only repeats the request that has submitted the task.
 #[must_use]
 pub fn note_if_unsuccessful(earlier: &TaskDetails) -> Option<String> {
     earlier.definition.chosen_key()?;

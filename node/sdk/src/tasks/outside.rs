@@ -1,4 +1,5 @@
-//! Queries about external workers, for the code of the node.
+//! Queries about external workers, for the code of the node. Released names such as `OutsideView` say "outside" for
+//! "external".
 
 use std::collections::BTreeMap;
 
@@ -60,8 +61,9 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
     Ok(found.filter(|view| view.worker.node == id).map_or(0, |view| view.worker.assigned))
 }
 
-/// Returns the attempts of a node and of the external workers that are drained with it. `all_attempts` also includes
-/// those of its other workers.
+/// Returns the number of attempts of a node and of the external workers that are drained with it. `all_attempts` also
+/// counts the attempts of the node's other external workers, and is returned if the cluster is too old to tell them
+/// apart.
 async fn bound_to(client: &Client, node: NodeId, all_attempts: u32) -> Result<u32, Error> {
     let Some(nodes) = client.read_if_known::<Vec<WorkerView>>(Query::BareNodes).await? else { return Ok(all_attempts) };
     let workers = all(client).await?;

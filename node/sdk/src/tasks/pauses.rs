@@ -1,4 +1,4 @@
-//! Orders of an operator in the library: task types that are paused or draining, and drained workers.
+//! Client methods for operators: pausing and draining task types, and draining workers.
 
 use std::time::Duration;
 
@@ -51,9 +51,9 @@ impl Client {
         self.pause(PauseOperation::ResumeKind(kind.into())).await
     }
 
-    /// Drains the worker of a node, including those of its external workers that cannot move to another node. The
-    /// worker receives no new attempts until you call [`resume_worker`](Self::resume_worker), even if the node
-    /// restarts. To drain a single external worker, pass its id as `node`.
+    /// Drains the worker of a node, and each of its external workers that cannot move to another node. The worker
+    /// receives no new attempts until you call [`resume_worker`](Self::resume_worker), even if the node restarts. To
+    /// drain a single external worker, pass its id as `node`.
     ///
     /// The call waits up to `timeout` for the running attempts to finish, and returns the number of attempts that are
     /// still running.
@@ -109,5 +109,5 @@ impl Client {
     }
 }
 
-/// Interval between two looks at the attempts of a drained worker.
+/// Interval between two checks of the attempts of a drained worker.
 const POLL: Duration = Duration::from_millis(100);

@@ -28,7 +28,8 @@ pub struct ReplaySettings {
     pub kept_steps: Vec<String>,
 }
 
-/// Describes tasks for a replay. Fails unless each is dead, or a cancelled replay or undo task of a step.
+/// Describes tasks for a replay. Fails unless each task is dead, is a cancelled replay, or is the cancelled undo task
+/// of a step.
 pub async fn describe_dead(client: &Client, tasks: &[TaskId]) -> Result<Vec<TaskDetails>, Error> {
     tasks.iter().zip(client.describe(tasks).await?).map(|(&task, known)| dead(task, known)).collect()
 }
@@ -42,7 +43,8 @@ pub async fn replay(
     if wanted.kept_steps.is_empty() && !compat::replays::are_known(client).await? {
         return Box::pin(compat::replays::submit(client, &known, wanted)).await;
     }
-    // Work waits only for older work, so each task comes after those that it needs.
+    // A task depends only on older tasks. Sorting by the original tasks therefore puts each task after its
+    // dependencies.
     known
         .sort_by_key(|dead| (dead.definition.options.origin.as_ref().map_or(dead.task, |first| first.task), dead.task));
     known.dedup_by_key(|dead| dead.task);
@@ -57,7 +59,8 @@ pub async fn replay(
 }
 
 /// Returns the finished steps that the replays of these tasks would run again although they were not undone, each with
-/// its tasks. The step of a descendant is given by its path, and with true.
+/// the tasks that have such a step. The key is the name of the step and false, or the path of a descendant's step and
+/// true.
 pub async fn repeated_steps(
     client: &Client,
     known: &[TaskDetails],
@@ -93,7 +96,7 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span
     request
 }
 
-/// Sends a request until the cluster has answered for all of its tasks.
+/// Repeats a request until the cluster has returned a result for each of its tasks.
 async fn send(client: &Client, mut request: Replay) -> Result<Vec<Replayed>, Error> {
     let mut results = Vec::new();
     while results.len() < request.tasks.len() {
@@ -118,7 +121,7 @@ pub(crate) fn older(known: &TaskDetails) -> Option<TaskId> {
     known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }
 
-/// Returns the descriptions of these tasks. Those of other teams count as missing.
+/// Returns the descriptions of these tasks. Tasks that the client's token may not see count as missing.
 pub(crate) async fn describe_own(client: &Client, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error> {
     match client.describe(tasks).await {
         Err(Error::Denied(_)) => {}

@@ -132,7 +132,8 @@ pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition)
 pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, Error> {
     let ScheduleDetails { name, edition, schedule, .. } = edited;
     let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
-    // Without an edition, the request is sent for its refusal: the cluster is too old, or the token hides a part.
+    // The edition identifies the version that was read. Without one, the request is sent only to get the right error:
+    // the cluster is too old, or the token hides a part of the schedule.
     match client.order(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next }).await
     {
         Err(Error::Conflict { .. }) if edition.is_none() => {

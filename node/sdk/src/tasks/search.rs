@@ -16,7 +16,7 @@ use crate::error::Error;
 pub struct SearchResult {
     /// The tasks, in the order of the search.
     pub tasks: Vec<TaskView>,
-    /// The tenants of those that have one.
+    /// The tenant of each task that has one.
     pub tenants: BTreeMap<TaskId, String>,
     /// The last task that was checked, if there may be more tasks after it.
     pub next: Option<TaskId>,
@@ -125,7 +125,7 @@ pub async fn find(
     collect_pages(client, query, range, limit, timeout).await
 }
 
-/// Does the same with conditions for the origins of the tasks.
+/// Like [`find`], but the search can also select tasks by their origin, such as their parent.
 pub async fn find_by_origin(
     client: &Client,
     search: &TaskSearch,
@@ -140,7 +140,7 @@ pub async fn find_by_origin(
     collect_pages(client, query, range, limit, timeout).await
 }
 
-/// Returns true if the cluster accepts no task of the kind that a filter asks for.
+/// Returns true if a filter asks for a task type whose name is too long to exist.
 fn has_impossible_kind(filter: &TaskFilter) -> bool {
     filter.kind.as_ref().is_some_and(|kind| kind.len() > MAX_KIND)
 }
@@ -208,8 +208,8 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     purge_range(client, range, removed, timeout.saturating_sub(begin.elapsed())).await
 }
 
-/// Searches for the tasks, and removes those of each page. That is needed for a client with a prefix, because a command
-/// removes one kind or all, and for archived tasks, which a command must name.
+/// Searches for the tasks, and removes the matches of each page. That is needed for a client with a prefix, because a
+/// command removes either one task type or all, and for archived tasks, which a command must name.
 async fn purge_found(
     client: &Client,
     purge: &Purge,
@@ -249,7 +249,7 @@ async fn purge_found(
     }
 }
 
-/// Returns the first and the last task of each kind. The tasks are in the order of their ids.
+/// Returns the first and the last task of each task type. The tasks are in the order of their ids.
 fn spans<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (TaskId, TaskId)> {
     let mut spans = BTreeMap::new();
     for task in tasks {

@@ -1,4 +1,8 @@
-//! The operation that submits tasks, with the parent and the trace of the submission.
+//! Adds the context of a submission to its tasks: the parent task and the trace.
+//!
+//! When a handler submits tasks, they record its attempt as their parent. When the caller is part of a trace, they
+//! record its span, so that their attempts join the trace. The user has asked for neither, so neither may make a
+//! submission fail: each is left out if it does not fit into the command.
 
 use api::trace_context::Span;
 use protocol::state::bounds::MAX_TRACE_STATE;
@@ -9,9 +13,10 @@ use crate::client::Client;
 use crate::compat::parents;
 use crate::error::Error;
 
-/// Returns the attempt that submits these tasks, if one does. The user has not asked for it, so it is left out if the
-/// cluster is too old, or if it would make the operation too large.
+/// Returns the attempt whose handler submits these tasks. Returns `None` outside of a handler, if the cluster is too
+/// old to record parents, or if the parent would make the operation too large.
 pub(crate) async fn parent<T>(client: &Client, tasks: &[T], size: fn(&T) -> usize) -> Result<Option<Parent>, Error> {
+    // The client of a handler carries the slot of its attempt, and the slot knows that attempt.
     let Some(parent) = client.slot.holder() else { return Ok(None) };
     let bytes = tasks.iter().map(size).sum::<usize>() + tasks.len() * PARENT_BYTES;
     Ok((bytes + MARGIN <= MAX_COMMAND && parents::are_known(client).await?).then_some(parent))
@@ -23,7 +28,7 @@ pub(crate) fn operation_for(tasks: Vec<TaskDefinition>, span: Option<Span>) -> O
     traced.filter(|operation| operation.size() + MARGIN <= MAX_COMMAND).unwrap_or_else(|| Operation::submit(tasks))
 }
 
-/// Returns a task as a part of the trace of this span.
+/// Returns the task with this span as its trace.
 pub(crate) fn traced(mut task: TaskDefinition, span: &Span) -> TaskDefinition {
     (task.options.trace, task.options.trace_state) = trace(span);
     task
@@ -34,13 +39,13 @@ pub(crate) fn trace(span: &Span) -> (Option<String>, Option<String>) {
     (Some(span.parent.clone()), span.state.as_deref().and_then(storable).map(str::to_owned))
 }
 
-/// Returns as many entries of a `tracestate` as a task can store. W3C Trace Context allows to drop the last ones.
+/// Returns as many entries of a `tracestate` as a task can store. W3C Trace Context allows dropping the last entries.
 fn storable(state: &str) -> Option<&str> {
     let ends = state.match_indices(',').map(|(end, _)| end).chain([state.len()]);
     ends.take_while(|end| *end <= MAX_TRACE_STATE).last().map(|end| &state[..end])
 }
 
-/// Room for the other parts of a command, in bytes.
+/// The space that is left free for the other parts of a command, in bytes.
 const MARGIN: usize = 64 * 1024;
 
 /// An upper bound of what a parent adds to the size of a task, in bytes.

@@ -74,11 +74,12 @@ pub struct Handle<T> {
     decode: Decode<T>,
 }
 
-/// The kind that a handle expects of a task that it has not created.
+/// The task type that a handle expects of a task that it has not created.
 #[derive(Clone, Debug)]
 enum Expected {
     /// The key of this submission has led to an earlier task.
     Submitted(KeyUse),
+    /// The caller has named the task type, with [`Client::task_of`].
     Named(&'static str),
 }
 
@@ -538,6 +539,8 @@ impl<T> Handle<T> {
         self.client.slot.lend_during(Some(self.task), self.end()).await
     }
 
+    /// Waits until the task has finished, and decodes its output. If a task type is expected, the first query does not
+    /// wait, so that a task of another type is reported immediately.
     async fn end(&self) -> Result<T, Error> {
         let mut unchecked = self.expected.as_ref();
         loop {
@@ -620,7 +623,7 @@ pub(crate) fn from_json<T: DeserializeOwned>(output: Bytes) -> Result<T, Error> 
 /// Time limit of one query. The next query continues the wait.
 pub(super) const SLICE: Duration = Duration::from_secs(20);
 
-/// Pause between two queries while the cluster cannot answer.
+/// Pause between two queries while the cluster is unavailable.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Number of tasks in one part of a list that is too long for one log entry. Small parts leave the master time for

@@ -1,4 +1,4 @@
-//! The summary of a task: one line that tells it from the others of its kind.
+//! The summary of a task: one line that distinguishes it from other tasks of its type.
 
 use std::ffi::OsString;
 

@@ -1,4 +1,8 @@
-//! The search for work by its idempotency key, in the records and in the history.
+//! Finds the newest task for an idempotency key, in the task records and in the task history.
+//!
+//! Suppose that a task with the key `order-7` failed and was replayed. The replay has another key, but does the same
+//! *work*, so the search for `order-7` returns the replay. If the records have expired, the history may still have the
+//! task.
 
 use std::time::Duration;
 
@@ -77,13 +81,14 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     })
 }
 
-/// Returns true if an ended task needs no search of the history. Others may outlast the record of later work with the
-/// key.
+/// Returns true if this finished task is certainly the newest for the key, so that the history need not be searched.
+/// Other finished tasks may outlast the record of a later task with the key.
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
     let has_key = task.definition.spec.once_key.as_deref() == Some(key);
     !task.definition.options.is_lingering && (has_key || task.stage == TaskStage::Done)
 }
 
+/// Searches the task records. Also returns the task's view, if its record still exists.
 async fn in_records(client: &Client, query: Query) -> Result<(Newest, Option<TaskView>), Error> {
     let answer = match client.read(query).await {
         Err(Error::ResultLost(task)) => return Ok((Newest { task: Some(task), ..Newest::default() }, None)),

@@ -93,7 +93,8 @@ impl<R: Serialize + DeserializeOwned + Display> MethodFailure for R {
     }
 }
 
-/// Finds a `Result` behind an alias, whose error would be recorded as a reply. The inherent constant hides the trait's.
+/// Detects at compile time that a return type is an alias of `Result`. Without this check, the method's error would be
+/// recorded as a reply. For a `Result`, the inherent constants below hide the defaults in [`Plain`].
 pub struct Returned<T>(PhantomData<T>);
 
 impl<T, E> Returned<Result<T, E>> {
@@ -102,11 +103,11 @@ impl<T, E> Returned<Result<T, E>> {
 }
 
 impl<T> Returned<anyhow::Result<T>> {
-    /// The error is that of `anyhow`.
+    /// The error is an `anyhow::Error`.
     pub const IS_ANYHOW: bool = true;
 }
 
-/// The other half of [`Returned`].
+/// The default constants of [`Returned`], for the types that have no inherent ones.
 pub trait Plain {
     /// True for all other types.
     const IS_PLAIN: bool = true;
@@ -116,13 +117,13 @@ pub trait Plain {
 
 impl<T> Plain for Returned<T> {}
 
-/// Holds only for equal types.
+/// A bound that holds only if both types are equal. It exists for its error message.
 #[diagnostic::on_unimplemented(message = "the answer is `{Self}`, but this method takes `{T}`")]
 pub trait IsAnswer<T> {}
 
 impl<T> IsAnswer<T> for T {}
 
-/// The asker of a timer's message, which has no answer.
+/// Stands in for the sending actor in a timer's message, which cannot have an answer.
 pub enum NoAnswer {}
 
 /// A message of a turn of the actor `A`, before its method is known.

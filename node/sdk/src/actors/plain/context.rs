@@ -24,7 +24,7 @@ use crate::client::Client;
 pub struct ActorCx {
     kind: SetId,
     key: Arc<str>,
-    /// The fence of the grant under which the node runs the actor.
+    /// The fencing token of the grant under which the node runs the actor.
     grant: Fence,
     fence: Fence,
     client: Client,
@@ -35,7 +35,7 @@ impl ActorCx {
         Self { kind: member.kind.clone(), key, grant: fence, fence, client: member.client.clone() }
     }
 
-    /// Gives the instance a fencing token that is greater than the fence of its grant.
+    /// Gives the instance a fencing token that is greater than the token of its grant.
     pub(in crate::actors) fn with_token(self, fence: Fence) -> Self {
         Self { fence, ..self }
     }

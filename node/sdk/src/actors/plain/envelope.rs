@@ -10,7 +10,7 @@ use ractor::{Message, RpcReplyPort};
 
 use crate::error::Error;
 
-/// The way back of the encoded reply to a call.
+/// The port that receives the encoded reply to a call.
 pub(in crate::actors) type EncodedReplyPort = RpcReplyPort<Vec<u8>>;
 
 /// The variant, the arguments and the metadata. A version other than zero follows them.
@@ -64,6 +64,7 @@ pub(in crate::actors) fn open<M: Message>(
     decode(serialized).ok_or_else(unreadable)
 }
 
+/// Decodes the envelope and its version. An envelope without a version has version zero.
 fn parse(body: &[u8], port: Option<EncodedReplyPort>) -> Option<(SerializedMessage, u32)> {
     let ((variant, args, metadata), version): ((String, Bytes, Option<Vec<u8>>), u32) =
         wire::decode(body, wire::MAX_MESSAGE)
@@ -97,13 +98,14 @@ pub(in crate::actors) fn unreadable_reply<R>() -> Error {
     Error::UnreadableReply(format!("it is not a `{}`", std::any::type_name::<R>()))
 }
 
-/// Returns a call without a variant. `None` if `M` has a decoder of its own that accepts even that.
+/// Returns a call that `M` cannot decode, because it names no variant. Returns `None` if `M` has its own decoder that
+/// accepts even this call.
 pub(super) fn undecodable<M: Message>(port: EncodedReplyPort) -> Option<SerializedMessage> {
     let call = |reply| SerializedMessage::Call { variant: String::new(), args: Vec::new(), metadata: None, reply };
     decode::<M>(call(tokio::sync::oneshot::channel().0.into())).is_none().then(|| call(port))
 }
 
-/// ractor's decoders panic on bytes of another type.
+/// Decodes a message, and catches the panic of ractor's decoders on bytes of another type.
 fn decode<M: Message>(serialized: SerializedMessage) -> Option<M> {
     catch_unwind(AssertUnwindSafe(|| M::deserialize(serialized).ok())).ok().flatten()
 }

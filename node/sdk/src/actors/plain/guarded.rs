@@ -1,6 +1,8 @@
-//! An actor of the application, each of whose callbacks runs under the guard of a session.
+//! A wrapper around an application's ractor actor, which runs each callback only while the host's session is valid.
 //!
-//! Killing an actor is not enough: after a pause of its process, it could run before the signal is sent.
+//! Suppose that a node is frozen until its session has expired, and the actor has started on another node. Killing the
+//! old instance is not enough: when its process wakes up, it could run before the kill signal is sent. So the wrapper
+//! checks the session before every poll of a callback.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -90,6 +92,7 @@ impl<A> GuardedActor<A> {
         })
     }
 
+    /// Notes that the instance takes no more messages. For a singleton, also tells the host that it is ending.
     fn end(&self) {
         self.life.close(true);
         if self.member.kind.purpose == SetPurpose::Singleton {
@@ -99,7 +102,8 @@ impl<A> GuardedActor<A> {
     }
 }
 
-/// The blocks delay the calls, because a callback may do work before it returns its future.
+/// Each callback is called inside an `async` block, and so only under the guard, because a callback may do work before
+/// it returns its future.
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<A: Actor> Actor for GuardedActor<A> {
     type Msg = A::Msg;

@@ -32,10 +32,12 @@ pub(in crate::actors) struct ActorLifecycle {
     intake: Mutex<Intake>,
 }
 
+/// The state of the instance's mailbox, as its host sees it.
 #[derive(Default)]
 struct Intake {
     /// True if the instance takes no more messages. ractor drops the mailbox before it changes the actor's status.
     is_closed: bool,
+    /// The last message that the host has given to the instance.
     handover: Option<Arc<MessageInFlight>>,
 }
 
@@ -83,6 +85,7 @@ impl ActorLifecycle {
         intake.handover.insert(Arc::new(new)).clone()
     }
 
+    /// Notes that a handler begins.
     pub(super) fn on_handler(&self) {
         self.intake.lock().handover.iter().for_each(|handover| handover.on_handler());
     }

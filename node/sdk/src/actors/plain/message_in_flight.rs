@@ -1,8 +1,10 @@
-//! The hand-over of one message to a ractor actor, with an account of whether the actor has taken it.
+//! Passes one message to a ractor actor, and finds out whether the actor has taken it. A message that the actor has not
+//! seen can safely go to the next instance.
 //!
 //! ractor drops the mailbox of an actor that ends, and does not tell which messages were in it. Nor can the actor's
-//! guard tell our message from one that the actor has sent itself. So the message travels between two markers: calls that
-//! cannot be decoded, which ractor drops when it is their turn.
+//! guard tell our message from one that the actor has sent itself. So we put a *marker* into the mailbox before the
+//! message, and another one after it. A marker is a call that cannot be decoded. ractor drops it when its turn comes,
+//! which closes its reply channel.
 //!
 //! * If no handler has begun since the first marker was dropped, the actor has not seen the message.
 //! * If the second marker was dropped while the actor was running, the handler has returned.
@@ -40,13 +42,16 @@ pub(in crate::actors) struct MessageInFlight(Mutex<DeliveryProgress>);
 
 #[derive(Default)]
 struct DeliveryProgress {
+    /// The marker in front of the message.
     before: MessagePosition,
+    /// The marker behind the message.
     after: MessagePosition,
     is_taken: bool,
     outcome: Option<MessageOutcome>,
     observer: Option<Waker>,
 }
 
+/// The state of one marker.
 #[derive(Default)]
 enum MessagePosition {
     #[default]
@@ -55,6 +60,7 @@ enum MessagePosition {
     Dropped,
 }
 
+/// Puts a marker into the mailbox of an actor.
 pub(in crate::actors) fn mark<M: Message>(actor: &ActorCell) -> Result<Marker, Unmarked> {
     let (port, marker) = oneshot::channel();
     let call = envelope::undecodable::<M>(port.into()).ok_or(Unmarked::Unsupported)?;

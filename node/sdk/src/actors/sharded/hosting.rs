@@ -1,8 +1,12 @@
 //! Runs the sharded actors of one kind on this node, for the life of one session.
 //!
+//! The state machine `ShardHost` makes the decisions. The driver in this file feeds it with requests from the links,
+//! changes of the granted shards, events of the actors and timers. It then carries out the host's orders: it starts and
+//! stops actors, passes messages to them, and sends responses.
+//!
 //! # Invariants
 //!
-//! * The host hears that an instance has stopped only after its task has ended, and after the outcome of its message.
+//! * The host is told that an instance has stopped only after its task has ended, and after the outcome of its message.
 //! * When this work is dropped, all its actors are killed, and the messages that they have not taken are returned.
 
 use std::collections::HashMap;
@@ -38,6 +42,7 @@ pub fn hosted<A: Actor>(kind: Sharded, make: impl Fn(ActorCx) -> (A, A::Argument
     Hosted::sharded(kind.set(), settings, kind.fast_release, serve)
 }
 
+/// Connects a [`ShardHost`] to the links, the cluster and the running actors.
 struct ShardHostDriver {
     member: HostSession,
     code: Arc<dyn ErasedActor>,
@@ -99,7 +104,7 @@ impl ShardHostDriver {
                     self.reporter.report(self.host.trouble(), &mut self.requests);
                 }
             }
-            // All that is ready by now shares the frames of the responses.
+            // Handles all other inputs that are ready, so that their responses share frames.
             for _ in 0..deliveries.len() {
                 deliveries.try_recv().into_iter().for_each(|delivery| self.receive(delivery));
             }
@@ -108,7 +113,8 @@ impl ShardHostDriver {
             }
             self.carry_out();
             if let Some(receiver) = quiescing.take_request_if(|| self.host.has_quiesced()) {
-                // The handlers of timers are not known to the host, and slow handlers outlast its refusal.
+                // The shutdown must also wait for running callbacks. The host does not know the handlers of timers, and
+                // a slow handler may outlast the time for which the host refuses new work.
                 let callbacks = Vec::from_iter(self.instances.values().filter_map(ShardedInstance::present_callback));
                 self.pending
                     .push(futures_util::future::join_all(callbacks).map(|_| drop(receiver)).map(|()| None).boxed());
@@ -192,6 +198,7 @@ impl ShardHostDriver {
         }
     }
 
+    /// Tells the host the outcome of an instance's message, if the outcome is known.
     fn pass_on_outcome(&mut self, key: Arc<str>) {
         let Some(outcome) = self.instances.get_mut(&key).and_then(ShardedInstance::take_outcome) else { return };
         if let MessageOutcome::Unreadable(why) = &outcome {

@@ -37,6 +37,7 @@ pub(super) trait ErasedActor: Send + Sync {
         port: Option<envelope::EncodedReplyPort>,
     ) -> Result<Arc<MessageInFlight>, ActorFailure>;
 
+    /// Returns the function that puts a marker into the mailbox of such an actor.
     fn mark(&self) -> MailboxMarker;
 }
 
@@ -44,7 +45,7 @@ pub(super) trait ErasedActor: Send + Sync {
 pub(super) struct ShardedInstance {
     actor: ActorCell,
     life: Arc<ActorLifecycle>,
-    /// The message whose outcome the host has not heard yet.
+    /// The message whose outcome the host has not been told yet.
     handover: Option<Arc<MessageInFlight>>,
 }
 
@@ -191,6 +192,7 @@ impl Drop for ShardedInstance {
     }
 }
 
+/// Converts the reply to a call into its outcome. Returns `None` if the instance has not taken the call.
 fn outcome_of_call(
     reply: Result<Bytes, ActorFailure>,
     deadline: Option<Instant>,
@@ -202,7 +204,7 @@ fn outcome_of_call(
             let why = format!("its reply of {} bytes exceeds the limit of {MESSAGE_MAX}", reply.len());
             Some(Err(DeliveryFailure::Actor(ActorFailure::Failed(why))))
         }
-        // The port has closed by itself.
+        // The port has closed because its timeout has expired.
         Err(ActorFailure::Failed(_)) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
             Some(Err(DeliveryFailure::Unknown))
         }

@@ -1,8 +1,12 @@
 //! Sharded actors: ordinary ractor actors, one for each key, spread over the nodes that host their kind.
 //!
-//! `protocol::sharding` makes the decisions. `hosting` drives its host, which runs each `instance` and reports
-//! `trouble`. `outgoing` drives its sender, which follows the `placement`. Applications use the `handle`, and each
-//! `reference` is a local actor that stands for one key.
+//! `protocol::sharding` makes the decisions, in two state machines: the host and the sender. The modules here drive
+//! them.
+//!
+//! * On a node that runs actors, `hosting` drives the host. `instance` is one running actor, and `trouble` reports
+//!   actors that fail or are stuck.
+//! * In a client, `outgoing` drives the sender, and `placement` tells it which node holds each shard.
+//! * Applications send through a `handle`, or through a `reference`, which is a local actor that stands for one key.
 
 mod handle;
 mod hosting;

@@ -1,4 +1,5 @@
-//! Drives the sender of one kind of sharded actor, which all clones of a client share.
+//! Drives the sender of one kind of sharded actor, which all clones of a client share. The *sender* is the state
+//! machine `ShardSender`, which buffers messages and routes each one to the host of its key.
 //!
 //! Callers step the sender themselves, under a lock, so a message reaches its link without a detour through a task.
 //! One task handles the responses, the timers and the changes of the placement. It runs on the runtime of the client's
@@ -49,7 +50,7 @@ struct State {
     has_ended: bool,
     /// The reason why the cluster does not name the hosts at the moment.
     refusal: Option<Error>,
-    /// The number of buffered messages that the metric includes.
+    /// The number of buffered messages that this sender has added to the metric.
     shown_messages: usize,
     dropped: u64,
     /// The keys whose dropped messages were logged in the present interval of `drop_log`.
@@ -120,7 +121,7 @@ impl OutgoingMessages {
         self.until(|sender| !sender.has_marked_messages() || sender.has_no_host()).await;
     }
 
-    /// Lets the calls of handlers fail if no host takes them.
+    /// Makes the calls of handlers fail if no host takes them, so that they do not hold up a shutdown.
     pub(super) fn hurry(&self) {
         self.step([SenderInput::Hurry]);
     }
@@ -232,6 +233,7 @@ impl OutgoingMessages {
         }
     }
 
+    /// Waits until the sender meets a condition, or has ended.
     async fn until(&self, is_met: impl Fn(&ShardSender) -> bool) {
         let is_over = || {
             let state = self.state.lock();
@@ -245,6 +247,7 @@ impl OutgoingMessages {
         }
     }
 
+    /// Passes responses, disconnections and timer ticks to the sender, until the links end.
     async fn receive(&self, mut deliveries: Deliveries) {
         let (mut timer, mut deadline) = (pin!(tokio::time::sleep(Duration::ZERO)), None);
         let mut arrived = Vec::new();
@@ -273,6 +276,7 @@ impl OutgoingMessages {
         }
     }
 
+    /// Tells the sender which nodes hold the shards, or that the cluster has refused to say so.
     fn place(&self, placement: Result<ShardPlacement, Error>) {
         self.state.lock().refusal = placement.as_ref().err().cloned();
         self.step([placement.map_or(SenderInput::Refused, SenderInput::Placed)]);
@@ -297,7 +301,7 @@ impl OutgoingMessages {
         }
     }
 
-    /// The caller holds the lock, so requests leave in the order of their ids.
+    /// Carries out the sender's orders. The caller holds the lock, so requests leave in the order of their ids.
     fn carry_out(&self, state: &mut State, orders: Vec<SenderOrder>) {
         for order in orders {
             // A caller that has stopped waiting needs no outcome.
@@ -320,7 +324,7 @@ impl OutgoingMessages {
         self.update_metric(state);
     }
 
-    /// Adds the change, because several clients of a process may share the metric.
+    /// Updates the gauge of buffered messages by the difference, because several clients of a process may share it.
     fn update_metric(&self, state: &mut State) {
         let shown = std::mem::replace(&mut state.shown_messages, state.sender.messages());
         self.buffered_metric.increment(state.shown_messages as f64 - shown as f64);

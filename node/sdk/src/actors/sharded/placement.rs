@@ -1,4 +1,4 @@
-//! Follows the holders of the shards of one kind, for its sender.
+//! Follows the *placement* of one type of sharded actor: which node holds each shard. The sender routes messages by it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,9 +1,11 @@
-//! The local actors that stand for sharded actors.
+//! References: local actors that stand for sharded actors, so that code can use an ordinary `ActorRef`. A reference
+//! forwards each message to the sharded actor with its key.
 //!
-//! Each request of a service may take a reference and stop it, so references must not be shared. But other services take
-//! one for each request and never stop it, and ractor does not tell when the last clone of an `ActorRef` is gone. So a
-//! client makes up to [`SPARE_MAX`] further references for keys that already have one, and then shares those of the keys
-//! for which it has seen no stop.
+//! Some services take a reference for each request and stop it afterwards, so references must not be shared. Other
+//! services take one for each request and never stop it. These references would pile up, because ractor does not tell
+//! when the last clone of an `ActorRef` is gone. So a client creates up to [`SPARE_MAX`] additional references for keys
+//! that already have one. Beyond that, it returns an existing reference, unless it has seen a reference for that key
+//! being stopped.
 //!
 //! # Invariants
 //!
@@ -212,5 +214,6 @@ impl<M> Drop for Reference<M> {
     }
 }
 
-/// The number of references beyond one for each key from which on references are shared. They take about 11 MiB.
+/// The number of references, beyond one for each key, at which a client begins to share them. So many references take
+/// about 11 MiB.
 const SPARE_MAX: usize = 1024;

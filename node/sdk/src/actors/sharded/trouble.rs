@@ -21,6 +21,7 @@ pub(super) struct TroubleReporter {
     /// The lines that were logged in the present second, and the number that were left out.
     lines: u32,
     omitted: u64,
+    /// Tells when the next second begins.
     second: Throttle,
     /// The time at which the cluster was last told of a stuck actor, while there is one.
     reported: Option<Instant>,
@@ -63,8 +64,8 @@ impl TroubleReporter {
         self.warn(key, &in_words(trouble));
     }
 
-    /// Logs what has happened to an actor. When a database is down, thousands of actors fail at once, so only the first
-    /// lines of each second are written.
+    /// Logs what has happened to an actor. When a database is down, thousands of actors fail at the same time, so only
+    /// the first lines of each second are written.
     pub(super) fn warn(&mut self, key: &str, event: &str) {
         if self.second.is_due(Instant::now(), Duration::from_secs(1)) {
             self.lines = 0;
@@ -115,7 +116,8 @@ fn in_words(trouble: &Trouble) -> String {
 
 const LINES_PER_SECOND: u32 = 20;
 
-/// The interval at which a report is repeated. It may have replaced that of another host, or have been cleared by it.
+/// The interval at which a report is repeated. It may have replaced the report of another host, or have been cleared by
+/// that host.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The longest part of a key in a report, in bytes. The log has all of it.

@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * The host hears of the stop only after the actor's task has ended, and after its replies.
-//! * After an instance has ended by itself, its node leaves the set of hosts. So the next node gets its turn.
+//! * The host is told of the stop only after the actor's task has ended, and after its replies.
+//! * After an instance has ended without an order from the host, its node leaves the set of hosts. So the next node
+//!   gets its turn.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -39,10 +40,11 @@ pub fn hosted<A: Actor>(
     })
 }
 
+/// A node's offer to run a singleton. It starts an instance when the node is granted the singleton.
 struct SingletonCandidate<A: Actor> {
     make: Make<A>,
     member: HostSession,
-    /// The way to the instance, for one batch at a time. The instance stops when this is dropped.
+    /// The channel to the instance, which carries one batch at a time. The instance stops when this is dropped.
     batches: Option<mpsc::UnboundedSender<MessageBatch>>,
     /// Cancelled when the last instance has ended.
     ended: Option<CancellationToken>,
@@ -79,6 +81,7 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
     }
 }
 
+/// Runs one instance from its start to its end, and reports that end to the host.
 async fn live<A: Actor>(
     make: Make<A>,
     fence: Fence,
@@ -169,7 +172,8 @@ impl<M: Message> SingletonInstance<M> {
         }
     }
 
-    /// Waits until the actor has handled all that is in its mailbox. Returns false at once if that cannot be told.
+    /// Waits until the actor has handled all that is in its mailbox. Returns false immediately if that cannot be
+    /// determined.
     async fn handled(&self) -> bool {
         match message_in_flight::mark::<M>(&self.actor.get_cell()) {
             Ok(marker) => marker.await.is_err(),

@@ -1,7 +1,8 @@
-//! The file `NAME.fence`, which stores the highest fence of `NAME`. Writers lock it.
+//! The file `NAME.fence`, which stores the highest fencing token (`Fence`) of `NAME`. Writers lock it.
 //!
-//! The fence is stored next to the file behind all links, so it counts under each name. A link has a fence file of its
-//! own in addition, which still counts when the link leads to another file.
+//! Suppose that `current.json` is a symbolic link to `v2.json`. The token is stored in `v2.json.fence`, so it protects
+//! the file under both names. It is also stored in `current.json.fence`, which still applies after the link has been
+//! changed to point to another file.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, ErrorKind, Read as _};
@@ -23,7 +24,7 @@ pub(super) struct FenceFile {
     is_durable: bool,
 }
 
-/// Locks the fence files of a name and of the file behind it. All writers lock in this order.
+/// Locks the fence file of a name, and then the fence file of its target. All writers lock in this order.
 pub(super) fn lock(name: &Path, target: &Path) -> Result<Vec<FenceFile>, Error> {
     let (of_name, of_target) = (beside(name), beside(target));
     let target_file = open(&of_target).map_err(failed("open", &of_target))?;
@@ -63,8 +64,8 @@ impl FenceFile {
         if self.fence >= Some(fence) { Ok(()) } else { self.store(fence) }
     }
 
-    /// Makes a fence durable that was only read. Its writer may have been killed before the sync. Or the sync has failed,
-    /// and then the kernel keeps the text in its cache, but does not try to write it again.
+    /// Makes a fencing token durable that this process has only read. Its writer may have been killed before the sync.
+    /// Or the sync has failed, and then the kernel keeps the data in its cache, but does not try to write it again.
     pub(super) fn confirm(&mut self) -> Result<(), Error> {
         self.fence.filter(|_| !self.is_durable).map_or(Ok(()), |fence| self.store(fence))
     }
@@ -104,6 +105,7 @@ fn is_read_only(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
 }
 
+/// Returns the path of the fence file for a name.
 fn beside(name: &Path) -> PathBuf {
     let mut path = name.as_os_str().to_owned();
     path.push(".fence");

@@ -1,8 +1,8 @@
-//! A file that refuses writers with an old fence.
+//! A file that rejects writers with an outdated fencing token.
 //!
-//! A second file next to it (`stock.json.fence`) stores the highest fence, and writers lock it. A write first raises
-//! the fence and then replaces the file. So a crash between the two steps can leave a fence that is too high, but never
-//! one that is too low. The same holder can then write again.
+//! A second file next to it (`stock.json.fence`) stores the highest token, which the code calls the fence, and writers
+//! lock it. A write first raises the fence and then replaces the file. So a crash between the two steps can leave a
+//! fence that is too high, but never one that is too low. The same holder can then write again.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -48,7 +48,7 @@ impl File {
     /// [`Error::Stale`] if a later holder has opened the file, [`Error::HardLinks`], or an error of the file system.
     pub fn open(path: impl Into<PathBuf>, fence: impl Into<Fence>) -> Result<Self, Error> {
         let path = path.into();
-        // The process may change its working folder later.
+        // The process may change its working directory later.
         let path = std::path::absolute(&path).map_err(failed("find", &path))?;
         let file = Self { path, fence: fence.into() };
         let (_, mut locks) = file.admit()?;
@@ -152,7 +152,7 @@ impl File {
             return Err(Error::HardLinks { path: target, links: found.nlink() });
         }
         let mut locks = fence_file::lock(&self.path, &target)?;
-        // A refused writer, too, passes the highest fence on to the name that lacks it.
+        // Even a writer that is rejected copies the highest token to the fence file that lacks it.
         let current = locks.iter().filter_map(FenceFile::fence).fold(self.fence, Fence::max);
         locks.iter_mut().try_for_each(|lock| lock.raise(current))?;
         if current > self.fence {

@@ -1,4 +1,4 @@
-//! The fence check for your own service, and the HTTP header for the fence.
+//! The check of fencing tokens for your own service, and the HTTP header that carries the token.
 
 use std::collections::BTreeMap;
 use std::panic::RefUnwindSafe;

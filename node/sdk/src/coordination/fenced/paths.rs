@@ -1,4 +1,4 @@
-//! Paths of fenced files: the file behind a name, and its folder.
+//! Paths of fenced files: the file behind a name, and its directory.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -9,7 +9,8 @@ use super::Error;
 
 /// Returns the path of the file behind all symbolic links. The file need not exist.
 pub(super) fn target(name: &Path) -> Result<PathBuf, Error> {
-    // The system follows the links first. It refuses circles, and links that other users have placed in shared folders.
+    // The system follows the links first. It rejects loops, and links that other users have placed in shared
+    // directories.
     match fs::metadata(name) {
         Ok(_) => fs::canonicalize(name).map_err(failed("find", name)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -21,7 +22,7 @@ pub(super) fn target(name: &Path) -> Result<PathBuf, Error> {
     }
 }
 
-/// Makes a new file name in a folder durable.
+/// Syncs the directory of a file, which makes a new file name durable.
 pub(super) fn sync_folder(path: &Path) -> Result<(), Error> {
     let folder = directory_of(path);
     sync_directory(folder).map_err(failed("sync", folder))

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * A grant is released only when its [`Shard`] is dropped. Each one keeps the session alive.
-//! * A shard that is revoked before the application has taken it is released at once.
+//! * A grant is released only when its [`Shard`] is dropped. Each `Shard` keeps the session alive.
+//! * A shard that is revoked before the application has taken it is released immediately.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -39,6 +39,7 @@ pub struct ShardMembership {
 struct ShardUpdate {
     /// The shards that the application has not taken yet.
     granted: Mutex<BTreeMap<Fence, Shard>>,
+    /// The reason why the membership has ended, if it has.
     end: OnceLock<Lost>,
     changed: Notify,
 }
@@ -46,6 +47,7 @@ struct ShardUpdate {
 // No code of the application runs under the lock.
 impl RefUnwindSafe for ShardUpdate {}
 
+/// The background task of a membership. It follows the grants of shards, and reports the shards that are released.
 struct GrantFollower {
     client: Client,
     set: SetId,
@@ -104,7 +106,8 @@ impl GrantFollower {
         self.news.changed.notify_one();
     }
 
-    /// Passes on the changes of the grants, until the session is no member. All shards end with this future.
+    /// Passes the changes of the grants on to the application, until the session has left the set. All shards are lost
+    /// when this future ends.
     async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
         let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
         while let Some(holding) = self.next_holding(&grants).await? {
@@ -131,6 +134,7 @@ impl GrantFollower {
         Ok(())
     }
 
+    /// Waits until the session's grants differ from the known ones. Returns `None` if the session is not a member.
     async fn next_holding(&self, grants: &Grants) -> Result<Option<Holding>, Error> {
         let query = ShardQuery::Holding { set: self.set.clone(), session: self.session.id(), known: grants.revision() };
         Ok(until_answered(&self.client, CallWork::Read(Query::Shards(query), Consistency::Linearizable))
@@ -138,7 +142,8 @@ impl GrantFollower {
             .try_into()?)
     }
 
-    /// Writes the drain and the releases. Shards that are dropped during one write share the next.
+    /// Tells the cluster when the member begins to leave, and which shards the application has dropped. Shards that are
+    /// dropped during one write are released together in the next write.
     async fn write(
         &self,
         mut released: mpsc::UnboundedReceiver<Fence>,

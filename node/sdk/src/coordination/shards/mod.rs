@@ -116,7 +116,8 @@ impl Shards {
     }
 }
 
-/// Returns a set: at once, or as soon as it has another revision than `known`. Cancellation safe.
+/// Returns a set of shards as soon as its revision differs from `known`, or immediately if `known` is `None`.
+/// Cancellation safe.
 pub async fn look(client: &Client, set: &SetId, known: Option<Revision>) -> Result<ShardSet, Error> {
     let query = Query::Shards(ShardQuery::Set { set: set.clone(), known });
     let answer = if known.is_some() { long(client, query).await } else { client.read(query).await };

@@ -25,7 +25,7 @@ pub struct Shard {
     pub(super) releases: mpsc::UnboundedSender<Fence>,
 }
 
-/// The news of the cluster about one grant.
+/// The signals by which the membership reports that a grant was revoked or has ended.
 #[derive(Clone, Debug, Default)]
 pub(super) struct GrantSignals {
     pub(super) revoked: CancellationToken,

@@ -1,7 +1,9 @@
-//! The index of logs: the length and the owner of each recent log, which outlast its pieces and the process.
+//! The index of logs: the length and the owner of each recent log, which are still known after the log was removed or
+//! the node has restarted.
 //!
-//! It tells a removed log from an attempt that has printed nothing. The index is a sparse file with a fixed number of
-//! slots, so it needs no cleaning: a later task overwrites the entry of an earlier one. It is not synced.
+//! With the index, a reader can distinguish a removed log from an attempt that has printed nothing. The index is a
+//! sparse file with a fixed number of slots, so it needs no cleaning: a later task overwrites the entry of an earlier
+//! one. It is not synced.
 //!
 //! An entry has the task (8 bytes), the number of the attempt (4), the length (8) and the owner (10), in little-endian.
 
@@ -66,7 +68,7 @@ impl LogIndex {
         })
     }
 
-    /// Returns the slot of an attempt. Each retry takes that of a much older task.
+    /// Returns the slot of an attempt. Each retry takes the slot of a much older task.
     fn slot(&self, Attempt { task, number }: Attempt) -> u64 {
         let slots = if matches!(self, Self::File(_)) { FILE_SLOTS } else { MEMORY_SLOTS };
         let retries = u64::from(number.saturating_sub(1));

@@ -8,10 +8,12 @@
 //!
 //! * A slow or full disk fails no attempt and delays none for longer than `TIMEOUT` at a time. The output that could
 //!   not be stored is replaced by a line with its length.
-//! * A stream that is also kept apart has only its own bytes, each at its true position. A loss there is a gap.
+//! * Stdout and stderr can also be stored as separate streams. Such a stream has only its own bytes, each at its true
+//!   position, so lost output leaves a gap in it.
 //! * Output that waits for the disk is limited to `WAITING_MAX` for the whole node.
 //! * When an attempt is reported to have ended, all of its output can be read.
-//! * The files of tasks give way to the log ([`spare`]), also while no attempt writes.
+//! * The files of tasks are evicted when the replicated log needs their disk space ([`spare`]), even while no attempt
+//!   writes.
 //! * Unless the disk is short of space, the data directory is read or changed only after the node has locked it,
 //!   because the table is opened at its first use.
 
@@ -53,11 +55,11 @@ struct TaskLogStore {
     table: OnceLock<Mutex<LogTable>>,
     /// The attempts that run, or whose last output is not stored yet.
     running: Arc<Mutex<HashMap<Attempt, Arc<WritingAttempt>>>>,
-    /// The bytes that may wait for the disk.
+    /// One permit for each byte that may wait for the disk.
     room: Arc<Semaphore>,
 }
 
-/// An attempt that writes.
+/// The shared state of an attempt that is writing its log.
 struct WritingAttempt {
     attempt: Attempt,
     owner: LogOwner,
@@ -66,7 +68,7 @@ struct WritingAttempt {
     changed: Notify,
     /// The position of the next output. Once there is output, only the thread that writes changes it.
     position: AtomicU64,
-    /// The number of bytes so far in each [`Stream`] that is kept apart.
+    /// The number of bytes so far in each separate [`Stream`].
     streams: [AtomicU64; 2],
     /// The number of bytes that were lost since the last output that was stored.
     lost: AtomicU64,
@@ -86,7 +88,7 @@ struct State {
 struct WriteRequest {
     source: Arc<WritingAttempt>,
     bytes: Bytes,
-    /// The stream that gets the bytes, too, and their position in it.
+    /// The separate stream to which the bytes are also written, and their position in it.
     copy: Option<(Stream, u64)>,
     _room: OwnedSemaphorePermit,
 }
@@ -95,7 +97,7 @@ struct WriteRequest {
 #[derive(Clone, Default)]
 pub struct AttemptLog {
     target: Option<(TaskLogs, Arc<WritingAttempt>)>,
-    /// The stream that gets the output, too.
+    /// The separate stream to which the output is also written.
     stream: Option<Stream>,
 }
 
@@ -134,7 +136,7 @@ impl TaskLogs {
         self.read_view(attempt, LogView::default(), offset, wait).await
     }
 
-    /// Does the same for one stream of the output, or for its end.
+    /// Like [`Self::read`], but `view` can select one stream, or only the end of the output.
     pub async fn read_view(&self, attempt: Attempt, mut view: LogView, mut from: u64, wait: Duration) -> Part {
         let source = self.store.source(attempt);
         let mut expiry = std::pin::pin!(tokio::time::sleep(wait));
@@ -210,7 +212,8 @@ impl TaskLogStore {
         }
     }
 
-    /// Frees space if the log or another program has taken so much that the disk is short. Returns true if it has room.
+    /// Evicts files of tasks, up to the importance `up_to`, if the replicated log or another program has left too
+    /// little disk space. Returns true if there is enough space.
     fn give_way(&self, data: &Path, up_to: Worth) -> bool {
         if DiskShortage::of(data, 0).exists() {
             spare::trim_reports(data);
@@ -295,7 +298,7 @@ impl State {
 }
 
 impl AttemptLog {
-    /// Returns a writer whose output is also kept apart, as this stream.
+    /// Returns a writer whose output is also stored separately, as this stream.
     #[must_use]
     pub fn with_stream(&self, stream: Option<Stream>) -> Self {
         Self { target: self.target.clone(), stream }
@@ -335,7 +338,7 @@ impl AttemptLog {
         }
     }
 
-    /// Notes that output is missing at this place.
+    /// Notes that `count` bytes of output are missing at the current position.
     pub fn skip(&self, count: u64) {
         if let Some((_, source)) = &self.target {
             source.lost.fetch_add(count, Ordering::Relaxed);
@@ -362,6 +365,7 @@ impl std::fmt::Debug for AttemptLog {
 }
 
 impl TaskLogs {
+    /// Reserves buffer space for a chunk, unless too much output is waiting for the disk.
     fn room(&self, chunk: &[u8]) -> Option<OwnedSemaphorePermit> {
         Arc::clone(&self.store.room).try_acquire_many_owned(cost(chunk)).ok()
     }
@@ -389,7 +393,7 @@ impl WritingAttempt {
         }
     }
 
-    /// Passes output to the thread that writes, or counts it as lost if there is no room.
+    /// Passes output to the thread that writes, or counts it as lost if no buffer space was reserved for it.
     fn send(
         self: &Arc<Self>,
         logs: &TaskLogs,
@@ -429,20 +433,20 @@ fn cost(chunk: &[u8]) -> u32 {
 /// Maximum number of bytes that wait for the disk.
 const WAITING_MAX: usize = 8 << 20;
 
-/// The memory for an order, in bytes.
+/// The memory for a write request without its output, in bytes.
 const ORDER_COST: u32 = 128;
 
-/// Maximum length of the output in one order, in bytes.
+/// Maximum length of the output in one write request, in bytes.
 const CHUNK_MAX: usize = 64 << 10;
 
 /// Maximum number of bytes that are read at a time.
 const PART_MAX: usize = 256 << 10;
 
-/// Interval between two looks at the free space of the disk.
+/// Interval between two checks of the free space of the disk.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Time for which a shortage costs neither failed logs nor the history. Another program may need the space only
-/// briefly.
+/// Time for which a shortage of disk space evicts neither the logs of failed attempts nor the task history. Another
+/// program may need the space only briefly.
 const BRIEF: Duration = Duration::from_secs(3);
 
 /// Time for which a command waits until the disk takes its output.

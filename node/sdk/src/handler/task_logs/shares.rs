@@ -1,9 +1,14 @@
-//! The shares that owners have of a node's logs, which decide the log that is removed next.
+//! The choice of the task log that is evicted next when a node's logs exceed their limit.
+//!
+//! Suppose that one team's tasks print gigabytes. If the node always removed the oldest log, they would displace the
+//! logs of all other teams. So the node counts the *share* of each owner, and takes the space from the owner that
+//! floods it.
 //!
 //! A node does not know the prefixes of teams. So it groups owners by the first words of their task types, and then by
 //! their tenants: `photos/resize` and `photos/crop` are parts of the share `photos/`. The removal descends into the
-//! largest part for as long as that holds more than an eighth of all logs, and takes the oldest log there. Thus a flood
-//! displaces its own logs, however many task types it has. Without a flood, the oldest log of the node goes.
+//! largest part for as long as that holds more than an eighth of all logs, and takes the oldest log there. A log is
+//! stored and removed in *pieces*. Thus a flood displaces its own logs, however many task types it has. Without a
+//! flood, the oldest log of the node is removed.
 
 use std::collections::BTreeMap;
 
@@ -24,11 +29,12 @@ impl LogOwner {
     }
 }
 
-/// The pieces of all owners that begin alike. `T` names the log of a piece.
+/// The pieces of all owners whose task types begin with the same words. `T` identifies the log of a piece.
 pub(super) struct LogShare<T> {
     pub(super) bytes: u64,
     /// The logs of the pieces, by the ages of the pieces, oldest first.
     pub(super) pieces: BTreeMap<u64, T>,
+    /// The smaller shares within this one, by the hash of the next word.
     parts: BTreeMap<u16, Self>,
 }
 

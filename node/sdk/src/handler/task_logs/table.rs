@@ -2,15 +2,15 @@
 //!
 //! A log is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a limit is exceeded,
 //! a piece is removed as a whole: the [shares](super::shares) choose the owner, who loses the oldest piece of an
-//! attempt that has ended, or else the first piece of its longest running log. On a short disk, files may also vanish
-//! without notice to the table.
+//! attempt that has ended, or else the first piece of its longest running log. When disk space is short, [`spare`] may
+//! also delete files without telling the table.
 //!
 //! # Invariants
 //!
 //! * A position counts all bytes that the attempt has written, also those that were removed or could not be stored.
 //! * A removed log keeps its end in the [index](super::index), so a reader finds a gap and not an empty log.
-//! * An attempt without output takes no room.
-//! * No output is written into the space that is reserved for the log ([`spare`]).
+//! * An attempt without output takes no disk space.
+//! * No output is written into the space that is reserved for the replicated log ([`spare`]).
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -33,7 +33,7 @@ use super::shares::{ExceededLimit, LogOwner, LogShare};
 /// The limits for stored output, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The limit for one attempt, and for each stream that it keeps apart. Zero means that nothing is stored.
+    /// The limit for one attempt, and for each stream that it stores separately. Zero means that nothing is stored.
     pub attempt: u64,
     /// The limit for all attempts of the node together.
     pub node: u64,
@@ -56,7 +56,8 @@ impl Limits {
         self.attempt > 0 && self.node > 0
     }
 
-    /// Returns the length from which on a piece gets no more data. So a limit costs at most an eighth of the output.
+    /// Returns the length at which a piece is full. Removing one piece then costs about an eighth of the allowed
+    /// output.
     fn piece(self) -> u64 {
         (self.attempt.min(self.node) / 8).max(1)
     }
@@ -94,6 +95,7 @@ pub(super) struct LogTable {
 struct LogPiece {
     start: u64,
     len: u64,
+    /// The position of the piece in the order of creation. It also identifies the piece.
     age: u64,
     owner: LogOwner,
     written: SystemTime,
@@ -171,7 +173,7 @@ impl LogTable {
         Ok(())
     }
 
-    /// Returns an error unless the disk has room for `adding` more bytes, after older output has given way.
+    /// Evicts older output if necessary, and returns an error unless the disk then has space for `adding` more bytes.
     fn make_room(&mut self, adding: u64) -> io::Result<()> {
         let Some(data) = self.folder.as_deref().and_then(Path::parent).map(Path::to_owned) else { return Ok(()) };
         let has_room = self.give_way(&data, adding)
@@ -180,7 +182,7 @@ impl LogTable {
         if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
-    /// Removes pieces until the disk of the data directory has room for `adding` more bytes. Returns true if it has.
+    /// Removes pieces until the disk of the data directory has space for `adding` more bytes. Returns true if it has.
     /// This precedes the removal by [`spare`], which knows no owners.
     pub(super) fn give_way(&mut self, data: &Path, adding: u64) -> bool {
         while !spare::make_room(data, adding, Worth::SpareOutput) {
@@ -382,6 +384,7 @@ fn path(folder: &Path, TaskLogId { attempt, stream }: TaskLogId, start: u64) -> 
     folder.join(format!("{}-{}-{start}{extension}", attempt.task, attempt.number))
 }
 
+/// Parses the file name of a piece into its log and its start.
 fn parsed(name: &str) -> Option<(TaskLogId, u64)> {
     let (name, stream) = match name.split_once('.') {
         Some((name, "stdout")) => (name, Some(Stream::Stdout)),
@@ -397,8 +400,8 @@ fn parsed(name: &str) -> Option<(TaskLogId, u64)> {
 /// Maximum number of pieces of a node. It limits the files, because most commands print little.
 const PIECES_MAX: usize = 10_000;
 
-/// Number of bytes after which the system begins to write a file to the disk. If much waited in memory, the next commit
-/// of the log could wait for it.
+/// Number of bytes after which the system begins to write a file to the disk. If much data waited in memory, the next
+/// commit of the replicated log could be delayed by it.
 const FLUSH_EVERY: u64 = 4 << 20;
 
 #[cfg(test)]

@@ -11,8 +11,9 @@
 //!
 //! # Invariants
 //!
-//! * No trace makes a submission or an attempt fail. A task that has no room for the option has no trace.
-//! * Spans contain ids, kinds and error messages, and no payloads or results.
+//! * No trace makes a submission or an attempt fail. A task has no trace if the option would make its submission too
+//!   large.
+//! * Spans contain ids, task types and error messages, and no payloads or results.
 
 #[cfg(not(feature = "otel"))]
 mod off;

@@ -176,7 +176,7 @@ impl Kv {
     }
 }
 
-/// Executes a query: on the asked node alone if `is_stale` is true, or else linearizably.
+/// Executes a query: on the contacted node alone if `is_stale` is true, or else linearizably.
 async fn read(client: &Client, query: Query, is_stale: bool) -> Result<Answer, Error> {
     if is_stale { client.read_stale(query).await } else { client.read(query).await }
 }

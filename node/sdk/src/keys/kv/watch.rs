@@ -281,7 +281,7 @@ impl Watcher {
         }
         loop {
             if let Some((event, is_mid_snapshot)) = self.ready.pop_front() {
-                // An answer contains all changes of a revision.
+                // A response contains all changes of a revision.
                 let next = self.ready.front().and_then(|(next, _)| next.changed_at());
                 let is_last = next.is_none() || next != event.changed_at();
                 return Some((Ok(Told { event, is_last, is_mid_snapshot }), self));
@@ -293,7 +293,7 @@ impl Watcher {
             };
             match step {
                 Ok(()) => {}
-                // The next query continues where the last answer ended, so nothing is lost.
+                // The next query continues where the last response ended, so nothing is lost.
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
                 Err(error) => {
                     self.has_failed = true;
@@ -416,5 +416,5 @@ async fn newest(client: &Client) -> Result<Revision, Error> {
 /// Marks the last page, which has no last key. A real key is never empty.
 const END: &str = "";
 
-/// Time limit of one query. It is longer than the time after which a node answers without a change.
+/// Time limit of one query. It is longer than the time after which a node responds without a change.
 const TIMEOUT: Duration = Duration::from_secs(20);

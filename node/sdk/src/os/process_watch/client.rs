@@ -59,6 +59,7 @@ struct FailedConnect {
 /// The socket to one node.
 struct NodeSocket {
     stream: UnixStream,
+    /// The sessions that the node has been asked to watch.
     told: BTreeSet<SessionId>,
 }
 
@@ -104,7 +105,7 @@ impl WatchClient {
         self.begin();
     }
 
-    /// Starts the thread if necessary, and begins a round at once.
+    /// Starts the thread if necessary, and begins a round immediately.
     pub fn begin(&self) {
         let thread = self.shared.thread.get_or_init(|| {
             let shared = Arc::downgrade(&self.shared);
@@ -127,6 +128,8 @@ impl Shared {
     }
 }
 
+/// The body of the thread. In each round, it sends the changes of this process's sessions to every linked node that it
+/// can reach on this machine.
 fn keep_nodes_informed(shared: &Weak<Shared>) {
     let mut connections: BTreeMap<NodeId, NodeSocket> = BTreeMap::new();
     let mut missed: BTreeMap<NodeId, FailedConnect> = BTreeMap::new();
@@ -176,6 +179,7 @@ impl FailedConnect {
 }
 
 impl NodeSocket {
+    /// Connects to the watch socket of a node, checks its owner, and echoes its greeting.
     fn meet(node: NodeId) -> io::Result<Self> {
         let mut stream = UnixStream::connect_addr(&address(node)?)?;
         let owner = platform::system().peer(&stream)?;
@@ -193,6 +197,7 @@ impl NodeSocket {
         Ok(Self { stream, told: BTreeSet::new() })
     }
 
+    /// Sends the differences between these sessions and the sessions that the node already watches.
     fn tell(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<()> {
         let mine = sessions.difference(&self.told).map(|&session| WatchMessage::Mine(session));
         let not_mine = self.told.difference(sessions).map(|&session| WatchMessage::NotMine(session));
@@ -213,7 +218,7 @@ impl NodeSocket {
     }
 }
 
-/// Time limit for an answer of a node, which may be frozen.
+/// Time limit for a response from a node, which may be frozen.
 const DEADLINE: Duration = Duration::from_millis(500);
 
 /// Maximum pause between two attempts to connect to a node that is probably on another machine.

@@ -3,8 +3,8 @@
 //! A client process tells every node on its machine which sessions it owns, over a local socket. A process that
 //! contains a node does the same, and also names the session under which the node runs attempts. The node asks the
 //! kernel for the process at the other end, and holds a handle of it. When the process has ended, the node ends these
-//! sessions in the cluster. This is proof of death (F12). Without it, the sessions would last until their time to live
-//! has expired.
+//! sessions in the cluster. This is proof of death (F12 in `docs/internals/rules.md`). Without it, the sessions would
+//! last until their time to live has expired.
 //!
 //! The socket has a name in the kernel's abstract namespace, which contains the node's id. The client knows this id
 //! from its link. So no path must be configured, and a crash leaves no file. Such a socket has no file mode. Instead,

@@ -167,6 +167,7 @@ async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) 
 }
 
 impl WatchedProcess {
+    /// Returns the process at the other end of a socket, if its user is trusted.
     fn behind(stream: &UnixStream) -> io::Result<Self> {
         let credentials = stream.peer_cred()?;
         if !is_trusted(credentials.uid()) {
@@ -284,7 +285,7 @@ const LOOK: Duration = Duration::from_millis(20);
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Time after the socket was closed in which the end of the process still counts for its sessions. If its end has
-/// closed the socket, the report follows at once.
+/// closed the socket, the report follows immediately.
 const LINGER: Duration = Duration::from_secs(10);
 
 /// Time limit for a request to end a session.

@@ -1,4 +1,8 @@
-//! The master's answer about a waiting task, in words. Nothing here judges a worker.
+//! Turns the master's reasons why a task is waiting into sentences.
+//!
+//! The master sorts the workers into groups by the reason why they do not take the task (`Unfit`), such as "all slots
+//! are taken". It also lists the *holds*: reasons that keep the task from starting on any worker. This file only puts
+//! them into words. It does not itself decide whether a worker could run the task.
 
 use api::text::counted;
 use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
@@ -45,8 +49,8 @@ pub fn place_names(group: &WorkerGroup, name: impl Fn(&WorkerExample) -> String)
 }
 
 impl ExplanationFacts {
-    /// Asks why the task waits. There is no answer if the cluster is too old, the master is silent, or the wait has
-    /// ended.
+    /// Asks why the task waits. There is no result if the cluster is too old, the master does not respond, or the wait
+    /// has ended.
     pub(super) async fn read_answer(&mut self, client: &Client) -> Result<(), Error> {
         match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![self.task.id])).await {
             Ok(Some(mut waits)) => self.answer = waits.pop(),
@@ -100,7 +104,8 @@ impl ExplanationFacts {
         reasons
     }
 
-    /// Returns the answer of the cluster, or else the part of it that follows from the offers.
+    /// Returns the cluster's reasons why the task waits. Without them, derives what it can from the offers of the
+    /// workers.
     fn wait(&self) -> TaskWait {
         self.answer.clone().unwrap_or_else(|| {
             let is_drained = |view: &WorkerView| self.pauses.workers.contains(&view.node);
@@ -109,6 +114,7 @@ impl ExplanationFacts {
         })
     }
 
+    /// Returns what the task requires of a worker.
     fn need(&self) -> Requirements {
         let labels = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
         Requirements {
@@ -117,6 +123,7 @@ impl ExplanationFacts {
         }
     }
 
+    /// Returns the resources that the task has requested, before they are rounded.
     fn named_resources(&self) -> Resources {
         self.details.as_ref().map(|known| known.definition.options.resources.clone()).unwrap_or_default()
     }
@@ -153,7 +160,7 @@ impl ExplanationFacts {
         }
     }
 
-    /// Names the workers against which nothing is known.
+    /// Returns the reason for a task that nothing keeps from starting on the workers of this group.
     fn next_in_line(&self, group: &WorkerGroup, is_from_master: bool) -> Reason {
         let names = self.names_in(group);
         if is_from_master {
@@ -221,6 +228,7 @@ impl ExplanationFacts {
         reason(ReasonCode::NoSlot, text)
     }
 
+    /// Says that the task avoids the workers of a group, because it or similar tasks have failed there.
     fn avoidance(&self, group: &WorkerGroup, able: &[&WorkerGroup]) -> Reason {
         let with_slots = able.iter().filter(|other| other.unfit != Some(Unfit::SLOTS_TAKEN)).count();
         let only = if with_slots == 1 { " only" } else { "" };
@@ -269,7 +277,7 @@ impl ExplanationFacts {
     }
 }
 
-/// Returns true if no end of an attempt and no lapse of time lets these workers take the task.
+/// Returns true if these workers cannot take the task until an operator acts, however long it waits.
 pub fn needs_operator(group: &WorkerGroup) -> bool {
     group.unfit.is_some_and(|unfit| unfit.is_never() || unfit == Unfit::DRAINED)
 }
@@ -280,6 +288,7 @@ fn suitable_nodes(Requirements { kind, labels, resources, .. }: &Requirements) -
     format!("the nodes that run `{}`{labels}{amounts}", kind.escape_debug())
 }
 
+/// Returns the events that would end the wait for each example worker of a group.
 fn ends(group: &WorkerGroup) -> impl Iterator<Item = &WaitEnd> {
     group.examples.iter().map(|example| &example.end)
 }
@@ -302,7 +311,8 @@ fn word<T: PartialEq>(words: &[(T, &'static str)], code: T) -> &'static str {
     words.iter().find(|(known, _)| *known == code).map_or("other", |(_, word)| *word)
 }
 
-/// The reasons of workers, from the last rule of the filter to the first. A worker has passed those after its own.
+/// The name of each reason why a worker does not take a task, from the last rule of the master's filter to the first. A
+/// worker that is rejected for one reason has passed all the rules that follow it in this list.
 const UNFIT_WORDS: &[(Unfit, &str)] = &[
     (Unfit::AVOIDED, "avoided"),
     (Unfit::FAILING, "failing"),

@@ -28,9 +28,9 @@ pub(super) struct StepFacts {
     pub(super) failed_undos: Vec<FailedUndo>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,
-    /// The closing tasks among those that it follows, or that have its key.
+    /// The closing tasks among its dependencies, and the holder of its `one_per` key if that task is closing.
     pub(super) closing_ahead: BTreeSet<TaskId>,
-    /// True if the task that has its key sleeps or pauses, as the run of a schedule can.
+    /// True if the task that holds its `one_per` key sleeps or is paused, as the run of a schedule can.
     pub(super) is_behind_sleeper: bool,
 }
 
@@ -187,6 +187,7 @@ impl ExplanationFacts {
         history.iter().rev().take_while(move |line| !line.is_open_grant(history))
     }
 
+    /// Describes what a closing task is still waiting for.
     fn remaining_work(&self, known: &TaskDetails) -> String {
         if let Some(stopping) = &known.stopping {
             let number = stopping.attempt.number;
@@ -242,6 +243,7 @@ async fn failed_undos(client: &Client, steps: &[StepRecord]) -> Result<Vec<Faile
         .collect())
 }
 
+/// Reads all steps of a task, without their values.
 async fn without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
     let mut steps: Vec<StepRecord> = Vec::new();
     loop {

@@ -84,7 +84,7 @@ fn pending() -> TaskState {
     TaskState::Pending { not_before: ClusterTime(0) }
 }
 
-/// Returns the codes and texts of reasons.
+/// Returns the codes and messages of reasons.
 fn said(reasons: &[Reason]) -> Vec<(&str, &str)> {
     reasons.iter().map(|reason| (reason.code.as_str(), reason.text.as_str())).collect()
 }

@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * The words of a command never change. It gets the failure in variables and on stdin, so no error is run as code.
+//! * The program and the arguments of a hook never change. It gets the failure in environment variables and on stdin,
+//!   so an error message is never run as code.
 //! * Its stdin has neither the input nor the output of the failed task, because hooks pass it on to webhooks.
 
 use std::sync::Arc;
@@ -73,7 +74,7 @@ pub struct Failure {
     pub stderr: Option<String>,
 }
 
-/// A handler whose input gets the failure.
+/// A wrapper around the handler of a hook, which adds the description of the failure to the input.
 struct Informed {
     handler: Arc<dyn RawHandler>,
     kind: String,
@@ -81,6 +82,7 @@ struct Informed {
 }
 
 impl Failure {
+    /// Returns the short description of a failure. `dead` is the failed task, if its record still exists.
     fn of(notice: &FailureNotice, dead: Option<&TaskDefinition>) -> Self {
         let FailureNotice { schedule, job, task, error, is_lost, failed, total, has_no_worker, .. } = notice.clone();
         let task = task.map(|task| task.to_string());
@@ -100,7 +102,7 @@ impl Failure {
         Self { text, schedule, job, task, error, is_lost, failed, total, has_no_worker, kind, ..Self::default() }
     }
 
-    /// Returns the failure with all that the record of the task has.
+    /// Reads the record of the failed task, and returns the failure with its key, its input and its output.
     async fn read(cx: &TaskCx, notice: &FailureNotice) -> Self {
         let (ended, submitted) = tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
         let Some((ended, submitted)) = ended.zip(submitted) else { return Self::of(notice, None) };
@@ -124,7 +126,7 @@ impl Failure {
         };
     }
 
-    /// Returns the input for an attempt of a hook. A payload or a stdin that the user has given stays.
+    /// Returns the input for an attempt of a hook. A payload or a stdin that the user has given is not replaced.
     fn into_input(self, kind: &str, payload: Bytes) -> Bytes {
         let json = |failure: &Self| serde_json::to_string(failure).expect("a failure is plain data");
         let Some(mut exec) = ExecPayload::of_task(kind, &payload) else {
@@ -178,7 +180,8 @@ pub fn informed(handler: Arc<dyn RawHandler>, kind: &str, notice: &FailureNotice
     Arc::new(Informed { handler, kind: kind.into(), notice: notice.clone() })
 }
 
-/// Reads the task about which a hook tells. Waits while the cluster cannot answer. No other error keeps the hook back.
+/// Reads the failed task of a hook. Retries while the cluster is unavailable. After any other error, the hook runs
+/// without these details.
 async fn failed_task(cx: &TaskCx, part: TaskPart) -> Option<TaskDetails> {
     loop {
         match cx.client().read_if_known::<Vec<Option<TaskDetails>>>(Query::FailedTask { hook: cx.task(), part }).await {
@@ -191,7 +194,8 @@ async fn failed_task(cx: &TaskCx, part: TaskPart) -> Option<TaskDetails> {
 /// The greatest length of a variable, in bytes. Linux starts no program with one of 128 KiB.
 const VARIABLE_MAX: usize = 96 * 1024;
 
-/// The part of an output that a hook gets, in bytes. As text, an invalid byte takes three.
+/// The length of the output that a hook gets, in bytes. An invalid byte takes three bytes after the conversion to
+/// UTF-8.
 const TAIL_MAX: usize = VARIABLE_MAX / 3;
 
 #[cfg(test)]

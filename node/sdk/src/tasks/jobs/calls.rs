@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * After the first answer, each request carries the id of the job. So it never reaches a later job with that name.
+//! * After the first response, each request carries the id of the job. So it never reaches a later job with that name.
 
 use std::collections::BTreeSet;
 use std::sync::OnceLock;
@@ -29,7 +29,7 @@ pub struct JobCalls {
     id: OnceLock<JobId>,
 }
 
-/// Some members of a job.
+/// One page of the members of a job, which are its tasks.
 #[derive(Debug)]
 pub struct MemberPage {
     /// The job, at the same revision.
@@ -70,7 +70,7 @@ impl JobCalls {
         self.id.get().is_some()
     }
 
-    /// Executes an action that is answered with the job.
+    /// Executes an action whose response is the job.
     pub async fn change(&self, action: JobAction) -> Result<JobView, Error> {
         Ok(self.noted(self.write(action).await?.try_into()?))
     }
@@ -151,7 +151,7 @@ impl JobCalls {
         }
     }
 
-    /// Returns the answer to `waiting` if it comes within `wait`, and otherwise that to `plain`.
+    /// Returns the response to `waiting` if it arrives within `wait`, and otherwise the response to `plain`.
     async fn read(&self, waiting: JobQuery, wait: Duration, plain: JobQuery) -> Result<Answer, Error> {
         if !wait.is_zero() {
             match self.client.clone().timeout(wait).read(Query::Jobs(waiting)).await {
@@ -167,6 +167,7 @@ impl JobCalls {
         JobRef::new(&self.name, self.id.get().copied())
     }
 
+    /// Remembers the id of the job from a response, and returns the response.
     fn noted(&self, job: JobView) -> JobView {
         self.id.get_or_init(|| job.id);
         job

@@ -95,8 +95,8 @@ impl ResultReader {
     }
 }
 
-/// Repeats a waiting read until its answer is the awaited one. Meanwhile a handler reports the task that `obstacle`
-/// finds in the last answer, so that the cluster can detect a deadlock.
+/// Repeats a waiting read until `is_awaited` accepts its response. If the caller is a handler, it meanwhile reports the
+/// task that `obstacle` finds in the last response, so that the cluster can detect a deadlock.
 async fn until<T, F: Future<Output = Result<T, Error>>>(
     calls: &JobCalls,
     read: impl Fn(Duration) -> F,
@@ -104,12 +104,13 @@ async fn until<T, F: Future<Output = Result<T, Error>>>(
     obstacle: impl Fn(&T) -> Option<TaskId>,
 ) -> Result<T, Error> {
     let slot = &calls.client.slot;
-    // A handler learns its obstacle as soon as it lends its slot.
+    // A handler's first read is short, so that it knows the task that it waits for as soon as it lends its slot.
     let (mut slice, later) = if slot.can_lend() { (SHORT_WAIT, HANDLER_SLICE) } else { (SLICE, SLICE) };
     let reading = async {
         let mut _lent = None;
         loop {
-            // The first answer has the id, which tells the job from one that takes its name during the wait.
+            // The first response has the job's id, which distinguishes it from a job that takes its name during the
+            // wait.
             let wait = if calls.knows_id() { slice } else { Duration::ZERO };
             slice = later;
             match read(wait).await {

@@ -1,7 +1,7 @@
 //! The upload of a job: a handle opens it, adds its tasks in parts, and closes it.
 //!
-//! Each handle counts its tasks from 1, and the cluster compares those that it has. So a program continues an upload by
-//! running again.
+//! Each handle numbers its tasks from 1, and the cluster compares them with the tasks that the job already has. So a
+//! program that was interrupted can simply run again: it adds only the missing tasks.
 
 use api::diagnostic::Diagnostic;
 use api::text::truncated;
