@@ -87,7 +87,7 @@ pub struct Client {
     consistency: Consistency,
     /// Permits for requests that claim or release a coordination primitive. Such a request continues after its caller
     /// has stopped waiting.
-    ways: Arc<Semaphore>,
+    claim_permits: Arc<Semaphore>,
     /// The slot of the attempt to which this client was given.
     pub(crate) slot: Slot,
     /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given.
@@ -190,14 +190,14 @@ pub trait Backend: Send + Sync + 'static {
 impl Client {
     #[doc(hidden)]
     pub fn new(backend: Arc<dyn Backend>, profile: Profile) -> Self {
-        let (shared, ways) = (Arc::default(), Arc::new(Semaphore::new(WAYS)));
+        let (shared, claim_permits) = (Arc::default(), Arc::new(Semaphore::new(CLAIMS_IN_FLIGHT_MAX)));
         Self {
             backend,
             timeout: TIMEOUT,
             profile,
             shared,
             consistency: Consistency::Linearizable,
-            ways,
+            claim_permits,
             slot: Slot::default(),
             #[cfg(feature = "ractor-0-16")]
             actor_depth: None,
@@ -319,12 +319,12 @@ impl Client {
         if error != Error::Busy {
             return error.into();
         }
-        self.full().await.unwrap_or_else(|| self.busy())
+        self.diagnose_full_cluster().await.unwrap_or_else(|| self.busy())
     }
 
     /// Returns the diagnostic for a cluster whose quota allows no further tasks. Returns `None` if the cluster is not
     /// full, or if its usage cannot be read.
-    async fn full(&self) -> Option<Diagnostic> {
+    async fn diagnose_full_cluster(&self) -> Option<Diagnostic> {
         let client = self.clone().timeout(STATS_TIMEOUT);
         let room = client.quota().await.ok()?;
         error::full(&room, client.status().await.ok()?.pending)
@@ -380,8 +380,8 @@ impl Client {
 
     /// Waits for a permit to send a claim or a release, which continues until its result is known. The permits keep
     /// such requests from crowding out the client's other calls.
-    pub(crate) async fn way(&self) -> OwnedSemaphorePermit {
-        Arc::clone(&self.ways).acquire_owned().await.expect("nobody closes it")
+    pub(crate) async fn claim_permit(&self) -> OwnedSemaphorePermit {
+        Arc::clone(&self.claim_permits).acquire_owned().await.expect("nobody closes it")
     }
 
     pub(crate) fn is_stale(&self) -> bool {
@@ -457,7 +457,7 @@ impl std::fmt::Debug for Client {
 
 /// Sends a query that may take long, and repeats it while there is no quorum. Cancellation safe.
 pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
-    let patient = client.clone().timeout(LONG);
+    let patient = client.clone().timeout(LONG_POLL_TIMEOUT);
     loop {
         match patient.read(query.clone()).await {
             // This error may come immediately if the client has stopped.
@@ -470,7 +470,7 @@ pub async fn long(client: &Client, query: Query) -> Result<Answer, Error> {
 /// Repeats a request until the cluster responds. A repetition must do no harm. Cancellation safe.
 pub(crate) async fn until_answered(client: &Client, work: CallWork) -> Result<Answer, Error> {
     loop {
-        match client.call(work.clone(), LONG).await {
+        match client.call(work.clone(), LONG_POLL_TIMEOUT).await {
             Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
             answered => return answered,
         }
@@ -492,12 +492,12 @@ pub fn unexpected(answer: &Answer) -> Error {
 }
 
 /// Number of claims and releases of one client that may be in flight. It is far below the limit for calls.
-const WAYS: usize = 256;
+const CLAIMS_IN_FLIGHT_MAX: usize = 256;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit of one query that waits for a change.
-const LONG: Duration = Duration::from_secs(3600);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Pause before an unanswered query is repeated.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);

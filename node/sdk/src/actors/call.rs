@@ -115,7 +115,7 @@ impl<R: 'static> IntoFuture for Call<R> {
             }
             let exchange = ActorRequests::begin(client, actor);
             let keep = exchange.keep().max(if has_key { keep } else { Duration::ZERO });
-            let message = NewMessage { body: checked(body?)?, is_call, once, keep };
+            let message = NewMessage { body: check_size(body?)?, is_call, once, keep };
             let id = exchange.send_one(message).await?;
             match result {
                 ResultSource::Reply(decode) if has_key => decode(exchange.keyed_reply(id, frees_key).await?),
@@ -163,7 +163,7 @@ impl ActorRequests {
                 Sent::Accepted(ids) => return Ok(ids),
                 Sent::MailboxFull => return Err(Error::MailboxFull),
                 // A last try without enough time for its response would leave the outcome unknown.
-                Sent::NoHost if self.left() < pause + self.client.call_timeout() / 4 => {
+                Sent::NoHost if self.time_left() < pause + self.client.call_timeout() / 4 => {
                     return Err(Error::NoHost(kind.name.to_string()));
                 }
                 Sent::NoHost => tokio::time::sleep(pause).await,
@@ -195,16 +195,16 @@ impl ActorRequests {
         let ActorId { kind, key } = self.actor.clone();
         let action = ActorAction::Send { key, messages, received };
         let operation = Operation::Actors(ActorOperation { kind, action });
-        Ok(self.client.clone().timeout(self.left()).write(operation).await?.try_into()?)
+        Ok(self.client.clone().timeout(self.time_left()).write(operation).await?.try_into()?)
     }
 
     /// Waits for the result of the turn that handles a message.
     async fn result(&self, id: MessageId) -> Result<TurnResult, Error> {
         loop {
             let query = Query::Actors(ActorQuery::Reply(self.actor.clone(), id));
-            match self.client.clone().timeout(self.left()).read(query).await.map(ReplyState::try_from) {
+            match self.client.clone().timeout(self.time_left()).read(query).await.map(ReplyState::try_from) {
                 Ok(Ok(ReplyState::Done(result))) => return Ok(result),
-                Err(Error::Busy) if self.left() > BACKOFF.longest => tokio::time::sleep(BACKOFF.longest).await,
+                Err(Error::Busy) if self.time_left() > BACKOFF.longest => tokio::time::sleep(BACKOFF.longest).await,
                 _ => return Err(Error::NoReply { waited: self.began.elapsed() }),
             }
         }
@@ -219,7 +219,7 @@ impl ActorRequests {
         Error::Actor(failure)
     }
 
-    fn left(&self) -> Duration {
+    fn time_left(&self) -> Duration {
         self.client.call_timeout().saturating_sub(self.began.elapsed())
     }
 }
@@ -232,7 +232,7 @@ impl Received {
 }
 
 /// Refuses a message that is too large, before it takes space in the log.
-fn checked(body: Bytes) -> Result<Bytes, Error> {
+fn check_size(body: Bytes) -> Result<Bytes, Error> {
     let (len, limit) = (body.len() as u64, MAX_ACTOR_VALUE as u64);
     if len > limit { Err(Error::TooLarge { len, limit }) } else { Ok(body) }
 }

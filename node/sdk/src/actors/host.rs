@@ -138,7 +138,7 @@ impl ActorHosts {
                 hosts.singletons.push(signals.clone());
             }
             hosts.kinds.push(signals.clone());
-            hosts.tasks.spawn(hosted.keep(client.clone(), node.into(), signals));
+            hosts.tasks.spawn(hosted.host_until_leaving(client.clone(), node.into(), signals));
         }
         if singletons.len() > 1 {
             let spread = spread::run(client.clone(), node.into(), singletons);
@@ -247,7 +247,7 @@ impl Hosted {
     }
 
     /// Hosts the kind until the node leaves, with one session after the other.
-    async fn keep(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
+    async fn host_until_leaving(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
         let HostLifecycle { joined, leaving, left, ended, .. } = &*signals;
         let _ended = ended.clone().drop_guard();
         // An ordinary ractor actor has no turns to hand over, so its guard is dropped immediately.
@@ -306,7 +306,11 @@ impl Hosted {
         let (draining, leaving, session) = (member.clone(), member.signals.leaving.clone(), member.session.clone());
         jobs.spawn(async move {
             leaving.cancelled().await;
-            draining.change(ShardAction::Drain).await.or_else(has_left).map(|()| draining.tell(HostInput::Draining))
+            draining
+                .change(ShardAction::Drain)
+                .await
+                .or_else(ignore_if_left)
+                .map(|()| draining.tell(HostInput::Draining))
         });
         let no_quorum = member.signals.no_quorum.clone();
         jobs.spawn(async move {
@@ -431,7 +435,8 @@ impl HostSession {
             }
             HostOrder::Release(operation) => {
                 jobs.spawn(
-                    self.request(CallWork::Write(Operation::Shards(operation))).or_else(async |why| has_left(why)),
+                    self.request(CallWork::Write(Operation::Shards(operation)))
+                        .or_else(async |why| ignore_if_left(why)),
                 );
             }
         }
@@ -448,7 +453,7 @@ impl HostSession {
 
 /// Treats [`Error::NotFound`] as success: a repeated request gets it after the session has left the set. The host may
 /// still have turns to complete.
-pub(super) fn has_left(why: Error) -> Result<(), Error> {
+pub(super) fn ignore_if_left(why: Error) -> Result<(), Error> {
     if why == Error::NotFound { Ok(()) } else { Err(why) }
 }
 

@@ -52,9 +52,9 @@ pub(super) fn needed_by(work: &CallWork) -> Version {
 pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) -> Result<CallWork, Error> {
     let (began, needed, client) = (Instant::now(), needed_by(&work), client.clone().timeout(timeout));
     let consistency = if let CallWork::Read(_, consistency) = &work { *consistency } else { Consistency::Linearizable };
-    let spoken = spoken(&client, needed, consistency).await?;
+    let supported = supported_version(&client, needed, consistency).await?;
     let seen = client.memo.version.get();
-    let reached = seen.unwrap_or(spoken);
+    let reached = seen.unwrap_or(supported);
     if let CallWork::Write(operation) = &work
         && reached < needed
         && let Some(old) = operation.clone().downgraded(reached)
@@ -62,9 +62,9 @@ pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) ->
         return Ok(CallWork::Write(old));
     }
     if is_worth_waiting(seen, needed, consistency) {
-        await_rise(&client.timeout(timeout.saturating_sub(began.elapsed())), needed).await?;
-    } else if spoken < needed {
-        return Err(too_early(needed));
+        await_version(&client.timeout(timeout.saturating_sub(began.elapsed())), needed).await?;
+    } else if supported < needed {
+        return Err(version_too_low(needed));
     }
     Ok(work)
 }
@@ -84,7 +84,11 @@ fn is_worth_waiting(seen: Option<Version>, needed: Version, consistency: Consist
 /// Before version 6, nodes cannot report the cluster version, so a process without the log uses the version of the
 /// oldest node's build. If all builds are new enough but the cluster version has not risen yet, the leader rejects the
 /// requests that it cannot accept.
-pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consistency) -> Result<Version, Error> {
+pub(super) async fn supported_version(
+    client: &Client,
+    wanted: Version,
+    consistency: Consistency,
+) -> Result<Version, Error> {
     let seen = &client.memo.version;
     if seen.covers(wanted) || read_own_log(client).await {
         return Ok(seen.get().unwrap_or_default());
@@ -93,22 +97,22 @@ pub(super) async fn spoken(client: &Client, wanted: Version, consistency: Consis
         seen.note(client.send(CallWork::Read(Query::Version, consistency), client.timeout).await?.try_into()?);
         return Ok(seen.get().unwrap_or_default());
     }
-    let oldest = ask(client, consistency).await?;
+    let oldest = query_versions(client, consistency).await?;
     Ok(seen.get().filter(|seen| *seen >= Query::Version.since()).unwrap_or(oldest))
 }
 
 /// Waits until the cluster has this version. Fails immediately if a node's build is too old for it.
-pub(super) async fn await_rise(client: &Client, version: Version) -> Result<(), Error> {
+pub(super) async fn await_version(client: &Client, version: Version) -> Result<(), Error> {
     let (began, has_risen) = (Instant::now(), || client.memo.version.covers(version));
     while !(has_risen() || (read_own_log(client).await && has_risen())) {
         let left = client.timeout.saturating_sub(began.elapsed());
-        let spoken = ask(&client.clone().timeout(left), Consistency::Linearizable).await?;
+        let supported = query_versions(&client.clone().timeout(left), Consistency::Linearizable).await?;
         if has_risen() {
             break;
         }
         // The last quarter of the time is left for the request itself.
-        if spoken < version || began.elapsed() >= client.timeout / 4 * 3 {
-            return Err(too_early(version));
+        if supported < version || began.elapsed() >= client.timeout / 4 * 3 {
+            return Err(version_too_low(version));
         }
         polling::pause(began.elapsed(), RISE_POLL_MIN).await;
     }
@@ -124,7 +128,7 @@ impl Client {
                 Ok(true) => return Ok(()),
                 Ok(false) if !is_noted => {
                     is_noted = true;
-                    on_wait(too_early(version));
+                    on_wait(version_too_low(version));
                 }
                 Err(error) if !error.is_retryable() => return Err(error),
                 _ => {}
@@ -140,7 +144,7 @@ async fn read_own_log(client: &Client) -> bool {
 }
 
 /// Notes the version of the cluster if its nodes can tell it. Returns the newest version that all of them speak.
-pub(super) fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Version, Error>> {
+pub(super) fn query_versions(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Version, Error>> {
     async move {
         let began = Instant::now();
         let read =
@@ -156,7 +160,7 @@ pub(super) fn ask(client: &Client, consistency: Consistency) -> BoxFuture<'_, Re
 }
 
 /// Returns the error for a request that needs a newer cluster version.
-pub(super) fn too_early(version: Version) -> Error {
+pub(super) fn version_too_low(version: Version) -> Error {
     Error::Invalid(format!(
         "this needs cluster version {version}; the version rises when all voters are up, and all nodes run this release"
     ))
@@ -236,7 +240,7 @@ mod tests {
     async fn the_version_is_asked_for_only_while_it_is_too_low() {
         let (remote, client) = connect();
         remote.run(Version::V7);
-        assert_eq!(client.read(Query::Capacities).await, Err(too_early(Version::V8)));
+        assert_eq!(client.read(Query::Capacities).await, Err(version_too_low(Version::V8)));
         client.quota().await.unwrap();
         assert_eq!(remote.take_asked(), [Query::OLDEST_NODE, Query::Version, Query::Room]);
 
@@ -260,7 +264,7 @@ mod tests {
     async fn an_old_node_gets_no_request_that_it_does_not_know() {
         let (remote, client) = connect();
         remote.run(Version::FIRST);
-        assert_eq!(client.set_quota(1 << 30).await, Err(too_early(Version::V3)));
+        assert_eq!(client.set_quota(1 << 30).await, Err(version_too_low(Version::V3)));
         remote.run(Version::V3);
         assert_eq!(client.read_if_known::<Vec<Capacity>>(Query::Capacities).await, Ok(None));
         client.quota().await.unwrap();
@@ -272,7 +276,7 @@ mod tests {
         let (remote, client) = connect();
         remote.run_at(Version::FIRST, Version::NEWEST);
         let hasty = client.clone().timeout(RISE_POLL_MIN);
-        assert_eq!(hasty.set_quota(1 << 30).await, Err(too_early(Version::V3)));
+        assert_eq!(hasty.set_quota(1 << 30).await, Err(version_too_low(Version::V3)));
 
         let mut read = Box::pin(client.read(Query::Capacities));
         assert!(read.as_mut().now_or_never().is_none());

@@ -181,19 +181,19 @@ impl ClientInternals for Client {
     }
 
     async fn require(&self, version: Version) -> Result<(), Error> {
-        if self.speaks(version).await? { Ok(()) } else { Err(compat::too_early(version)) }
+        if self.speaks(version).await? { Ok(()) } else { Err(compat::version_too_low(version)) }
     }
 
     async fn speaks(&self, version: Version) -> Result<bool, Error> {
-        Ok(compat::spoken(self, version, self.consistency).await? >= version)
+        Ok(compat::supported_version(self, version, self.consistency).await? >= version)
     }
 
     async fn await_newest_version(&self) -> Result<(), Error> {
-        compat::await_rise(self, Version::NEWEST).await
+        compat::await_version(self, Version::NEWEST).await
     }
 
     async fn builds_speak(&self, version: Version) -> Result<bool, Error> {
-        Ok(compat::ask(self, self.consistency).await? >= version)
+        Ok(compat::query_versions(self, self.consistency).await? >= version)
     }
 
     fn behind(&self, backend: Arc<dyn Backend>) -> Client {
@@ -301,7 +301,7 @@ impl ClientInternals for Client {
     }
 
     async fn record(&self, mut tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {
-        let parent = submission::parent(self, &tasks, TaskDefinition::size).await?;
+        let parent = submission::submitting_attempt(self, &tasks, TaskDefinition::size).await?;
         tasks.iter_mut().for_each(|task| task.options.parent = parent);
         let span = SubmitSpan::begin(&tasks);
         let operation = submission::operation_for(tasks, span.exported());

@@ -39,7 +39,7 @@ async fn find_in_pages(
 ) -> Result<SearchResult, Error> {
     // Without a condition, every task matches, so pages of the requested size are enough.
     let asked = if filter == TaskFilter::default() { limit } else { PAGE };
-    let is_meant = |task: &TaskView| {
+    let matches_filter = |task: &TaskView| {
         (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
             && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
     };
@@ -63,7 +63,7 @@ async fn find_in_pages(
                 found.next = None;
                 return Ok(found);
             }
-            if is_recent && is_meant(&task) {
+            if is_recent && matches_filter(&task) {
                 found.tasks.push(task);
             }
             if found.tasks.len() >= limit as usize {

@@ -83,7 +83,7 @@ pub struct ClaimHandle {
     /// Runs the withdrawal, because the handle may be dropped outside of a runtime.
     runtime: Handle,
     /// True if dropping the handle must not withdraw the claim, because it has ended or the caller has taken it over.
-    is_over: bool,
+    is_disarmed: bool,
 }
 
 impl ClaimHandle {
@@ -92,16 +92,16 @@ impl ClaimHandle {
     /// If the wait fails, the reason is known within the client's timeout: [`Error::Held`] from the cluster, or
     /// [`Error::NoQuorum`].
     pub async fn take(client: &Client, request: ClaimRequest) -> Result<(Self, Grant), Error> {
-        let says_more = matches!(request.right.kind, RightKind::Queue | RightKind::Barrier);
+        let grant_has_details = matches!(request.right.kind, RightKind::Queue | RightKind::Barrier);
         let (began, timeout) = (Instant::now(), request.timeout);
         let (claim, fence) = Self::enter(client, request).await?;
         let grant = match fence {
             // The response to the claim does not contain the item of a queue or the round of a barrier.
-            Some(fence) if !says_more => Grant { fence, round: fence, item: None },
+            Some(fence) if !grant_has_details => Grant { fence, round: fence, item: None },
             _ => match timeout.after(began.elapsed()) {
                 WaitLimit::UpTo(left) => match tokio::time::timeout(left, claim.granted()).await {
                     Ok(granted) => granted?,
-                    Err(_) => return claim.leave_line().await,
+                    Err(_) => return claim.withdraw_after_timeout().await,
                 },
                 WaitLimit::None | WaitLimit::Endless => claim.granted().await?,
             },
@@ -117,15 +117,15 @@ impl ClaimHandle {
         let (sender, mut receiver) = oneshot::channel();
         let (client, handle) = (client.clone(), runtime.clone());
         let timeout = request.timeout.at_most(client.call_timeout());
-        let begun = Arc::new(AtomicBool::new(false));
-        let begins = begun.clone();
+        let was_sent = Arc::new(AtomicBool::new(false));
+        let sent_flag = was_sent.clone();
         let work = async move {
-            let Ok(_way) = tokio::time::timeout(timeout, client.way()).await else { return };
-            begins.store(true, Ordering::SeqCst);
+            let Ok(_permit) = tokio::time::timeout(timeout, client.claim_permit()).await else { return };
+            sent_flag.store(true, Ordering::SeqCst);
             if sender.is_closed() {
                 return; // The caller has stopped waiting, and was told that nothing was claimed.
             }
-            let entered = enter_for_certain(&client, request, handle).await;
+            let entered = enter_until_known(&client, request, handle).await;
             // If the caller has gone, the handle is dropped here, which withdraws the claim.
             let _ = sender.send(entered);
         };
@@ -135,21 +135,21 @@ impl ClaimHandle {
         }
         receiver.close();
         // A claim is withdrawn when its response arrives. Until then it may exist, and a barrier may count it.
-        let maybe_applied = begun.load(Ordering::SeqCst);
-        Err(nobody(timeout, maybe_applied))
+        let maybe_applied = was_sent.load(Ordering::SeqCst);
+        Err(no_response(timeout, maybe_applied))
     }
 
     /// Withdraws the claim and returns [`Error::Held`]. Returns the grant instead if the primitive was granted at the
     /// last moment.
-    async fn leave_line(self) -> Result<(Self, Grant), Error> {
+    async fn withdraw_after_timeout(self) -> Result<(Self, Grant), Error> {
         let (client, right) = (self.client.clone(), self.right.clone());
         let timeout = client.call_timeout();
         let leaves = async {
             let query = Query::Claim { right: right.clone(), claim: self.claim };
-            if let Some(grant) = grant(client.read(query).await?)? {
+            if let Some(grant) = grant_in(client.read(query).await?)? {
                 return Ok(Some((self, grant)));
             }
-            let _way = client.way().await;
+            let _permit = client.claim_permit().await;
             self.release().await?;
             Ok(None)
         };
@@ -164,14 +164,14 @@ impl ClaimHandle {
                 Err(Error::NoQuorum { maybe_applied: true, waited, master })
             }
             Ok(Err(error)) => Err(error),
-            Err(_) => Err(nobody(timeout, true)),
+            Err(_) => Err(no_response(timeout, true)),
         }
     }
 
     /// Waits for the grant.
     pub async fn granted(&self) -> Result<Grant, Error> {
         let query = Query::AwaitClaim { right: self.right.clone(), claim: self.claim };
-        grant(long(&self.client, query).await?)?.ok_or(Error::NotHeld { current: Fence(0) })
+        grant_in(long(&self.client, query).await?)?.ok_or(Error::NotHeld { current: Fence(0) })
     }
 
     /// Returns the id of the claim.
@@ -191,7 +191,7 @@ impl ClaimHandle {
 
     /// Leaves the claim to the caller: it is no longer withdrawn when this value is dropped.
     pub fn keep(mut self) -> ClaimId {
-        self.is_over = true;
+        self.is_disarmed = true;
         self.claim
     }
 
@@ -199,7 +199,7 @@ impl ClaimHandle {
     /// more counts as released. If the future is dropped, the release continues in the background.
     pub(crate) async fn release(mut self) -> Result<(), Error> {
         release(&self.client, self.right.clone(), (self.session, self.claim)).await?;
-        self.is_over = true;
+        self.is_disarmed = true;
         Ok(())
     }
 
@@ -215,25 +215,25 @@ impl ClaimHandle {
         let (right, session, claim) = (self.right.clone(), self.session, self.claim);
         let operation = Operation::Right(RightOperation::Settle { right, session, claim, outcome });
         let revision = written(self.client.write(operation).await?)?;
-        self.is_over = true;
+        self.is_disarmed = true;
         Ok(revision)
     }
 }
 
 impl Drop for ClaimHandle {
     fn drop(&mut self) {
-        if !self.is_over {
+        if !self.is_disarmed {
             let (client, right) = (self.client.clone(), self.right.clone());
             let (session, claim) = (self.session, self.claim);
             self.runtime.spawn(async move {
                 // The time limit is as long as the session may live, because no other process can release the claim.
                 let client = client.timeout(UNTIL_KNOWN);
-                let _way = client.way().await;
+                let _permit = client.claim_permit().await;
                 while let Err(error) = release(&client, right.clone(), (session, claim)).await {
                     if !error.is_retryable() || matches!(error, Error::NoQuorum { .. }) {
                         return tracing::debug!(%claim, %error, "the claim was not released, and ends with its session");
                     }
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
             });
         }
@@ -241,7 +241,7 @@ impl Drop for ClaimHandle {
 }
 
 /// Sends a claim until its result is known. A claim with an unknown result could never be released.
-async fn enter_for_certain(
+async fn enter_until_known(
     client: &Client,
     request: ClaimRequest,
     runtime: Handle,
@@ -254,7 +254,7 @@ async fn enter_for_certain(
     match patient.write(Operation::Right(RightOperation::Claim(claim))).await {
         Ok(answer) => {
             let Claimed { claim, fence } = answer.try_into()?;
-            Ok((ClaimHandle { client, right, session, claim, runtime, is_over: false }, fence))
+            Ok((ClaimHandle { client, right, session, claim, runtime, is_disarmed: false }, fence))
         }
         Err(error) => {
             // The claim may exist, but its id is unknown. It can be released only by ending its session.
@@ -267,7 +267,7 @@ async fn enter_for_certain(
 }
 
 /// Returns the grant of a claim, or `None` while it waits.
-fn grant(answer: Answer) -> Result<Option<Grant>, Error> {
+fn grant_in(answer: Answer) -> Result<Option<Grant>, Error> {
     match answer.try_into()? {
         ClaimState::Held(grant) => Ok(Some(grant)),
         ClaimState::Waiting => Ok(None),
@@ -278,7 +278,7 @@ fn grant(answer: Answer) -> Result<Option<Grant>, Error> {
 }
 
 /// Returns the error for a request that got no response in time.
-fn nobody(waited: Duration, maybe_applied: bool) -> Error {
+fn no_response(waited: Duration, maybe_applied: bool) -> Error {
     Error::NoQuorum { maybe_applied, waited, master: None }
 }
 
@@ -315,4 +315,4 @@ pub fn written(answer: Answer) -> Result<Revision, Error> {
 const UNTIL_KNOWN: Duration = Duration::from_secs(24 * 3600);
 
 /// Pause before a refused release is repeated.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -30,7 +30,7 @@ pub(crate) struct ClaimWatch {
 pub(crate) struct WatchedClaim {
     claim: ClaimId,
     held: watch::Sender<WatchedClaims>,
-    is_over: watch::Receiver<bool>,
+    has_ended: watch::Receiver<bool>,
 }
 
 /// Each claim, with a flag that is true when the claim has ended.
@@ -40,28 +40,28 @@ impl ClaimWatch {
     /// Starts to watch the claims of a session. Must be called within a Tokio runtime.
     pub(crate) fn new(client: Client, session: SessionId) -> Self {
         let held = watch::Sender::new(WatchedClaims::new());
-        tokio::spawn(ask(client, session, held.subscribe()));
+        tokio::spawn(watch_claims(client, session, held.subscribe()));
         Self { held }
     }
 
     /// Adds a claim to the watched ones.
     pub(crate) fn watch(&self, claim: ClaimId) -> WatchedClaim {
-        let (over, is_over) = watch::channel(false);
-        self.held.send_modify(|held| drop(held.insert(claim, over)));
-        WatchedClaim { claim, held: self.held.clone(), is_over }
+        let (flag, has_ended) = watch::channel(false);
+        self.held.send_modify(|held| drop(held.insert(claim, flag)));
+        WatchedClaim { claim, held: self.held.clone(), has_ended }
     }
 }
 
 impl WatchedClaim {
     /// Returns true if the cluster has reported the end of the claim.
-    pub(crate) fn is_over(&self) -> bool {
-        *self.is_over.borrow()
+    pub(crate) fn has_ended(&self) -> bool {
+        *self.has_ended.borrow()
     }
 
     /// Waits until the cluster reports the end of the claim. Cancellation safe.
-    pub(crate) async fn over(&self) {
-        let mut is_over = self.is_over.clone();
-        if is_over.wait_for(|is_over| *is_over).await.is_err() {
+    pub(crate) async fn ended(&self) {
+        let mut has_ended = self.has_ended.clone();
+        if has_ended.wait_for(|has_ended| *has_ended).await.is_err() {
             std::future::pending::<()>().await; // The session has ended. Its owner learns of that elsewhere.
         }
     }
@@ -78,9 +78,9 @@ impl Drop for WatchedClaim {
 }
 
 /// Keeps one query open for the watched claims, until the session is dropped.
-async fn ask(client: Client, session: SessionId, mut held: watch::Receiver<WatchedClaims>) {
+async fn watch_claims(client: Client, session: SessionId, mut held: watch::Receiver<WatchedClaims>) {
     loop {
-        let claims = standing(&mut held);
+        let claims = live_claims(&mut held);
         if claims.is_empty() {
             match held.changed().await {
                 Ok(()) => continue,
@@ -89,30 +89,30 @@ async fn ask(client: Client, session: SessionId, mut held: watch::Receiver<Watch
         }
         tokio::select! {
             answer = long(&client, Query::AwaitEnd { session, claims }) => match answer {
-                Ok(Answer::Ended(ended)) => note(&held, &ended),
+                Ok(Answer::Ended(ended)) => mark_ended(&held, &ended),
                 other => tracing::debug!(%session, ?other, "no answer about ended claims"),
             },
             changed = held.changed() => if changed.is_err() {
                 return;
             },
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(QUERY_INTERVAL).await;
     }
 }
 
 /// Returns the claims that are not known to have ended.
-fn standing(held: &mut watch::Receiver<WatchedClaims>) -> Vec<ClaimId> {
+fn live_claims(held: &mut watch::Receiver<WatchedClaims>) -> Vec<ClaimId> {
     let held = held.borrow_and_update();
-    held.iter().filter(|(_, over)| !*over.borrow()).map(|(claim, _)| *claim).take(MAX_OWNED).collect()
+    held.iter().filter(|(_, flag)| !*flag.borrow()).map(|(claim, _)| *claim).take(MAX_OWNED).collect()
 }
 
 /// Sets the flags of the claims that have ended.
-fn note(held: &watch::Receiver<WatchedClaims>, ended: &[ClaimId]) {
+fn mark_ended(held: &watch::Receiver<WatchedClaims>, ended: &[ClaimId]) {
     let held = held.borrow();
-    for over in ended.iter().filter_map(|claim| held.get(claim)) {
-        over.send_replace(true);
+    for flag in ended.iter().filter_map(|claim| held.get(claim)) {
+        flag.send_replace(true);
     }
 }
 
 /// Pause between two queries, so that many claims in a row do not cause as many queries.
-const PAUSE: Duration = Duration::from_millis(100);
+const QUERY_INTERVAL: Duration = Duration::from_millis(100);

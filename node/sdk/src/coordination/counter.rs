@@ -71,7 +71,7 @@ impl Counter {
     ///
     /// See [`Error`].
     pub async fn get(&self) -> Result<i64, Error> {
-        counted(self.client.read(Query::Counter(self.name.clone())).await?)
+        counter_value(self.client.read(Query::Counter(self.name.clone())).await?)
     }
 
     /// Removes the counter. Its value is zero again.
@@ -109,10 +109,10 @@ impl IntoFuture for Addition {
 
     fn into_future(self) -> Self::IntoFuture {
         let Self { client, add } = self;
-        async move { counted(client.write(Operation::Counter(CounterOperation::Add(add))).await?) }.boxed()
+        async move { counter_value(client.write(Operation::Counter(CounterOperation::Add(add))).await?) }.boxed()
     }
 }
 
-fn counted(answer: Answer) -> Result<i64, Error> {
+fn counter_value(answer: Answer) -> Result<i64, Error> {
     Ok(Counted::try_from(answer)?.value)
 }

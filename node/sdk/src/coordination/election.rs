@@ -94,8 +94,8 @@ impl Election {
     /// Makes this process a candidate. Await the result to wait until it is the leader. Candidates become the leader in
     /// the order of their arrival, and observers see the leader's `value`. Dropping the future withdraws the candidacy.
     pub fn campaign(&self, value: impl Into<Bytes>) -> Acquire<Leadership> {
-        let make = |held| Leadership { held };
-        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, make).value(value)
+        let into_guard = |held| Leadership { held };
+        Acquire::new(&self.client, self.right.clone(), Mode::Exclusive, WaitLimit::Endless, into_guard).value(value)
     }
 
     /// Returns the current leader, if there is one.
@@ -125,12 +125,12 @@ impl Election {
         let mut shown: Option<Option<Leader>> = None;
         let views = views(self.client.clone(), self.right.clone());
         views.filter_map(move |view| {
-            let news = view.map(|view| leader(&view));
-            let is_news = !matches!(&news, Ok(leader) if shown.as_ref() == Some(leader));
-            if let Ok(leader) = &news {
+            let current = view.map(|view| leader(&view));
+            let has_changed = !matches!(&current, Ok(leader) if shown.as_ref() == Some(leader));
+            if let Ok(leader) = &current {
                 shown = Some(leader.clone());
             }
-            std::future::ready(is_news.then_some(news))
+            std::future::ready(has_changed.then_some(current))
         })
     }
 }

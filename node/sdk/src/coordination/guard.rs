@@ -80,12 +80,12 @@ pub trait Guard: Send + Sync {
 pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
     mut pauses: TestPauses<'_>,
     check: impl Fn() -> Result<Duration, Lost>,
-    over: impl Fn() -> O,
+    lost: impl Fn() -> O,
     work: F,
 ) -> Result<F::Output, Lost> {
     let mut work = pin!(work);
     loop {
-        let mut turn = pin!(tokio::time::timeout(check()?, over()));
+        let mut next_check = pin!(tokio::time::timeout(check()?, lost()));
         let step = std::future::poll_fn(|cx| {
             // A real process can be frozen right after the check, so a test cluster assumes that it was.
             let is_checked = ready!(pauses.poll_running(cx));
@@ -96,7 +96,7 @@ pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
             if let Poll::Ready(output) = work.as_mut().poll(cx) {
                 return Poll::Ready(Ok(Some(output)));
             }
-            turn.as_mut().poll(cx).map(|over| over.map_or(Ok(None), Err))
+            next_check.as_mut().poll(cx).map(|reason| reason.map_or(Ok(None), Err))
         });
         if let Some(output) = step.await? {
             return Ok(output);
@@ -114,11 +114,11 @@ impl Guard for HeldRight {
     }
 
     fn valid_for(&self) -> Option<Duration> {
-        Some(self.left()).filter(|left| !left.is_zero())
+        Some(self.valid_time_left()).filter(|left| !left.is_zero())
     }
 
     async fn lost(&self) -> Lost {
-        self.over().await
+        self.until_lost().await
     }
 
     async fn run<F>(&self, work: F) -> Result<F::Output, Lost>
@@ -126,7 +126,7 @@ impl Guard for HeldRight {
         F: Future + Send,
         F::Output: Send,
     {
-        run_under(self.pauses(), || self.step(), || self.over(), work).await
+        run_under(self.pauses(), || self.check_validity(), || self.until_lost(), work).await
     }
 }
 

@@ -38,14 +38,14 @@ impl HeldRight {
     }
 
     /// Returns the time for which the grant is certainly valid.
-    pub(super) fn left(&self) -> Duration {
+    pub(super) fn valid_time_left(&self) -> Duration {
         self.validity().left(self.session.clock().now())
     }
 
     /// Checks that the guarded work may be polled again. Returns the time until the next check, or the reason why the
     /// grant is lost. It is called before every poll, and again after the returned time.
-    pub(super) fn step(&self) -> Result<Duration, Lost> {
-        self.session.step(self.watched.is_over())
+    pub(super) fn check_validity(&self) -> Result<Duration, Lost> {
+        self.session.check_validity(self.watched.has_ended())
     }
 
     /// Returns the pauses that a test cluster simulates for this client.
@@ -54,16 +54,16 @@ impl HeldRight {
     }
 
     /// Waits until the grant is lost, and returns the reason.
-    pub(super) async fn over(&self) -> Lost {
+    pub(super) async fn until_lost(&self) -> Lost {
         tokio::select! {
             biased;
             why = self.session.lost() => why,
-            () = self.watched.over() => Lost::Gone,
+            () = self.watched.ended() => Lost::Gone,
         }
     }
 
     fn validity(&self) -> Validity {
-        self.session.validity().of_claim(self.watched.is_over())
+        self.session.validity().of_claim(self.watched.has_ended())
     }
 
     pub fn claim(&self) -> &ClaimHandle {
@@ -72,14 +72,14 @@ impl HeldRight {
 
     /// Releases the primitive. The session is kept until that is done, even if this is its last owner.
     pub(super) async fn release(self) -> Result<(), Error> {
-        let Self { claim, session: _lives, .. } = self;
+        let Self { claim, session: _session, .. } = self;
         claim.release().await
     }
 
     /// Records the outcome of a `Once`, or permanently removes the item that was taken from a queue. The session is
     /// kept until that is recorded, even if this is its last owner.
     pub(super) async fn settle(self, outcome: Bytes) -> Result<Revision, Error> {
-        let Self { claim, session: _lives, .. } = self;
+        let Self { claim, session: _session, .. } = self;
         claim.settle(outcome).await
     }
 }
@@ -127,7 +127,7 @@ pub struct Acquire<G> {
     value: Bytes,
     timeout: WaitLimit,
     session: Option<Session>,
-    make: fn(HeldRight) -> G,
+    into_guard: fn(HeldRight) -> G,
 }
 
 impl<G> Acquire<G> {
@@ -136,9 +136,9 @@ impl<G> Acquire<G> {
         right: RightId,
         mode: Mode,
         timeout: WaitLimit,
-        make: fn(HeldRight) -> G,
+        into_guard: fn(HeldRight) -> G,
     ) -> Self {
-        Self { client: client.clone(), right, mode, value: Bytes::new(), timeout, session: None, make }
+        Self { client: client.clone(), right, mode, value: Bytes::new(), timeout, session: None, into_guard }
     }
 
     pub(super) fn mode(mut self, mode: Mode) -> Self {
@@ -196,14 +196,14 @@ impl<G: 'static> IntoFuture for Acquire<G> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Self { client, right, mode, value, timeout, session, make } = self;
+        let Self { client, right, mode, value, timeout, session, into_guard } = self;
         async move {
             let request = PendingAcquire { client, right, mode, value, timeout, began: Instant::now() };
             match session {
                 Some(session) => request.take(session).await,
                 None => request.take_with_shared_session().await,
             }
-            .map(make)
+            .map(into_guard)
         }
         .boxed()
     }
@@ -225,7 +225,7 @@ impl PendingAcquire {
         let (right, value, timeout) = (self.right.clone(), self.value.clone(), self.time_left());
         let request = ClaimRequest { right, session: session.id(), mode: self.mode, value, timeout };
         // After an outage, the cluster may still grant a claim whose session has long expired by our clock.
-        match (ClaimHandle::take(&self.client, request).await, session.step(false)) {
+        match (ClaimHandle::take(&self.client, request).await, session.check_validity(false)) {
             (Ok((claim, grant)), Ok(_)) => Ok(HeldRight { watched: session.watch(claim.id()), claim, grant, session }),
             // The session has expired by our clock: `Silence` means that no renewal was confirmed in time.
             (Ok(_), Err(_)) | (Err(Error::NotHeld { .. }), Err(Lost::Silence)) => {
@@ -243,7 +243,7 @@ impl PendingAcquire {
         loop {
             let session = match self.client.shared_session(self.time_left().at_most(self.client.call_timeout())).await {
                 Err(Error::NoQuorum { .. }) if has_waited && self.timeout == WaitLimit::Endless => {
-                    tokio::time::sleep(PAUSE).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
                 session => session?,
@@ -265,4 +265,4 @@ impl PendingAcquire {
 }
 
 /// The delay before a waiting caller tries again to open a session.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);

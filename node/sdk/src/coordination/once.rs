@@ -94,11 +94,11 @@ impl Once {
     {
         let held = match self.claim().await {
             Ok(held) => held,
-            Err(Error::Settled) => return self.known().await,
+            Err(Error::Settled) => return self.recorded_outcome().await,
             Err(error) => return Err(error.into()),
         };
         let outcome = held.run(work()).await.map_err(OnceError::Lost)?.map_err(OnceError::Failed)?;
-        let bytes = recordable(&outcome).map_err(OnceError::Unrecorded)?;
+        let bytes = encode_outcome(&outcome).map_err(OnceError::Unrecorded)?;
         held.settle(bytes.into()).await.map_err(OnceError::Unrecorded)?;
         Ok(outcome)
     }
@@ -127,16 +127,16 @@ impl Once {
     }
 
     /// Reads and decodes the outcome that an earlier run has recorded.
-    async fn known<T: DeserializeOwned, E>(&self) -> Result<T, OnceError<E>> {
+    async fn recorded_outcome<T: DeserializeOwned, E>(&self) -> Result<T, OnceError<E>> {
         let bytes = self.outcome().await?.ok_or(Error::NotFound)?;
         // A record without an outcome also counts as success.
-        let bytes = if bytes.is_empty() { NOTHING } else { &bytes };
+        let bytes = if bytes.is_empty() { JSON_NULL } else { &bytes };
         serde_json::from_slice(bytes).map_err(|error| Error::Codec(format!("invalid outcome: {error}")).into())
     }
 }
 
 /// Encodes an outcome. Returns an error if the cluster would refuse it.
-fn recordable(outcome: &impl Serialize) -> Result<Vec<u8>, Error> {
+fn encode_outcome(outcome: &impl Serialize) -> Result<Vec<u8>, Error> {
     let bytes = serde_json::to_vec(outcome).map_err(|error| Error::Codec(format!("invalid outcome: {error}")))?;
     if bytes.len() > MAX_OUTCOME {
         return Err(Error::TooLarge { len: bytes.len() as u64, limit: MAX_OUTCOME as u64 });
@@ -145,4 +145,4 @@ fn recordable(outcome: &impl Serialize) -> Result<Vec<u8>, Error> {
 }
 
 /// The JSON form of `()`.
-const NOTHING: &[u8] = b"null";
+const JSON_NULL: &[u8] = b"null";

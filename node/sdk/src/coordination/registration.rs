@@ -44,23 +44,23 @@ pub struct Registration {
     /// The task leaves the group when this is dropped.
     stop: oneshot::Sender<()>,
     /// The result of leaving the group, which the task sends at its end.
-    left: oneshot::Receiver<Result<(), Error>>,
+    leave_result: oneshot::Receiver<Result<(), Error>>,
 }
 
 impl Registration {
     pub(super) fn start(client: Client, group: RightId, value: Bytes) -> Self {
         let (listed, is_listed) = watch::channel(false);
-        let ((stop, stopped), (has_left, left)) = (oneshot::channel(), oneshot::channel());
+        let ((stop, stopped), (result_sender, leave_result)) = (oneshot::channel(), oneshot::channel());
         let label = format!("member {:016x}", rand::random::<u64>());
         let mut member = RegistrationTask { client, group, value, label, session: None };
         tokio::spawn(async move {
             tokio::select! {
                 _ = stopped => {}
-                () = member.stay(&listed) => {}
+                () = member.keep_listed(&listed) => {}
             }
-            let _ = has_left.send(member.leave().await);
+            let _ = result_sender.send(member.leave().await);
         });
-        Self { is_listed, stop, left }
+        Self { is_listed, stop, leave_result }
     }
 
     /// Waits until the cluster has confirmed the membership. Returns immediately if the latest renewal has confirmed
@@ -78,7 +78,7 @@ impl Registration {
     /// See [`Error`]. In any case, the membership is not renewed any more, and expires with its session.
     pub async fn leave(self) -> Result<(), Error> {
         drop(self.stop);
-        self.left.await.unwrap_or(Ok(()))
+        self.leave_result.await.unwrap_or(Ok(()))
     }
 }
 
@@ -94,7 +94,7 @@ struct RegistrationTask {
 
 impl RegistrationTask {
     /// Keeps the member listed. Never returns. Cancellation safe.
-    async fn stay(&mut self, is_listed: &watch::Sender<bool>) {
+    async fn keep_listed(&mut self, is_listed: &watch::Sender<bool>) {
         let (group, mut has_failed) = (self.group.name.clone(), false);
         loop {
             let result = self.reconcile().await;
@@ -108,7 +108,7 @@ impl RegistrationTask {
             }
             has_failed = result.is_err();
             let is_outage = result.is_err_and(|error| error.is_retryable());
-            tokio::time::sleep(if is_outage { PAUSE } else { (self.ttl() / 4).min(INTERVAL_MAX) }).await;
+            tokio::time::sleep(if is_outage { RETRY_DELAY } else { (self.ttl() / 4).min(INTERVAL_MAX) }).await;
         }
     }
 
@@ -165,4 +165,4 @@ impl RegistrationTask {
 const INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 /// Pause before an unanswered request is sent again.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);

@@ -50,7 +50,7 @@ use crate::error::Error;
 #[must_use = "a session ends when it is dropped"]
 #[derive(Clone)]
 pub struct Session {
-    inside: Arc<SessionInner>,
+    inner: Arc<SessionInner>,
 }
 
 /// A session that is about to be opened. Await it to open the session. If the future is dropped, a session that the
@@ -111,10 +111,10 @@ impl Client {
     /// Returns the session that owns all claims of this client for which the caller names no session. A lost session is
     /// replaced by a new one. The function applies `timeout` itself, so that its error can give the reason.
     pub(crate) async fn shared_session(&self, timeout: Duration) -> Result<Session, Error> {
-        let nobody = |_| Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
+        let no_response = |_| Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
         let began = Instant::now();
         // Other callers may hold the lock, one after the other, while they wait for the same response.
-        let mut shared = tokio::time::timeout(timeout, self.shared().lock()).await.map_err(nobody)?;
+        let mut shared = tokio::time::timeout(timeout, self.shared().lock()).await.map_err(no_response)?;
         if let Some(session) = shared.as_ref().filter(|session| !session.is_lost()) {
             return Ok(session.clone());
         }
@@ -178,7 +178,7 @@ impl IntoFuture for Opening {
             let label = if label.is_empty() { UNLABELLED.to_owned() } else { label };
             let about = About { label, host: client.backend().host(), fast_release };
             let kept = client.backend().keep(OpenSession { ttl, about }, timeout).await?;
-            let inside = SessionInner {
+            let inner = SessionInner {
                 client,
                 id: kept.id,
                 ttl,
@@ -186,7 +186,7 @@ impl IntoFuture for Opening {
                 clock: kept.clock,
                 claim_watch: OnceLock::new(),
             };
-            Ok(Session { inside: Arc::new(inside) })
+            Ok(Session { inner: Arc::new(inner) })
         }
         .boxed()
     }
@@ -196,13 +196,13 @@ impl Session {
     /// Returns the session's id. Keys and coordination primitives identify their owner by this id.
     #[must_use]
     pub fn id(&self) -> SessionId {
-        self.inside.id
+        self.inner.id
     }
 
     /// Returns the time for which the session stays valid without a renewal.
     #[must_use]
     pub fn ttl(&self) -> Duration {
-        self.inside.ttl
+        self.inner.ttl
     }
 
     /// Returns the time for which the session is guaranteed to stay valid without another renewal. It is zero if the
@@ -233,11 +233,11 @@ impl Session {
     /// # Ok(()) }
     /// ```
     pub async fn lost(&self) -> Lost {
-        let (mut told, mut pauses) = (pin!(self.told()), self.pauses());
+        let (mut until_ended, mut pauses) = (pin!(self.until_ended()), self.pauses());
         std::future::poll_fn(|cx| {
             ready!(pauses.poll_running(cx));
             match GuardPolicy::SESSION.step(self.validity(), self.clock().now()) {
-                Ok(_) => told.as_mut().poll(cx),
+                Ok(_) => until_ended.as_mut().poll(cx),
                 Err(why) => Poll::Ready(why),
             }
         })
@@ -245,12 +245,12 @@ impl Session {
     }
 
     /// Waits until the cluster reports the end of the session or a timer detects it.
-    async fn told(&self) -> Lost {
-        let mut validity = self.inside.validity.clone();
+    async fn until_ended(&self) -> Lost {
+        let mut validity = self.inner.validity.clone();
         loop {
             let known = *validity.borrow_and_update();
-            let look = match GuardPolicy::SESSION.step(known, self.clock().now()) {
-                Ok(look) => look,
+            let next_check = match GuardPolicy::SESSION.step(known, self.clock().now()) {
+                Ok(next_check) => next_check,
                 Err(why) => return why,
             };
             tokio::select! {
@@ -260,14 +260,14 @@ impl Session {
                 },
                 // The timer stops while the machine sleeps, but the session's clock does not. So the clock is checked
                 // often.
-                () = tokio::time::sleep(self.clock().until(look)) => {}
+                () = tokio::time::sleep(self.clock().until(next_check)) => {}
             }
         }
     }
 
     /// Watches a claim of this session. Must be called within a Tokio runtime.
     pub(crate) fn watch(&self, claim: ClaimId) -> WatchedClaim {
-        let SessionInner { client, id, claim_watch, .. } = &*self.inside;
+        let SessionInner { client, id, claim_watch, .. } = &*self.inner;
         claim_watch.get_or_init(|| ClaimWatch::new(client.clone(), *id)).watch(claim)
     }
 
@@ -281,7 +281,7 @@ impl Session {
     pub async fn close(self) -> Result<(), Error> {
         let operation = Operation::EndSession { session: self.id(), cause: ClientEnd::Closed };
         let mut closing = PendingClose { session: &self, is_done: false };
-        let closed = self.inside.client.write(operation).await;
+        let closed = self.inner.client.write(operation).await;
         closing.is_done = matches!(closed, Ok(_) | Err(Error::NoSession(_)));
         match closed {
             Err(Error::NoSession(_)) => Ok(()),
@@ -291,24 +291,24 @@ impl Session {
 
     /// Returns the validity of the session, measured by its [clock](Self::clock).
     pub(crate) fn validity(&self) -> Validity {
-        *self.inside.validity.borrow()
+        *self.inner.validity.borrow()
     }
 
     /// Checks that work under a claim of this session may be polled again. Returns the time until the next check, or
     /// the reason why the claim is lost.
-    pub(crate) fn step(&self, has_right_ended: bool) -> Result<Duration, Lost> {
-        let (validity, clock) = (self.validity().of_claim(has_right_ended), self.clock());
-        GuardPolicy::WORK.step(validity, clock.now()).map(|look| clock.until(look))
+    pub(crate) fn check_validity(&self, has_claim_ended: bool) -> Result<Duration, Lost> {
+        let (validity, clock) = (self.validity().of_claim(has_claim_ended), self.clock());
+        GuardPolicy::WORK.step(validity, clock.now()).map(|next_check| clock.until(next_check))
     }
 
     /// Returns the clock that measures the session's end.
     pub(crate) fn clock(&self) -> &Clock {
-        &self.inside.clock
+        &self.inner.clock
     }
 
     /// Returns the pauses that a test cluster simulates for this client.
     pub(crate) fn pauses(&self) -> TestPauses<'_> {
-        TestPauses::new(self.inside.client.backend().pause())
+        TestPauses::new(self.inner.client.backend().pause())
     }
 }
 
@@ -322,7 +322,7 @@ struct PendingClose<'a> {
 impl Drop for PendingClose<'_> {
     fn drop(&mut self) {
         if !self.is_done {
-            self.session.inside.client.backend().end(self.session.id());
+            self.session.inner.client.backend().end(self.session.id());
         }
     }
 }

@@ -12,13 +12,13 @@ use crate::error::Error;
 /// Returns a primitive with all its holders. This may take several queries.
 pub async fn look(client: &Client, right: &RightId) -> Result<RightView, Error> {
     let first = page(client, right, Fence(0)).await?;
-    complete(client, right, first).await
+    read_remaining_pages(client, right, first).await
 }
 
 /// Waits until a primitive has changed since `after`, and returns it with all its holders. Cancellation safe.
 pub(crate) async fn changed(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
     let first = changed_page(client, right, after).await?;
-    complete(client, right, first).await
+    read_remaining_pages(client, right, first).await
 }
 
 /// Returns a primitive with one page of the holders whose fencing tokens are greater than `after`.
@@ -43,7 +43,7 @@ pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result
             Some((cluster, revision)) => loop {
                 let view = tokio::select! {
                     view = changed(&client, &right, revision) => view,
-                    () = replaced(&client, cluster) => look(&client, &right).await,
+                    () = cluster_replaced(&client, cluster) => look(&client, &right).await,
                 };
                 match view {
                     Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
@@ -58,7 +58,7 @@ pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result
 }
 
 /// Waits until another cluster responds to the client. There, a primitive may have the same revision and other holders.
-async fn replaced(client: &Client, cluster: Option<ClusterId>) {
+async fn cluster_replaced(client: &Client, cluster: Option<ClusterId>) {
     if cluster.is_none() {
         return std::future::pending().await;
     }
@@ -68,7 +68,7 @@ async fn replaced(client: &Client, cluster: Option<ClusterId>) {
 }
 
 /// Adds the holders of the remaining pages. Starts again if the primitive has changed in the meantime.
-async fn complete(client: &Client, right: &RightId, mut view: RightView) -> Result<RightView, Error> {
+async fn read_remaining_pages(client: &Client, right: &RightId, mut view: RightView) -> Result<RightView, Error> {
     while view.has_more {
         let after = view.holders.last().map_or(Fence(0), |holder| holder.fence);
         let page = page(client, right, after).await?;

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_known_before_is_refused_at_once_and_for_good() {
+    fn invalid_effects_are_rejected_immediately_and_permanently() {
         let effects = Effects::default();
         effects.put("a", "1").unwrap();
         assert_eq!(effects.add("", 1).unwrap_err(), EffectError::Name { len: 0, limit: 512 });

@@ -113,7 +113,7 @@ pub fn run() {
     // The node may be a command itself, whose session is killed as a whole.
     ProcessSession::detach();
     system().remove_own_mark();
-    let (groups, marks) = left(BufReader::new(Batched(io::stdin().lock())));
+    let (groups, marks) = read_running_commands(BufReader::new(Batched(io::stdin().lock())));
     for group in groups {
         ProcessSession::led_by(Pid::from_raw(group)).kill();
     }
@@ -123,7 +123,7 @@ pub fn run() {
 }
 
 /// Returns the groups and the marks of the commands that still run when the pipe closes.
-fn left(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<ProcessMark>) {
+fn read_running_commands(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<ProcessMark>) {
     let (mut groups, mut marks) = (BTreeSet::new(), BTreeSet::new());
     let (mut message, mut number) = ([0; size_of::<i32>()], [0; size_of::<u64>()]);
     while pipe.read_exact(&mut message).is_ok() {
@@ -169,6 +169,9 @@ mod tests {
         let (reader, mut writer) = io::pipe().unwrap();
         writer.write_all(&words).unwrap();
         drop(writer);
-        assert_eq!(left(BufReader::new(Batched(reader))), (BTreeSet::from([256]), BTreeSet::from([running])));
+        assert_eq!(
+            read_running_commands(BufReader::new(Batched(reader))),
+            (BTreeSet::from([256]), BTreeSet::from([running]))
+        );
     }
 }

@@ -39,7 +39,7 @@ pub(crate) struct StepJournal {
     /// The first halt with any cause but [`ErrorCause::Outcome`].
     halt: OnceLock<TaskError>,
     /// The first halt with [`ErrorCause::Outcome`]. It takes precedence over `halt`.
-    hold: OnceLock<TaskError>,
+    outcome_halt: OnceLock<TaskError>,
     /// The first step that was dropped between the beginning of its code and its end.
     pub(crate) cut_off: OnceLock<String>,
     /// The error for a handler that has dropped a step because another step returned first, although the order of that
@@ -166,12 +166,12 @@ impl fmt::Debug for StepCx {
 impl StepJournal {
     /// Records a halt with this error, unless the attempt already has a halt of the same or a higher precedence.
     pub(crate) fn halt(&self, error: TaskError) {
-        let place = if error.fault() == ErrorCause::Outcome { &self.hold } else { &self.halt };
+        let place = if error.fault() == ErrorCause::Outcome { &self.outcome_halt } else { &self.halt };
         place.get_or_init(|| error);
     }
 
     pub(crate) fn halted_by(&self) -> Option<&TaskError> {
-        self.hold.get().or(self.halt.get())
+        self.outcome_halt.get().or(self.halt.get())
     }
 
     pub(crate) fn open(&self) -> MutexGuard<'_, OpenSteps> {

@@ -39,13 +39,13 @@ pub(crate) struct StepCache(Mutex<KnownStepTable>);
 
 #[derive(Default)]
 struct KnownStepTable {
-    by_task: HashMap<TaskId, KnownStep>,
+    by_task: HashMap<TaskId, CacheEntry>,
     by_age: BTreeMap<u64, TaskId>,
     bytes: usize,
 }
 
 /// The cache entry of one task.
-struct KnownStep {
+struct CacheEntry {
     steps: KnownSteps,
     /// The position in the order of insertion. The entry with the lowest number is evicted first.
     age: u64,
@@ -117,14 +117,14 @@ impl StepCache {
         }
         let age = entries.by_age.last_key_value().map_or(0, |(newest, _)| newest + 1);
         entries.by_age.insert(age, task);
-        entries.by_task.insert(task, KnownStep { steps, age, bytes });
+        entries.by_task.insert(task, CacheEntry { steps, age, bytes });
         entries.bytes += bytes;
     }
 }
 
 impl KnownStepTable {
     fn remove(&mut self, task: TaskId) -> Option<KnownSteps> {
-        let KnownStep { steps, age, bytes } = self.by_task.remove(&task)?;
+        let CacheEntry { steps, age, bytes } = self.by_task.remove(&task)?;
         self.by_age.remove(&age);
         self.bytes -= bytes;
         Some(steps)
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_tasks_give_way() {
+    fn the_oldest_tasks_are_evicted() {
         let cache = StepCache::default();
         for task in 1..=4 {
             let mut steps = KnownSteps::default();

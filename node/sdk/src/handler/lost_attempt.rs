@@ -72,13 +72,13 @@ pub enum AttemptEnd {
 }
 
 impl LostAttempt {
-    /// Finds the last attempt that may have begun before the attempt `present`. Returns `None` if there was certainly
+    /// Finds the last attempt that may have begun before the attempt `current`. Returns `None` if there was certainly
     /// none, or if it was suspended.
-    fn before(present: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
-        let earlier = || history.iter().rev().filter(|line| (1..present).contains(&line.attempt));
+    fn before(current: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
+        let earlier = || history.iter().rev().filter(|line| (1..current).contains(&line.attempt));
         let Some(last) = earlier().find(|line| end_in(line).is_some() || line.is_open_grant(history)) else {
             let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
-            return (!is_complete).then(|| Self::unknown(present - 1, has_steps));
+            return (!is_complete).then(|| Self::unknown(current - 1, has_steps));
         };
         let (number, end) = (last.attempt, end_in(last)?);
         let node = history.iter().find_map(|line| match line.what {
@@ -156,7 +156,7 @@ impl TaskCx {
                 Err(error) if self.has_steps() && error.is_retryable() => {}
                 view => return view,
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
@@ -165,7 +165,7 @@ impl TaskCx {
         loop {
             match self.stored_checkpoint(client).await {
                 Ok(checkpoint) => return checkpoint,
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -174,15 +174,15 @@ impl TaskCx {
 /// Returns [`TaskCx::previous`] and the last checkpoint. The checkpoint is returned separately, because there is no
 /// previous attempt after a suspension.
 pub async fn past_of(cx: &TaskCx) -> (Option<LostAttempt>, Option<Bytes>) {
-    let present = cx.attempt().number;
-    if present <= 1 {
+    let current = cx.attempt().number;
+    if current <= 1 {
         return (None, None);
     }
     let client = cx.client().clone().timeout(TIMEOUT);
     let (view, checkpoint) = tokio::join!(cx.read_view(&client), cx.await_checkpoint(&client));
     let lost = match view {
-        Ok(view) => LostAttempt::before(present, &view.history, cx.has_steps()),
-        Err(_) => Some(LostAttempt::unknown(present - 1, cx.has_steps())),
+        Ok(view) => LostAttempt::before(current, &view.history, cx.has_steps()),
+        Err(_) => Some(LostAttempt::unknown(current - 1, cx.has_steps())),
     };
     (lost.map(|lost| LostAttempt { checkpoint: checkpoint.clone(), ..lost }), checkpoint)
 }
@@ -191,7 +191,7 @@ pub async fn past_of(cx: &TaskCx) -> (Option<LostAttempt>, Option<Bytes>) {
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Pause before a read is repeated.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
@@ -243,8 +243,8 @@ mod tests {
             line(105, HistoryEvent::Released(ReleaseCause::Evidence)),
             assigned(106),
         ];
-        let counted = |present, lines: &[HistoryLine]| {
-            LostAttempt::before(present, lines, true).map(|lost| (lost.number, lost.number - lost.skipped))
+        let counted = |current, lines: &[HistoryLine]| {
+            LostAttempt::before(current, lines, true).map(|lost| (lost.number, lost.number - lost.skipped))
         };
         assert_eq!(counted(102, &history[..2]), None);
         assert_eq!(counted(103, &history[..4]), Some((102, 1)));

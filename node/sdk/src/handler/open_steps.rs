@@ -230,7 +230,7 @@ impl OpenSteps {
 
     /// Wakes all steps, to find those that the handler holds without polling them, as in a buffered stream.
     pub(crate) fn call_roll(&mut self) {
-        self.steps.values_mut().for_each(OpenStep::call);
+        self.steps.values_mut().for_each(OpenStep::wake_for_roll_call);
     }
 
     /// Returns true if a step is active, and the handler polls it.
@@ -339,7 +339,7 @@ impl OpenSteps {
                 NextStepEvent::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
                 _ => continue,
             }
-            step.call();
+            step.wake_for_roll_call();
             has_woken = true;
         }
         has_woken
@@ -361,7 +361,7 @@ impl OpenSteps {
 
 impl OpenStep {
     /// Wakes the step for a roll call. The call counts as missed until the handler polls the step.
-    fn call(&mut self) {
+    fn wake_for_roll_call(&mut self) {
         self.missed_calls = self.missed_calls.saturating_add(1);
         self.waker.wake_by_ref();
     }

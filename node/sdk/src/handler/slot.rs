@@ -25,7 +25,7 @@ pub struct Slot {
 struct Lender {
     waits: Mutex<WaitCounts>,
     /// Tells the worker whether the slot is lent.
-    tell: Box<dyn Fn(bool) + Send + Sync>,
+    notify_worker: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 /// The numbers of waits in progress, by their task if it is known. No number is zero.
@@ -42,9 +42,12 @@ tokio::task_local! {
 }
 
 impl Slot {
-    /// Creates a slot. `tell` is called with true when it is lent, and with false when its handler continues.
-    pub fn new(tell: impl Fn(bool) + Send + Sync + 'static) -> Self {
-        Self { lender: Some(Arc::new(Lender { waits: Mutex::default(), tell: Box::new(tell) })), holder: None }
+    /// Creates a slot. `notify_worker` is called with true when it is lent, and with false when its handler continues.
+    pub fn new(notify_worker: impl Fn(bool) + Send + Sync + 'static) -> Self {
+        Self {
+            lender: Some(Arc::new(Lender { waits: Mutex::default(), notify_worker: Box::new(notify_worker) })),
+            holder: None,
+        }
     }
 
     /// Names the attempt that has this slot.
@@ -111,7 +114,7 @@ impl Lender {
     }
 
     /// Changes the number of waits for a task, and tells the worker when the first wait begins or the last wait ends.
-    fn count(&self, task: Option<TaskId>, change: isize) {
+    fn change_wait_count(&self, task: Option<TaskId>, change: isize) {
         // The lock keeps the messages in order.
         let mut waits = self.waits.lock();
         let had_none = waits.is_empty();
@@ -120,21 +123,21 @@ impl Lender {
             waits.insert(task, count);
         }
         if had_none != waits.is_empty() {
-            (self.tell)(had_none);
+            (self.notify_worker)(had_none);
         }
     }
 }
 
 impl SlotWait {
     fn begin(lender: Arc<Lender>, task: Option<TaskId>) -> Self {
-        lender.count(task, 1);
+        lender.change_wait_count(task, 1);
         Self { lender, task }
     }
 }
 
 impl Drop for SlotWait {
     fn drop(&mut self) {
-        self.lender.count(self.task, -1);
+        self.lender.change_wait_count(self.task, -1);
     }
 }
 

@@ -172,7 +172,11 @@ impl TaskCx {
             parent: run.options.parent.map(|parent| parent.task),
             survive_outage: run.options.survive_outage,
             allocation: Allocation::clone(&run.allocation),
-            is_member: run.options.job.as_ref().is_some_and(|job| !run.options.is_child || job.number > ROOMY_CHILDREN),
+            is_member: run
+                .options
+                .job
+                .as_ref()
+                .is_some_and(|job| !run.options.is_child || job.number > CHILDREN_WITH_LARGE_RESULTS),
             has_steps: run.options.has_steps,
             is_child: run.options.is_child,
             undoes_step: run.options.undoes_step,
@@ -639,4 +643,4 @@ const CHECKPOINT_PAUSE: Duration = Duration::from_millis(200);
 /// The number of a step's children whose commands may have results as large as a single task's. Later children must
 /// keep their results small, like the members of a job. So a small step seldom depends on output files, which a parent
 /// of release 0.8.0 does not load, and a large step does not fill the cluster.
-const ROOMY_CHILDREN: u64 = 16;
+const CHILDREN_WITH_LARGE_RESULTS: u64 = 16;

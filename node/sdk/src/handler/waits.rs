@@ -22,13 +22,13 @@ pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
     oldest: impl Fn() -> Option<TaskId>,
     store: impl Fn(Option<TaskId>) -> F,
 ) -> Infallible {
-    let mut looks = WaitChecks::default();
+    let mut checks = WaitChecks::default();
     loop {
-        tokio::time::sleep(LOOK).await;
-        if looks.needs_report(oldest()) {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        if checks.needs_report(oldest()) {
             // Few attempts get here, so the others need no memory for this future.
-            let stored = Box::pin(store(looks.lasting)).await;
-            looks.note(stored.map_err(|error| error.code));
+            let stored = Box::pin(store(checks.lasting)).await;
+            checks.note(stored.map_err(|error| error.code));
         }
     }
 }
@@ -68,7 +68,7 @@ impl WaitChecks {
 }
 
 /// Interval between two checks of the waits of an attempt.
-const LOOK: Duration = Duration::from_secs(2);
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {
@@ -76,19 +76,19 @@ mod tests {
 
     #[test]
     fn only_lasting_waits_are_reported_and_a_failed_report_is_repeated() {
-        let mut looks = WaitChecks::default();
-        let sent = [1, 2, 2, 2, 3, 4].map(|task| looks.needs_report(Some(TaskId(task))).then_some(looks.lasting));
+        let mut checks = WaitChecks::default();
+        let sent = [1, 2, 2, 2, 3, 4].map(|task| checks.needs_report(Some(TaskId(task))).then_some(checks.lasting));
         assert_eq!(sent, [None, None, Some(Some(TaskId(2))), None, Some(None), None]);
-        looks.note(Err(Code::Timeout));
-        assert!(looks.needs_report(None));
+        checks.note(Err(Code::Timeout));
+        assert!(checks.needs_report(None));
     }
 
     #[test]
     fn a_refused_report_is_repeated_only_while_the_wait_lasts() {
-        let (mut looks, task) = (WaitChecks::default(), Some(TaskId(1)));
+        let (mut checks, task) = (WaitChecks::default(), Some(TaskId(1)));
         let sent = [task, task, task, None, None].map(|awaited| {
-            let is_sent = looks.needs_report(awaited);
-            looks.note(if is_sent { Err(Code::Invalid) } else { Ok(()) });
+            let is_sent = checks.needs_report(awaited);
+            checks.note(if is_sent { Err(Code::Invalid) } else { Ok(()) });
             is_sent
         });
         assert_eq!(sent, [false, true, true, true, false]);

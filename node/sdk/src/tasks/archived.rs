@@ -30,11 +30,11 @@ pub async fn exist(client: &Client) -> Result<bool, Error> {
 pub async fn families(
     client: &Client,
     tasks: &[TaskId],
-    is_meant: fn(&TaskDetails) -> bool,
+    is_selected: fn(&TaskDetails) -> bool,
 ) -> Result<Vec<TaskFamily>, Error> {
     let mut families = Vec::new();
     for task in details::all(client, tasks, TaskPart::Row).await?.into_iter().flatten() {
-        if task.is_archived && is_meant(&task) {
+        if task.is_archived && is_selected(&task) {
             let descendants = if task.has_children { descendants(client, task.task).await? } else { Vec::new() };
             families.push(TaskFamily { root: task.task, descendants });
         }

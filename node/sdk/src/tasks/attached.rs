@@ -12,7 +12,7 @@
 //! * A task is cancelled only if the cluster reports that the session has ended. If there is no response, the task
 //!   continues.
 //! * A task is not cancelled if its first step has detached it before the session ended.
-//! * An attempt begins only if its session was alive at most `LOOK` ago, or if the cluster does not respond for
+//! * An attempt begins only if its session was alive at most `CHECK_INTERVAL` ago, or if the cluster does not respond for
 //!   `TIMEOUT`. It does not begin if it must stop in the meantime.
 
 use std::collections::HashMap;
@@ -51,7 +51,7 @@ enum SessionLiveness {
 /// Watches sessions for the attempts of a node. See the module.
 pub struct SessionWatcher {
     sessions: Mutex<HashMap<SessionId, watch::Receiver<SessionLiveness>>>,
-    orders: mpsc::UnboundedSender<SessionRequest>,
+    requests: mpsc::UnboundedSender<SessionRequest>,
 }
 
 /// A request of an attempt to the cluster. An attempt sends at most two.
@@ -71,8 +71,8 @@ pub struct SessionRequests(mpsc::UnboundedReceiver<SessionRequest>);
 impl SessionWatcher {
     /// Creates an empty table, and the requests that [`SessionRequests::serve`] executes for it.
     pub fn new() -> (Self, SessionRequests) {
-        let (orders, received) = mpsc::unbounded_channel();
-        (Self { sessions: Mutex::default(), orders }, SessionRequests(received))
+        let (requests, received) = mpsc::unbounded_channel();
+        (Self { sessions: Mutex::default(), requests }, SessionRequests(received))
     }
 
     /// Runs the work of an attempt while the session is alive. If the session ends, this cancels the task, and thereby
@@ -83,16 +83,16 @@ impl SessionWatcher {
         cancelled: impl Future<Output = ()>,
         work: impl Future<Output = T>,
     ) -> Option<T> {
-        let mut life = self.follow(session);
+        let mut liveness = self.follow(session);
         let mut cancelled = pin!(cancelled);
         tokio::select! {
             biased;
             () = &mut cancelled => return None,
             // If the cluster does not respond, the attempt begins, and is cancelled later if necessary.
-            _ = tokio::time::timeout(TIMEOUT, life.wait_for(|life| *life != SessionLiveness::Unknown)) => {}
+            _ = tokio::time::timeout(TIMEOUT, liveness.wait_for(|liveness| *liveness != SessionLiveness::Unknown)) => {}
         }
-        if *life.borrow() == SessionLiveness::Ended {
-            let _ = self.orders.send(SessionRequest::Cancel(task));
+        if *liveness.borrow() == SessionLiveness::Ended {
+            let _ = self.requests.send(SessionRequest::Cancel(task));
             cancelled.await;
             return None;
         }
@@ -101,10 +101,10 @@ impl SessionWatcher {
 
     /// Runs the work of an attempt that has begun already, and cancels the task if the session ends.
     pub async fn resume<T>(&self, (session, task): (SessionId, TaskId), work: impl Future<Output = T>) -> T {
-        let mut life = self.follow(session);
+        let mut liveness = self.follow(session);
         let ended = async {
-            if life.wait_for(|life| *life == SessionLiveness::Ended).await.is_ok() {
-                let _ = self.orders.send(SessionRequest::CancelIfAttached(task));
+            if liveness.wait_for(|liveness| *liveness == SessionLiveness::Ended).await.is_ok() {
+                let _ = self.requests.send(SessionRequest::CancelIfAttached(task));
             }
             std::future::pending::<()>().await;
         };
@@ -117,7 +117,7 @@ impl SessionWatcher {
     /// Stores the output that a task had produced when it was cancelled.
     pub fn keep(&self, task: TaskId, fence: Fence, output: Bytes) {
         if !output.is_empty() {
-            let _ = self.orders.send(SessionRequest::Keep(task, fence, output));
+            let _ = self.requests.send(SessionRequest::Keep(task, fence, output));
         }
     }
 
@@ -125,23 +125,23 @@ impl SessionWatcher {
     fn follow(&self, session: SessionId) -> watch::Receiver<SessionLiveness> {
         let mut sessions = self.sessions.lock();
         // Remove the sessions that are no longer watched.
-        sessions.retain(|_, life| life.has_changed().is_ok());
-        let life = sessions.entry(session).or_insert_with(|| {
-            let (said, life) = watch::channel(SessionLiveness::Unknown);
-            let _ = self.orders.send(SessionRequest::Follow(session, said));
-            life
+        sessions.retain(|_, liveness| liveness.has_changed().is_ok());
+        let liveness = sessions.entry(session).or_insert_with(|| {
+            let (publisher, liveness) = watch::channel(SessionLiveness::Unknown);
+            let _ = self.requests.send(SessionRequest::Follow(session, publisher));
+            liveness
         });
-        life.clone()
+        liveness.clone()
     }
 }
 
 impl SessionRequests {
     /// Executes the requests until the node has ended.
     pub async fn serve(mut self, client: Client) {
-        while let Some(order) = self.0.recv().await {
+        while let Some(request) = self.0.recv().await {
             let client = client.clone();
-            match order {
-                SessionRequest::Follow(session, said) => drop(tokio::spawn(follow(client, session, said))),
+            match request {
+                SessionRequest::Follow(session, publisher) => drop(tokio::spawn(follow(client, session, publisher))),
                 SessionRequest::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
                 SessionRequest::CancelIfAttached(task) => drop(tokio::spawn(cancel_if_attached(client, task))),
                 SessionRequest::Keep(task, fence, output) => drop(tokio::spawn(keep(client, task, fence, output))),
@@ -151,19 +151,19 @@ impl SessionRequests {
 }
 
 /// Checks a session periodically while an attempt watches it, and for some time afterwards.
-async fn follow(client: Client, session: SessionId, said: watch::Sender<SessionLiveness>) {
+async fn follow(client: Client, session: SessionId, publisher: watch::Sender<SessionLiveness>) {
     let before = SessionId(session.0.saturating_sub(1));
     let mut unused = 0;
     while unused < UNUSED_MAX {
-        if *said.borrow() != SessionLiveness::Ended
+        if *publisher.borrow() != SessionLiveness::Ended
             && let Ok(found) = client.sessions(before, 1).await
         {
             let lives = found.first().is_some_and(|view| view.id == session);
-            said.send_replace(if lives { SessionLiveness::Lives } else { SessionLiveness::Ended });
+            publisher.send_replace(if lives { SessionLiveness::Lives } else { SessionLiveness::Ended });
         }
         // The table holds one receiver.
-        unused = if said.receiver_count() > 1 { 0 } else { unused + 1 };
-        tokio::time::sleep(LOOK).await;
+        unused = if publisher.receiver_count() > 1 { 0 } else { unused + 1 };
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
 
@@ -175,7 +175,7 @@ async fn cancel_if_attached(client: Client, task: TaskId) {
             Err(error) if error.is_retryable() => {}
             _ => break,
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
     cancel(client, task).await;
 }
@@ -184,7 +184,7 @@ async fn cancel_if_attached(client: Client, task: TaskId) {
 async fn cancel(client: Client, task: TaskId) {
     loop {
         match client.write(Operation::Cancel { task, reason: REASON.into() }).await {
-            Err(error) if Error::is_retryable(&error) => tokio::time::sleep(LOOK).await,
+            Err(error) if Error::is_retryable(&error) => tokio::time::sleep(CHECK_INTERVAL).await,
             // The task is cancelled, or had already finished.
             _ => return,
         }
@@ -234,7 +234,9 @@ pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> O
     loop {
         match Box::pin(stored_output(client, task.id)).await {
             Ok(Some(output)) => return Some(output),
-            Ok(None) if saw_the_end && begin.elapsed() < OUTPUT_TIMEOUT => tokio::time::sleep(OUTPUT_LOOK).await,
+            Ok(None) if saw_the_end && begin.elapsed() < OUTPUT_TIMEOUT => {
+                tokio::time::sleep(OUTPUT_POLL_INTERVAL).await
+            }
             _ => return None,
         }
     }
@@ -244,7 +246,7 @@ pub async fn output_of(client: &Client, task: &TaskView, saw_the_end: bool) -> O
 pub const REASON: &str = "the client that waited for it has gone";
 
 /// Interval between two checks of a session.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of checks without a watching attempt after which the checks end.
 const UNUSED_MAX: u32 = 10;
@@ -253,7 +255,7 @@ const UNUSED_MAX: u32 = 10;
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(2_500);
 
 /// Interval between two reads of that output.
-const OUTPUT_LOOK: Duration = Duration::from_millis(50);
+const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time for which an attempt waits for the first response about its session.
 const TIMEOUT: Duration = Duration::from_secs(3);
@@ -265,16 +267,16 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_attempt_whose_right_ends_before_its_session_is_heard_of_never_begins() {
-        let (attachments, SessionRequests(mut orders)) = SessionWatcher::new();
+    async fn an_attempt_that_is_stopped_before_its_session_is_checked_never_begins() {
+        let (attachments, SessionRequests(mut requests)) = SessionWatcher::new();
         let (cancel, cancelled) = tokio::sync::oneshot::channel::<()>();
         let cancelled = async { drop(cancelled.await) };
         let work = async { unreachable!("another attempt may be at work") };
         let attempt = attachments.run::<()>((SessionId(1), TaskId(2)), cancelled, work);
         let end = async {
-            let Some(SessionRequest::Follow(_, said)) = orders.recv().await else { panic!("it asks first") };
+            let Some(SessionRequest::Follow(_, publisher)) = requests.recv().await else { panic!("it asks first") };
             cancel.send(()).expect("it waits");
-            said.send_replace(SessionLiveness::Lives);
+            publisher.send_replace(SessionLiveness::Lives);
         };
         assert_eq!(tokio::join!(attempt, end).0, None);
     }

@@ -78,11 +78,11 @@ pub struct Remarks {
 
 /// Returns the remarks about tasks that have ended. They never change, so this seldom needs a round trip to the master.
 pub async fn remarks(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId, Remarks>, Error> {
-    let near = client.clone().stale();
-    if tasks.is_empty() || !compat::details::have_warnings(&near).await? {
+    let stale = client.clone().stale();
+    if tasks.is_empty() || !compat::details::have_warnings(&stale).await? {
         return Ok(BTreeMap::new());
     }
-    let mut found = near.describe(tasks).await?;
+    let mut found = stale.describe(tasks).await?;
     if !found.iter().all(|it| it.as_ref().is_some_and(|it| it.stage.is_final())) {
         found = client.describe(tasks).await?;
     }

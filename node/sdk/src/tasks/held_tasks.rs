@@ -66,7 +66,7 @@ impl Client {
 /// Releases or drops each given task that is held. Returns the number of these tasks.
 pub async fn decide(client: &Client, verdict: HeldVerdict, tasks: &[TaskId]) -> Result<u64, Error> {
     let mut decided = 0;
-    for part in tasks.chunks(DECIDED_AT_ONCE) {
+    for part in tasks.chunks(TASKS_PER_COMMAND) {
         let mut rest: BTreeSet<TaskId> = part.iter().copied().collect_tree();
         while !rest.is_empty() {
             match client.write(Operation::DecideHeld(verdict, rest.clone())).await? {
@@ -117,4 +117,4 @@ const HELD: &str = "held: it may have run before a restore or a recovery";
 const HELD_UNDO: &str = "held: the task that it undoes may have continued before a restore or a recovery";
 
 /// The number of tasks in one command. Applying a longer command would delay heartbeats.
-const DECIDED_AT_ONCE: usize = 256;
+const TASKS_PER_COMMAND: usize = 256;

@@ -91,7 +91,7 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span
     request.kinds.extend(hooks.map(|hook| hook.task.spec.kind));
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
     request.kept_steps.clone_from(&wanted.kept_steps);
-    (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace).unwrap_or_default();
+    (request.trace, request.trace_state) = span.exported().as_ref().map(submission::trace_headers).unwrap_or_default();
     (request.parent, request.prefix) = (client.slot.holder(), client.backend().name_prefix().to_owned());
     request
 }

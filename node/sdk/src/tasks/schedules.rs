@@ -82,7 +82,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn remove_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
-        self.order(ScheduleOperation::Remove(name.into())).await.map(drop)
+        self.change_schedule(ScheduleOperation::Remove(name.into())).await.map(drop)
     }
 
     /// Pauses a schedule: it submits no tasks until you call [`resume_schedule`](Self::resume_schedule).
@@ -91,7 +91,7 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn pause_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
-        self.order(ScheduleOperation::Pause(name.into())).await.map(drop)
+        self.change_schedule(ScheduleOperation::Pause(name.into())).await.map(drop)
     }
 
     /// Resumes a paused schedule at its next scheduled time. Runs that were due during the pause are skipped.
@@ -102,7 +102,7 @@ impl Client {
     pub async fn resume_schedule(&self, name: impl Into<String>) -> Result<(), Error> {
         let ScheduleView { name, schedule, .. } = self.schedule(name).await?;
         let next = first_tick(self, &schedule.timing)?;
-        self.order(ScheduleOperation::Resume { name, next }).await.map(drop)
+        self.change_schedule(ScheduleOperation::Resume { name, next }).await.map(drop)
     }
 
     /// Submits the task of a schedule immediately, even if the schedule is paused. Returns the id of the new task.
@@ -111,13 +111,13 @@ impl Client {
     ///
     /// [`Error::NotFound`] if there is no such schedule; see [`Error`].
     pub async fn run_schedule(&self, name: impl Into<String>) -> Result<TaskId, Error> {
-        match self.order(ScheduleOperation::Run(name.into())).await? {
+        match self.change_schedule(ScheduleOperation::Run(name.into())).await? {
             Answer::Submitted(tasks) if !tasks.is_empty() => Ok(tasks[0].task),
             other => Err(unexpected(&other)),
         }
     }
 
-    async fn order(&self, operation: ScheduleOperation) -> Result<Answer, Error> {
+    async fn change_schedule(&self, operation: ScheduleOperation) -> Result<Answer, Error> {
         self.write(Operation::Schedule(operation)).await
     }
 }
@@ -125,7 +125,7 @@ impl Client {
 /// Adds a schedule, or replaces the one with this name.
 pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition) -> Result<(), Error> {
     let next = first_tick(client, &schedule.timing)?;
-    client.order(ScheduleOperation::Define { name, schedule: Box::new(schedule), next }).await.map(drop)
+    client.change_schedule(ScheduleOperation::Define { name, schedule: Box::new(schedule), next }).await.map(drop)
 }
 
 /// Stores a schedule that was read and then edited. Returns false if another client has changed it meanwhile.
@@ -134,7 +134,9 @@ pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, E
     let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
     // The edition identifies the version that was read. Without one, the request is sent only to get the right error:
     // the cluster is too old, or the token hides a part of the schedule.
-    match client.order(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next }).await
+    match client
+        .change_schedule(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next })
+        .await
     {
         Err(Error::Conflict { .. }) if edition.is_none() => {
             Err(Error::Denied("the schedule names a task type or a limit outside the prefix of the token".into()))

@@ -170,8 +170,8 @@ pub(super) async fn collect_pages(
         found.tenants.extend(tenants);
         found.tasks.extend(tasks);
         found.next = next;
-        let is_over = found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;
-        let Some(last) = next.filter(|_| !is_over) else { return Ok(found) };
+        let is_done = found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;
+        let Some(last) = next.filter(|_| !is_done) else { return Ok(found) };
         range = beyond(range, last);
     }
 }
@@ -227,7 +227,7 @@ async fn purge_found(
     loop {
         let range = TaskRange::After(purged.next.unwrap_or_default());
         let page = find(client, filter.clone(), range, PAGE, Duration::ZERO).await?;
-        for (kind, (first, last)) in spans(page.tasks.iter().filter(|task| is_early(task.id))) {
+        for (kind, (first, last)) in id_ranges(page.tasks.iter().filter(|task| is_early(task.id))) {
             let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
             let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
             let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
@@ -250,12 +250,12 @@ async fn purge_found(
 }
 
 /// Returns the first and the last task of each task type. The tasks are in the order of their ids.
-fn spans<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (TaskId, TaskId)> {
-    let mut spans = BTreeMap::new();
+fn id_ranges<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> BTreeMap<&'a str, (TaskId, TaskId)> {
+    let mut id_ranges = BTreeMap::new();
     for task in tasks {
-        spans.entry(task.kind.as_str()).or_insert((task.id, task.id)).1 = task.id;
+        id_ranges.entry(task.kind.as_str()).or_insert((task.id, task.id)).1 = task.id;
     }
-    spans
+    id_ranges
 }
 
 /// Repeats a command until it has reached the end of its range. Stops early when `timeout` has expired.

@@ -15,7 +15,11 @@ use crate::error::Error;
 
 /// Returns the attempt whose handler submits these tasks. Returns `None` outside of a handler, if the cluster is too
 /// old to record parents, or if the parent would make the operation too large.
-pub(crate) async fn parent<T>(client: &Client, tasks: &[T], size: fn(&T) -> usize) -> Result<Option<Parent>, Error> {
+pub(crate) async fn submitting_attempt<T>(
+    client: &Client,
+    tasks: &[T],
+    size: fn(&T) -> usize,
+) -> Result<Option<Parent>, Error> {
     // The client of a handler carries the slot of its attempt, and the slot knows that attempt.
     let Some(parent) = client.slot.holder() else { return Ok(None) };
     let bytes = tasks.iter().map(size).sum::<usize>() + tasks.len() * PARENT_BYTES;
@@ -30,17 +34,17 @@ pub(crate) fn operation_for(tasks: Vec<TaskDefinition>, span: Option<Span>) -> O
 
 /// Returns the task with this span as its trace.
 pub(crate) fn traced(mut task: TaskDefinition, span: &Span) -> TaskDefinition {
-    (task.options.trace, task.options.trace_state) = trace(span);
+    (task.options.trace, task.options.trace_state) = trace_headers(span);
     task
 }
 
 /// Returns the `traceparent` and the `tracestate` that a task stores of this span.
-pub(crate) fn trace(span: &Span) -> (Option<String>, Option<String>) {
-    (Some(span.parent.clone()), span.state.as_deref().and_then(storable).map(str::to_owned))
+pub(crate) fn trace_headers(span: &Span) -> (Option<String>, Option<String>) {
+    (Some(span.parent.clone()), span.state.as_deref().and_then(storable_trace_state).map(str::to_owned))
 }
 
 /// Returns as many entries of a `tracestate` as a task can store. W3C Trace Context allows dropping the last entries.
-fn storable(state: &str) -> Option<&str> {
+fn storable_trace_state(state: &str) -> Option<&str> {
     let ends = state.match_indices(',').map(|(end, _)| end).chain([state.len()]);
     ends.take_while(|end| *end <= MAX_TRACE_STATE).last().map(|end| &state[..end])
 }

@@ -536,12 +536,12 @@ impl<T> Handle<T> {
     /// key of the submission or the id that was passed to [`Client::task_of`] belongs to a task of a different type.
     /// See [`Error`] for the other errors.
     pub async fn result(&self) -> Result<T, Error> {
-        self.client.slot.lend_during(Some(self.task), self.end()).await
+        self.client.slot.lend_during(Some(self.task), self.await_output()).await
     }
 
     /// Waits until the task has finished, and decodes its output. If a task type is expected, the first query does not
     /// wait, so that a task of another type is reported immediately.
-    async fn end(&self) -> Result<T, Error> {
+    async fn await_output(&self) -> Result<T, Error> {
         let mut unchecked = self.expected.as_ref();
         loop {
             match self.client.wait(self.task, if unchecked.is_some() { Duration::ZERO } else { SLICE }).await {

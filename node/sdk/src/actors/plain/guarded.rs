@@ -71,7 +71,7 @@ impl<A> GuardedActor<A> {
         let HostSession { kind, session, .. } = &self.member;
         let mut failure = self.life.failure.lock().await;
         let check = || {
-            let validity = session.step(false).inspect(|_| has_begun.store(true, Ordering::Relaxed));
+            let validity = session.check_validity(false).inspect(|_| has_begun.store(true, Ordering::Relaxed));
             validity.or_else(|lost| if is_exempt() { Ok(Duration::from_secs(1)) } else { Err(lost) })
         };
         let lost = || async {

@@ -107,7 +107,7 @@ impl<M: Message> ShardedActors<M> {
     ///
     /// [`Error::TooLarge`] if the key has more than 512 bytes.
     pub fn actor(&self, key: impl AsRef<str>) -> Result<ActorRef<M>, Error> {
-        self.kind.reference(&self.client, checked(key.as_ref())?)
+        self.kind.reference(&self.client, checked_key(key.as_ref())?)
     }
 
     /// Sends a message to the actor with this key. It returns when the message is buffered, and waits while the buffer
@@ -118,9 +118,9 @@ impl<M: Message> ShardedActors<M> {
     /// [`Error::ActorUnavailable`] if the buffer stays full for the timeout of the client, and [`Error::TooLarge`]. The
     /// message was not sent then. Later failures are logged, and counted by [`dropped`](Self::dropped).
     pub async fn send(&self, key: impl AsRef<str>, message: M) -> Result<(), Error> {
-        let (key, (body, port)) = (checked(key.as_ref())?, envelope::seal(message, 0, MESSAGE_MAX)?);
+        let (key, (body, port)) = (checked_key(key.as_ref())?, envelope::seal(message, 0, MESSAGE_MAX)?);
         let depth = handler_depth().unwrap_or(0);
-        self.kind.room(&key, depth, self.client.call_timeout()).await?;
+        self.kind.wait_for_capacity(&key, depth, self.client.call_timeout()).await?;
         self.kind.outgoing.cast(&key, body, port, depth)
     }
 
@@ -141,7 +141,7 @@ impl<M: Message> ShardedActors<M> {
         // An actor may be waiting for the child or the task that makes this call with its client.
         let of_owner = || Some(self.client.actor_depth.as_ref()?.load(Ordering::Relaxed).saturating_add(1));
         let depth = handler_depth().or_else(of_owner).unwrap_or(0);
-        let encoded = self.kind.call(checked(key.as_ref())?, body, depth, self.client.call_timeout()).await?;
+        let encoded = self.kind.call(checked_key(key.as_ref())?, body, depth, self.client.call_timeout()).await?;
         let _ = port.send(encoded.into());
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())
     }
@@ -160,8 +160,8 @@ impl<M: Message> ShardedActors<M> {
 }
 
 impl ShardedKind {
-    async fn room(&self, key: &str, depth: u8, timeout: Duration) -> Result<(), Error> {
-        let room = tokio::time::timeout(timeout, self.outgoing.room(key, depth)).await;
+    async fn wait_for_capacity(&self, key: &str, depth: u8, timeout: Duration) -> Result<(), Error> {
+        let room = tokio::time::timeout(timeout, self.outgoing.wait_for_capacity(key, depth)).await;
         room.map_err(|_| self.outgoing.error(key, DeliveryFailure::Expired, timeout))
     }
 
@@ -173,7 +173,7 @@ impl ShardedKind {
         timeout: Duration,
     ) -> Result<bytes::Bytes, Error> {
         let (began, (caller, outcome)) = (Instant::now(), oneshot::channel());
-        self.room(&key, depth, timeout).await?;
+        self.wait_for_capacity(&key, depth, timeout).await?;
         let left = timeout.saturating_sub(began.elapsed());
         self.outgoing.submit(&key, body, Some((OutcomeReceiver::Waiting(caller), depth)), left)?;
         // The sender reports a call that it has not sent, but only at its next review.
@@ -200,7 +200,7 @@ fn handler_depth() -> Option<u8> {
     ActorLifecycle::current().map(|life| life.call_depth())
 }
 
-fn checked(key: &str) -> Result<Arc<str>, Error> {
+fn checked_key(key: &str) -> Result<Arc<str>, Error> {
     if key.len() > MAX_KEY {
         Err(Error::TooLarge { len: key.len() as u64, limit: MAX_KEY as u64 })
     } else {

@@ -29,7 +29,7 @@ use super::Sharded;
 use super::instance::{ErasedActor, ShardedInstance};
 use super::quiescing::Quiescing;
 use super::trouble::TroubleReporter;
-use crate::actors::host::{HostFutures, HostSession, Hosted, has_left, join_all};
+use crate::actors::host::{HostFutures, HostSession, Hosted, ignore_if_left, join_all};
 use crate::actors::plain::ActorCx;
 use crate::actors::plain::guarded::Make;
 use crate::client::ClientInternals as _;
@@ -85,11 +85,11 @@ impl ShardHostDriver {
         while !is_closed || self.host.actors() > 0 {
             tokio::select! {
                 Err(why) = join_all(&mut self.requests) => return Err(why),
-                news = &mut holding => {
-                    let Some(news) = news? else { break };
-                    holding = self.next_holding(news.revision);
-                    quiescing.is_only_host = news.grants.len() == settings.shards as usize;
-                    self.step(ShardHostInput::Holding(news));
+                changed = &mut holding => {
+                    let Some(changed) = changed? else { break };
+                    holding = self.next_holding(changed.revision);
+                    quiescing.is_only_host = changed.grants.len() == settings.shards as usize;
+                    self.step(ShardHostInput::Holding(changed));
                 }
                 input = quiescing.next_input() => self.step(input),
                 () = no_quorum.cancelled(), if !is_closed => {
@@ -227,8 +227,9 @@ impl ShardHostDriver {
                 ShardHostOrder::Warn(key, trouble) => self.reporter.is_stuck(&key, &trouble),
                 ShardHostOrder::Release(fences) => {
                     let member = self.member.clone();
-                    self.requests
-                        .spawn(async move { member.change(ShardAction::Release(fences)).await.or_else(has_left) });
+                    self.requests.spawn(async move {
+                        member.change(ShardAction::Release(fences)).await.or_else(ignore_if_left)
+                    });
                 }
                 ShardHostOrder::Respond(to, responses) => self.port.send(to, ShardFrame::Responses(responses)),
             }

@@ -101,24 +101,24 @@ impl OutgoingMessages {
     }
 
     /// Waits until the buffers can take a message for this key.
-    pub(super) async fn room(&self, key: &str, depth: u8) {
-        self.until(|sender| sender.has_room(key, depth)).await;
+    pub(super) async fn wait_for_capacity(&self, key: &str, depth: u8) {
+        self.wait_until(|sender| sender.has_room(key, depth)).await;
     }
 
     /// Waits until the messages for this key, or for all keys, are handled or have failed.
     pub(super) async fn flush(&self, key: Option<&str>) {
-        self.until(|sender| key.map_or(sender.messages() == 0, |key| !sender.has_messages_for(key))).await;
+        self.wait_until(|sender| key.map_or(sender.messages() == 0, |key| !sender.has_messages_for(key))).await;
     }
 
     /// Waits like [`flush`](Self::flush) for all keys, but not for a kind without hosts.
     pub(super) async fn flush_if_hosted(&self) {
-        self.until(|sender| sender.messages() == 0 || sender.has_no_host()).await;
+        self.wait_until(|sender| sender.messages() == 0 || sender.has_no_host()).await;
     }
 
     /// Waits in the same way, but only for the messages that are buffered at this moment.
     pub(super) async fn flush_present(&self) {
         self.state.lock().sender.mark();
-        self.until(|sender| !sender.has_marked_messages() || sender.has_no_host()).await;
+        self.wait_until(|sender| !sender.has_marked_messages() || sender.has_no_host()).await;
     }
 
     /// Makes the calls of handlers fail if no host takes them, so that they do not hold up a shutdown.
@@ -234,14 +234,14 @@ impl OutgoingMessages {
     }
 
     /// Waits until the sender meets a condition, or has ended.
-    async fn until(&self, is_met: impl Fn(&ShardSender) -> bool) {
-        let is_over = || {
+    async fn wait_until(&self, is_met: impl Fn(&ShardSender) -> bool) {
+        let is_done = || {
             let state = self.state.lock();
             state.has_ended || is_met(&state.sender)
         };
-        while !is_over() {
+        while !is_done() {
             let progress = self.progress.notified();
-            if !is_over() {
+            if !is_done() {
                 progress.await;
             }
         }

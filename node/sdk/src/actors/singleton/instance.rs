@@ -63,7 +63,7 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
         let (sender, batches) = mpsc::unbounded_channel();
         self.batches = Some(sender);
         let running = self.ended.insert(CancellationToken::new()).clone().drop_guard();
-        jobs.spawn(live(self.make.clone(), fence, self.member.clone(), batches, running));
+        jobs.spawn(run_instance(self.make.clone(), fence, self.member.clone(), batches, running));
     }
 
     fn run(&mut self, batch: MessageBatch, _: &mut HostFutures) {
@@ -82,14 +82,14 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
 }
 
 /// Runs one instance from its start to its end, and reports that end to the host.
-async fn live<A: Actor>(
+async fn run_instance<A: Actor>(
     make: Make<A>,
     fence: Fence,
     member: HostSession,
     batches: mpsc::UnboundedReceiver<MessageBatch>,
     running: DropGuard,
 ) -> Result<(), Error> {
-    member.session.step(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
+    member.session.check_validity(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
     let (mut instance, mut task) = member.watch_start(start(make, fence, &member)).await.map_err(Error::Invalid)?;
     let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), &member);
     let serve = async {

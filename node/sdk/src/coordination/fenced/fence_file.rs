@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use protocol::Fence;
 
 use super::Error;
-use super::paths::{failed, sync_folder};
+use super::paths::{failed, sync_parent_directory};
 
 /// A fence file that is locked until it is dropped.
 pub(super) struct FenceFile {
@@ -26,22 +26,22 @@ pub(super) struct FenceFile {
 
 /// Locks the fence file of a name, and then the fence file of its target. All writers lock in this order.
 pub(super) fn lock(name: &Path, target: &Path) -> Result<Vec<FenceFile>, Error> {
-    let (of_name, of_target) = (beside(name), beside(target));
-    let target_file = open(&of_target).map_err(failed("open", &of_target))?;
-    let name_file = match open(&of_name) {
+    let (name_path, target_path) = (fence_path(name), fence_path(target));
+    let target_file = open(&target_path).map_err(failed("open", &target_path))?;
+    let name_file = match open(&name_path) {
         // A second lock on the same file would wait for the first one.
-        Ok(file) if identity(&file, &of_name)? == identity(&target_file, &of_target)? => None,
+        Ok(file) if identity(&file, &name_path)? == identity(&target_file, &target_path)? => None,
         Ok(file) => Some(file),
-        Err(error) if is_read_only(&error) && !of_name.exists() => None,
-        Err(error) => return Err(failed("open", &of_name)(error)),
+        Err(error) if is_read_only(&error) && !name_path.exists() => None,
+        Err(error) => return Err(failed("open", &name_path)(error)),
     };
-    let files = name_file.map(|file| (of_name, file)).into_iter().chain([(of_target, target_file)]);
+    let files = name_file.map(|file| (name_path, file)).into_iter().chain([(target_path, target_file)]);
     files.map(|(path, file)| FenceFile::lock(path, file)).collect()
 }
 
 /// Returns the fence that is stored next to this name, without a lock.
 pub(super) fn read(name: &Path) -> Result<Option<Fence>, Error> {
-    let path = beside(name);
+    let path = fence_path(name);
     match fs::File::open(&path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         other => parse(&other.map_err(failed("read", &path))?, &path),
@@ -75,7 +75,7 @@ impl FenceFile {
         // the new one.
         let written = self.file.write_all_at(format!("{:020}\n", fence.0).as_bytes(), 0);
         written.and_then(|()| self.file.sync_all()).map_err(failed("write", &self.path))?;
-        sync_folder(&self.path)?;
+        sync_parent_directory(&self.path)?;
         (self.fence, self.is_durable) = (Some(fence), true);
         Ok(())
     }
@@ -106,7 +106,7 @@ fn is_read_only(error: &io::Error) -> bool {
 }
 
 /// Returns the path of the fence file for a name.
-fn beside(name: &Path) -> PathBuf {
+fn fence_path(name: &Path) -> PathBuf {
     let mut path = name.as_os_str().to_owned();
     path.push(".fence");
     path.into()

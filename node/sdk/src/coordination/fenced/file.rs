@@ -14,7 +14,7 @@ use protocol::Fence;
 
 use super::Error;
 use super::fence_file::{self, FenceFile};
-use super::paths::{failed, sync_folder, target};
+use super::paths::{failed, sync_parent_directory, target};
 
 /// A file that rejects the writes of a former lock holder.
 ///
@@ -51,7 +51,7 @@ impl File {
         // The process may change its working directory later.
         let path = std::path::absolute(&path).map_err(failed("find", &path))?;
         let file = Self { path, fence: fence.into() };
-        let (_, mut locks) = file.admit()?;
+        let (_, mut locks) = file.check_and_lock()?;
         locks.iter_mut().try_for_each(FenceFile::confirm)?;
         Ok(file)
     }
@@ -66,7 +66,7 @@ impl File {
     ///
     /// See [`File::open`].
     pub fn write(&self, content: &[u8]) -> Result<(), Error> {
-        let (path, _locks) = self.admit()?;
+        let (path, _locks) = self.check_and_lock()?;
         if path.exists() && !path.is_file() {
             return Err(failed("replace", &path)(io::Error::other("it is not a regular file")));
         }
@@ -74,14 +74,14 @@ impl File {
         // file. If not, it has the usual permissions of this process.
         let mode = if path.exists() { PRIVATE } else { USUAL };
         let mut new = Draft::beside(&path, mode).map_err(failed("create a file in", directory_of(&path)))?;
-        let written = like(new.file(), &path).and_then(|()| {
+        let written = copy_permissions(new.file(), &path).and_then(|()| {
             new.write_all(content)?;
             new.file().sync_all()
         });
         written.map_err(failed("write", new.path()))?;
         // Each step has its own error, which tells the caller whether the file was replaced.
         new.replace(&path).map_err(failed("replace", &path))?;
-        sync_folder(&path)
+        sync_parent_directory(&path)
     }
 
     /// Appends to the file durably. After a crash, only a part may be written.
@@ -101,14 +101,14 @@ impl File {
     ///
     /// See [`File::open`].
     pub fn append(&self, content: &[u8]) -> Result<(), Error> {
-        let (path, _locks) = self.admit()?;
+        let (path, _locks) = self.check_and_lock()?;
         let is_new = !path.exists();
         let appended = OpenOptions::new().append(true).create(true).open(&path).and_then(|mut file| {
             file.write_all(content)?;
             file.sync_all()
         });
         appended.map_err(failed("append to", &path))?;
-        if is_new { sync_folder(&path) } else { Ok(()) }
+        if is_new { sync_parent_directory(&path) } else { Ok(()) }
     }
 
     /// Returns the content of the file. It is empty if the file does not exist.
@@ -146,7 +146,7 @@ impl File {
 
     /// Checks the fence and raises it durably. Returns the path behind all links. No other process can write there
     /// while the returned files are open.
-    fn admit(&self) -> Result<(PathBuf, Vec<FenceFile>), Error> {
+    fn check_and_lock(&self) -> Result<(PathBuf, Vec<FenceFile>), Error> {
         let target = target(&self.path)?;
         if let Some(found) = fs::metadata(&target).ok().filter(|found| found.is_file() && found.nlink() > 1) {
             return Err(Error::HardLinks { path: target, links: found.nlink() });
@@ -163,7 +163,7 @@ impl File {
 }
 
 /// Gives the new file the mode of the file that it replaces, and its owner and group if that is allowed.
-fn like(new: &fs::File, old: &Path) -> io::Result<()> {
+fn copy_permissions(new: &fs::File, old: &Path) -> io::Result<()> {
     let old = match fs::metadata(old) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,

@@ -23,9 +23,9 @@ pub(super) fn target(name: &Path) -> Result<PathBuf, Error> {
 }
 
 /// Syncs the directory of a file, which makes a new file name durable.
-pub(super) fn sync_folder(path: &Path) -> Result<(), Error> {
-    let folder = directory_of(path);
-    sync_directory(folder).map_err(failed("sync", folder))
+pub(super) fn sync_parent_directory(path: &Path) -> Result<(), Error> {
+    let directory = directory_of(path);
+    sync_directory(directory).map_err(failed("sync", directory))
 }
 
 /// Returns a function that adds the operation and the path to an error of the system.

@@ -30,7 +30,7 @@ use crate::error::Error;
 #[must_use = "a process leaves the set when this is dropped"]
 #[derive(Debug)]
 pub struct ShardMembership {
-    news: Arc<ShardUpdate>,
+    update: Arc<ShardUpdate>,
     _leaves: DropGuard,
 }
 
@@ -52,14 +52,14 @@ struct GrantFollower {
     client: Client,
     set: SetId,
     session: Session,
-    news: Arc<ShardUpdate>,
+    update: Arc<ShardUpdate>,
 }
 
 impl ShardMembership {
     pub(super) fn new(client: Client, set: SetId, session: Session) -> Self {
-        let (news, leaving) = (Arc::<ShardUpdate>::default(), CancellationToken::new());
-        tokio::spawn(GrantFollower { client, set, session, news: news.clone() }.run(leaving.clone()));
-        Self { news, _leaves: leaving.drop_guard() }
+        let (update, leaving) = (Arc::<ShardUpdate>::default(), CancellationToken::new());
+        tokio::spawn(GrantFollower { client, set, session, update: update.clone() }.run(leaving.clone()));
+        Self { update, _leaves: leaving.drop_guard() }
     }
 
     /// Waits until this member is assigned another shard. Cancellation safe.
@@ -69,25 +69,25 @@ impl ShardMembership {
     /// [`Lost`] if the membership has ended, and all its shards with it. The process can join again.
     pub async fn next(&mut self) -> Result<Shard, Lost> {
         loop {
-            if let Some(why) = self.news.end.get() {
+            if let Some(why) = self.update.end.get() {
                 return Err(*why);
             }
             // After a pause of this process, the task may not have noticed yet that the session has expired.
             if let Some((_, shard)) =
-                self.news.granted.lock().pop_first().filter(|(_, shard)| shard.valid_for().is_some())
+                self.update.granted.lock().pop_first().filter(|(_, shard)| shard.valid_for().is_some())
             {
                 return Ok(shard);
             }
-            self.news.changed.notified().await;
+            self.update.changed.notified().await;
         }
     }
 
     /// Revokes all shards of this member, and waits until they are dropped and released, or the session is lost.
     pub async fn leave(self) {
-        let news = self.news.clone();
+        let update = self.update.clone();
         drop(self);
-        while news.end.get().is_none() {
-            news.changed.notified().await;
+        while update.end.get().is_none() {
+            update.changed.notified().await;
         }
     }
 }
@@ -101,9 +101,9 @@ impl GrantFollower {
             _ = self.follow(releases) => Lost::Gone,
             _ = self.write(released, leaving) => Lost::Gone,
         };
-        self.news.end.get_or_init(|| why);
-        self.news.granted.lock().clear();
-        self.news.changed.notify_one();
+        self.update.end.get_or_init(|| why);
+        self.update.granted.lock().clear();
+        self.update.changed.notify_one();
     }
 
     /// Passes the changes of the grants on to the application, until the session has left the set. All shards are lost
@@ -111,7 +111,7 @@ impl GrantFollower {
     async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
         let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
         while let Some(holding) = self.next_holding(&grants).await? {
-            let mut granted = self.news.granted.lock();
+            let mut granted = self.update.granted.lock();
             for event in grants.update(&holding) {
                 match event {
                     GrantEvent::Granted(grant) => {
@@ -129,7 +129,7 @@ impl GrantFollower {
                     }
                 }
             }
-            self.news.changed.notify_one();
+            self.update.changed.notify_one();
         }
         Ok(())
     }

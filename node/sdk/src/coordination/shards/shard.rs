@@ -83,7 +83,7 @@ impl Guard for Shard {
         F: Future + Send,
         F::Output: Send,
     {
-        let check = || self.session.step(self.signals.ended.is_cancelled());
+        let check = || self.session.check_validity(self.signals.ended.is_cancelled());
         run_under(self.session.pauses(), check, || self.lost(), work).await
     }
 }

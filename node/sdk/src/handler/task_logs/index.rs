@@ -33,8 +33,8 @@ pub(super) struct LogIndexEntry {
 }
 
 impl LogIndex {
-    pub(super) fn new(folder: Option<&Path>) -> Self {
-        folder.map_or(Self::Memory(BTreeMap::new()), |folder| Self::File(folder.join(FILE)))
+    pub(super) fn new(directory: Option<&Path>) -> Self {
+        directory.map_or(Self::Memory(BTreeMap::new()), |directory| Self::File(directory.join(FILE)))
     }
 
     /// Writes an entry, unless the disk refuses it.
@@ -61,8 +61,8 @@ impl LogIndex {
             Self::Memory(slots) => bytes = *slots.get(&slot)?,
         }
         let mut rest = &bytes[..];
-        let is_meant = (rest.get_u64_le(), rest.get_u32_le()) == (attempt.task.0, attempt.number);
-        is_meant.then(|| LogIndexEntry {
+        let is_same_attempt = (rest.get_u64_le(), rest.get_u32_le()) == (attempt.task.0, attempt.number);
+        is_same_attempt.then(|| LogIndexEntry {
             end: rest.get_u64_le(),
             owner: LogOwner([(); LEVELS].map(|()| rest.get_u16_le())),
         })
@@ -96,8 +96,8 @@ mod tests {
 
     #[test]
     fn an_entry_lasts_until_a_much_later_task_takes_its_slot() {
-        let folder = tempfile::tempdir().unwrap();
-        for mut index in [LogIndex::new(None), LogIndex::new(Some(folder.path()))] {
+        let directory = tempfile::tempdir().unwrap();
+        for mut index in [LogIndex::new(None), LogIndex::new(Some(directory.path()))] {
             let [first, retry, later] =
                 [(7, 1), (7, 2), (7 + FILE_SLOTS, 1)].map(|(task, number)| Attempt { task: TaskId(task), number });
             let entry = |end| LogIndexEntry { end, owner: LogOwner::new("photos/resize", Some("ann")) };

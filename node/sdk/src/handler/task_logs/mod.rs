@@ -45,18 +45,18 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 #[derive(Clone)]
 pub struct TaskLogs {
     store: Arc<TaskLogStore>,
-    orders: mpsc::Sender<WriteRequest>,
+    requests: mpsc::Sender<WriteRequest>,
 }
 
 struct TaskLogStore {
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     limits: Limits,
     /// Opened when it is needed first.
     table: OnceLock<Mutex<LogTable>>,
     /// The attempts that run, or whose last output is not stored yet.
     running: Arc<Mutex<HashMap<Attempt, Arc<WritingAttempt>>>>,
     /// One permit for each byte that may wait for the disk.
-    room: Arc<Semaphore>,
+    buffer_space: Arc<Semaphore>,
 }
 
 /// The shared state of an attempt that is writing its log.
@@ -90,7 +90,7 @@ struct WriteRequest {
     bytes: Bytes,
     /// The separate stream to which the bytes are also written, and their position in it.
     copy: Option<(Stream, u64)>,
-    _room: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 /// The output of one running attempt. Without a node, as in tests, it is dropped. Cheap to clone.
@@ -103,15 +103,20 @@ pub struct AttemptLog {
 
 impl TaskLogs {
     /// Starts the thread that writes. It ends with the last clone of this value, and raises `fatal` if it panics.
-    pub fn start(folder: Option<PathBuf>, limits: Limits, fatal: Fatal) -> io::Result<Self> {
-        let (orders, received) = mpsc::channel::<WriteRequest>();
+    pub fn start(directory: Option<PathBuf>, limits: Limits, fatal: Fatal) -> io::Result<Self> {
+        let (requests, received) = mpsc::channel::<WriteRequest>();
         let (table, running) = (OnceLock::new(), Arc::default());
-        let store =
-            Arc::new(TaskLogStore { folder, limits, table, running, room: Arc::new(Semaphore::new(WAITING_MAX)) });
+        let store = Arc::new(TaskLogStore {
+            directory,
+            limits,
+            table,
+            running,
+            buffer_space: Arc::new(Semaphore::new(WAITING_MAX)),
+        });
         let writer = Arc::clone(&store);
         let serve = move || fatal.catch("the writer of the output of tasks", || writer.serve(&received));
         std::thread::Builder::new().name("tenure-logs".into()).spawn(serve)?;
-        Ok(Self { store, orders })
+        Ok(Self { store, requests })
     }
 
     /// Begins the output of an attempt whose owner does not matter.
@@ -192,21 +197,24 @@ impl TaskLogs {
 
 impl TaskLogStore {
     /// Stores output and watches the disk, until the last sender has ended.
-    fn serve(&self, orders: &mpsc::Receiver<WriteRequest>) {
-        let Some(data) = self.folder.as_deref().and_then(Path::parent) else {
-            return orders.iter().for_each(|order| self.write(order));
+    fn serve(&self, requests: &mpsc::Receiver<WriteRequest>) {
+        let Some(data) = self.directory.as_deref().and_then(Path::parent) else {
+            return requests.iter().for_each(|request| self.write(request));
         };
-        let (mut looked, mut had_room) = (Instant::now(), Instant::now());
+        let (mut checked_at, mut had_space_at) = (Instant::now(), Instant::now());
         loop {
-            match orders.recv_timeout(LOOK) {
-                Ok(order) => self.write(order),
+            match requests.recv_timeout(DISK_CHECK_INTERVAL) {
+                Ok(request) => self.write(request),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => return,
             }
-            if looked.elapsed() >= LOOK {
-                looked = Instant::now();
-                if self.give_way(data, if had_room.elapsed() < BRIEF { Worth::Log } else { Worth::History }) {
-                    had_room = looked;
+            if checked_at.elapsed() >= DISK_CHECK_INTERVAL {
+                checked_at = Instant::now();
+                if self.free_disk_space(
+                    data,
+                    if had_space_at.elapsed() < SHORTAGE_GRACE { Worth::Log } else { Worth::History },
+                ) {
+                    had_space_at = checked_at;
                 }
             }
         }
@@ -214,11 +222,11 @@ impl TaskLogStore {
 
     /// Evicts files of tasks, up to the importance `up_to`, if the replicated log or another program has left too
     /// little disk space. Returns true if there is enough space.
-    fn give_way(&self, data: &Path, up_to: Worth) -> bool {
+    fn free_disk_space(&self, data: &Path, up_to: Worth) -> bool {
         if DiskShortage::of(data, 0).exists() {
             spare::trim_reports(data);
             if self.table.get().is_some() {
-                self.table().give_way(data, 0);
+                self.table().free_disk_space(data, 0);
             }
         }
         spare::make_room(data, 0, up_to)
@@ -230,7 +238,7 @@ impl TaskLogStore {
     }
 
     /// Stores output. Called on the thread that writes.
-    fn write(&self, WriteRequest { source, bytes, copy, _room }: WriteRequest) {
+    fn write(&self, WriteRequest { source, bytes, copy, _permit }: WriteRequest) {
         let lost = source.lost.swap(0, Ordering::Relaxed);
         let why = "the disk or the connection was too slow, or the disk is full";
         let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
@@ -284,7 +292,7 @@ impl TaskLogStore {
         let table = self.table.get_or_init(|| {
             let running = Arc::clone(&self.running);
             let is_running = move |attempt: Attempt| running.lock().contains_key(&attempt);
-            Mutex::new(LogTable::open(self.folder.clone(), self.limits, is_running))
+            Mutex::new(LogTable::open(self.directory.clone(), self.limits, is_running))
         });
         // After a panic, the table may miss a piece, and is still consistent.
         table.lock()
@@ -308,21 +316,21 @@ impl AttemptLog {
     pub(crate) async fn write(&self, bytes: &[u8]) {
         let Some((logs, source)) = &self.target else { return };
         for chunk in bytes.chunks(CHUNK_MAX) {
-            let room = match logs.room(chunk) {
+            let permit = match logs.try_reserve(chunk) {
                 None if !source.is_slow.load(Ordering::Relaxed) => {
-                    let room = Arc::clone(&logs.store.room).acquire_many_owned(cost(chunk));
-                    tokio::time::timeout(TIMEOUT, room).await.ok().and_then(Result::ok)
+                    let permit = Arc::clone(&logs.store.buffer_space).acquire_many_owned(cost(chunk));
+                    tokio::time::timeout(TIMEOUT, permit).await.ok().and_then(Result::ok)
                 }
-                room => room,
+                permit => permit,
             };
-            source.send(logs, self.stream, chunk, room);
+            source.send(logs, self.stream, chunk, permit);
         }
     }
 
     /// Stores output without waiting.
     pub fn write_now(&self, bytes: &[u8]) {
         let Some((logs, source)) = &self.target else { return };
-        bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, self.stream, chunk, logs.room(chunk)));
+        bytes.chunks(CHUNK_MAX).for_each(|chunk| source.send(logs, self.stream, chunk, logs.try_reserve(chunk)));
     }
 
     /// Returns true if the attempt has written any output.
@@ -350,7 +358,7 @@ impl AttemptLog {
         if let Some((logs, source)) = &self.target {
             if source.lost.load(Ordering::Relaxed) > 0 {
                 // The note about it comes with the next output.
-                source.send(logs, None, &[], logs.room(&[]));
+                source.send(logs, None, &[], logs.try_reserve(&[]));
             }
             source.change(|state| state.is_closed = true);
             logs.store.forget(source);
@@ -366,8 +374,8 @@ impl std::fmt::Debug for AttemptLog {
 
 impl TaskLogs {
     /// Reserves buffer space for a chunk, unless too much output is waiting for the disk.
-    fn room(&self, chunk: &[u8]) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.store.room).try_acquire_many_owned(cost(chunk)).ok()
+    fn try_reserve(&self, chunk: &[u8]) -> Option<OwnedSemaphorePermit> {
+        Arc::clone(&self.store.buffer_space).try_acquire_many_owned(cost(chunk)).ok()
     }
 }
 
@@ -399,12 +407,12 @@ impl WritingAttempt {
         logs: &TaskLogs,
         stream: Option<Stream>,
         chunk: &[u8],
-        room: Option<OwnedSemaphorePermit>,
+        permit: Option<OwnedSemaphorePermit>,
     ) {
         let len = chunk.len() as u64;
         let copy = stream.map(|stream| (stream, self.streams[stream as usize].fetch_add(len, Ordering::Relaxed)));
-        self.is_slow.store(room.is_none(), Ordering::Relaxed);
-        let Some(room) = room else {
+        self.is_slow.store(permit.is_none(), Ordering::Relaxed);
+        let Some(permit) = permit else {
             self.lost.fetch_add(len, Ordering::Relaxed);
             return;
         };
@@ -415,11 +423,11 @@ impl WritingAttempt {
         });
         if is_open {
             // The thread ends only after the last sender.
-            let _ = logs.orders.send(WriteRequest {
+            let _ = logs.requests.send(WriteRequest {
                 source: Arc::clone(self),
                 bytes: chunk.to_vec().into(),
                 copy,
-                _room: room,
+                _permit: permit,
             });
         }
     }
@@ -427,14 +435,14 @@ impl WritingAttempt {
 
 /// Returns the part of `WAITING_MAX` that this output takes. Short lines also take memory.
 fn cost(chunk: &[u8]) -> u32 {
-    u32::try_from(chunk.len()).unwrap_or(u32::MAX / 2) + ORDER_COST
+    u32::try_from(chunk.len()).unwrap_or(u32::MAX / 2) + REQUEST_COST
 }
 
 /// Maximum number of bytes that wait for the disk.
 const WAITING_MAX: usize = 8 << 20;
 
 /// The memory for a write request without its output, in bytes.
-const ORDER_COST: u32 = 128;
+const REQUEST_COST: u32 = 128;
 
 /// Maximum length of the output in one write request, in bytes.
 const CHUNK_MAX: usize = 64 << 10;
@@ -443,11 +451,11 @@ const CHUNK_MAX: usize = 64 << 10;
 const PART_MAX: usize = 256 << 10;
 
 /// Interval between two checks of the free space of the disk.
-const LOOK: Duration = Duration::from_millis(500);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time for which a shortage of disk space evicts neither the logs of failed attempts nor the task history. Another
 /// program may need the space only briefly.
-const BRIEF: Duration = Duration::from_secs(3);
+const SHORTAGE_GRACE: Duration = Duration::from_secs(3);
 
 /// Time for which a command waits until the disk takes its output.
 const TIMEOUT: Duration = Duration::from_millis(500);
@@ -552,7 +560,7 @@ mod tests {
     async fn a_loss_in_a_stream_is_a_gap_without_a_note() {
         let logs = logs();
         let log = logs.begin(ATTEMPT).with_stream(Some(Stream::Stdout));
-        let all_room = logs.store.room.try_acquire_many(WAITING_MAX as u32).unwrap();
+        let all_room = logs.store.buffer_space.try_acquire_many(WAITING_MAX as u32).unwrap();
         log.write_now(b"lost");
         drop(all_room);
         log.write_now(b"kept");

@@ -66,7 +66,7 @@ impl<T: Copy> LogShare<T> {
     }
 
     /// Returns the share that must give up a piece.
-    pub(super) fn debtor(&self, excess: ExceededLimit) -> &Self {
+    pub(super) fn share_to_evict_from(&self, excess: ExceededLimit) -> &Self {
         let size = |share: &Self| match excess {
             ExceededLimit::Bytes => share.bytes,
             ExceededLimit::Pieces => share.pieces.len() as u64,
@@ -114,7 +114,7 @@ mod tests {
         for (&(kind, bytes), age) in pieces.iter().zip(0..) {
             all.add(LogOwner::new(kind, None), age, kind, bytes);
         }
-        all.debtor(excess).pieces.values().next().unwrap()
+        all.share_to_evict_from(excess).pieces.values().next().unwrap()
     }
 
     #[test]
@@ -139,7 +139,7 @@ mod tests {
             (LogShare::new(), ["ann", "bob"].map(|tenant| LogOwner::new("exec", Some(tenant))));
         all.add(quiet, 0, "quiet", 1);
         all.add(loud, 1, "loud", 99);
-        assert_eq!(all.debtor(ExceededLimit::Bytes).pieces, [(1, "loud")].into());
+        assert_eq!(all.share_to_evict_from(ExceededLimit::Bytes).pieces, [(1, "loud")].into());
         all.remove(quiet, 0, 1);
         all.remove(loud, 1, 99);
         assert!(all.bytes == 0 && all.parts.is_empty());

@@ -79,7 +79,7 @@ impl TaskLogId {
 /// The output of all attempts.
 pub(super) struct LogTable {
     /// `None` if the output is kept in memory.
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     limits: Limits,
     pieces: BTreeMap<TaskLogId, VecDeque<LogPiece>>,
     /// The share of all owners together.
@@ -116,16 +116,16 @@ pub(super) struct LogExcerpt {
 impl LogTable {
     /// Reads the list of the files that an earlier process of this node has left.
     pub(super) fn open(
-        folder: Option<PathBuf>,
+        directory: Option<PathBuf>,
         limits: Limits,
         is_running: impl Fn(Attempt) -> bool + Send + 'static,
     ) -> Self {
-        let limits = if folder.is_some() { limits } else { limits.in_memory() };
-        let mut found: Vec<_> = folder.as_deref().map(files).unwrap_or_default();
+        let limits = if directory.is_some() { limits } else { limits.in_memory() };
+        let mut found: Vec<_> = directory.as_deref().map(files).unwrap_or_default();
         found.sort();
-        let (pieces, all, index) = (BTreeMap::new(), LogShare::new(), LogIndex::new(folder.as_deref()));
+        let (pieces, all, index) = (BTreeMap::new(), LogShare::new(), LogIndex::new(directory.as_deref()));
         let is_running = Box::new(is_running);
-        let mut table = Self { folder, limits, pieces, all, index, is_running, next_age: 0, open: None };
+        let mut table = Self { directory, limits, pieces, all, index, is_running, next_age: 0, open: None };
         for (written, log, start, len) in found {
             let owner = table.index.get(log.attempt).map(|entry| entry.owner).unwrap_or_default();
             table.push(log, owner, start, len, written);
@@ -139,14 +139,15 @@ impl LogTable {
     /// Stores output that begins at position `at`.
     pub(super) fn append(&mut self, log: TaskLogId, owner: LogOwner, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.make_room(bytes.len() as u64)?;
-        let exists = |last: &LogPiece| self.folder.as_ref().is_none_or(|folder| path(folder, log, last.start).exists());
+        let exists =
+            |last: &LogPiece| self.directory.as_ref().is_none_or(|directory| path(directory, log, last.start).exists());
         let fits = |last: &LogPiece| last.len < self.limits.piece() && last.start + last.len == at && exists(last);
         if !self.pieces.get(&log).and_then(VecDeque::back).is_some_and(fits) {
             self.begin(log, owner, at)?;
         }
         let start = self.pieces.get(&log).and_then(VecDeque::back).map_or(at, |last| last.start);
-        let written = match &self.folder {
-            Some(folder) => write(&mut self.open, &path(folder, log, start), log, at - start, bytes),
+        let written = match &self.directory {
+            Some(directory) => write(&mut self.open, &path(directory, log, start), log, at - start, bytes),
             None => Ok(()),
         };
         let Some(last) = self.pieces.get_mut(&log).and_then(VecDeque::back_mut) else { return Ok(()) };
@@ -160,7 +161,7 @@ impl LogTable {
             }
             return written;
         }
-        if self.folder.is_none() {
+        if self.directory.is_none() {
             last.bytes.extend_from_slice(bytes);
         }
         last.len += bytes.len() as u64;
@@ -175,16 +176,16 @@ impl LogTable {
 
     /// Evicts older output if necessary, and returns an error unless the disk then has space for `adding` more bytes.
     fn make_room(&mut self, adding: u64) -> io::Result<()> {
-        let Some(data) = self.folder.as_deref().and_then(Path::parent).map(Path::to_owned) else { return Ok(()) };
-        let has_room = self.give_way(&data, adding)
+        let Some(data) = self.directory.as_deref().and_then(Path::parent).map(Path::to_owned) else { return Ok(()) };
+        let has_space = self.free_disk_space(&data, adding)
             || spare::make_room(&data, adding, Worth::Log)
             || Worth::Log.is_elsewhere(&data);
-        if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+        if has_space { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
     /// Removes pieces until the disk of the data directory has space for `adding` more bytes. Returns true if it has.
     /// This precedes the removal by [`spare`], which knows no owners.
-    pub(super) fn give_way(&mut self, data: &Path, adding: u64) -> bool {
+    pub(super) fn free_disk_space(&mut self, data: &Path, adding: u64) -> bool {
         while !spare::make_room(data, adding, Worth::SpareOutput) {
             let excess =
                 if DiskShortage::of(data, adding).bytes > 0 { ExceededLimit::Bytes } else { ExceededLimit::Pieces };
@@ -260,11 +261,11 @@ impl LogTable {
 
     /// Returns `len` bytes of a piece, or `None` if they cannot be read.
     fn content(&self, log: TaskLogId, piece: &LogPiece, begin: u64, len: u64) -> Option<Bytes> {
-        let Some(folder) = &self.folder else {
+        let Some(directory) = &self.directory else {
             let begin = usize::try_from(begin).ok()?;
             return Some(piece.bytes.get(begin..begin + usize::try_from(len).ok()?)?.to_vec().into());
         };
-        let mut file = File::open(path(folder, log, piece.start)).ok()?;
+        let mut file = File::open(path(directory, log, piece.start)).ok()?;
         file.seek(SeekFrom::Start(begin)).ok()?;
         let mut bytes = Vec::new();
         file.take(len).read_to_end(&mut bytes).ok()?;
@@ -273,13 +274,13 @@ impl LogTable {
 
     /// Begins a new piece.
     fn begin(&mut self, log: TaskLogId, owner: LogOwner, start: u64) -> io::Result<()> {
-        if let Some(folder) = &self.folder {
+        if let Some(directory) = &self.directory {
             // The data directory itself must exist. If it was removed, the node stops.
-            match fs::create_dir(folder) {
+            match fs::create_dir(directory) {
                 Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
                 _ => {}
             }
-            let path = path(folder, log, start);
+            let path = path(directory, log, start);
             let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
             self.open = Some((log, file));
         }
@@ -318,7 +319,7 @@ impl LogTable {
 
     /// Removes one piece. Returns false if there is none.
     fn evict(&mut self, excess: ExceededLimit) -> bool {
-        let pieces = &self.all.debtor(excess).pieces;
+        let pieces = &self.all.share_to_evict_from(excess).pieces;
         let ended = pieces.iter().find(|(_, log)| !(self.is_running)(log.attempt));
         let longest = || pieces.iter().min_by_key(|(_, log)| Reverse(self.size(**log)));
         let Some((&age, _)) = ended.or_else(longest) else { return false };
@@ -347,7 +348,7 @@ impl LogTable {
             // An open file would keep its space.
             self.open.take_if(|(owner, _)| *owner == log);
         }
-        Some(path(self.folder.as_ref()?, log, piece.start))
+        Some(path(self.directory.as_ref()?, log, piece.start))
     }
 }
 
@@ -368,10 +369,10 @@ fn write(open: &mut Option<(TaskLogId, File)>, path: &Path, log: TaskLogId, len:
 }
 
 /// Returns the files of a directory, each with its time, log, start and length. A missing directory has none.
-fn files(folder: &Path) -> Vec<(SystemTime, TaskLogId, u64, u64)> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn files(directory: &Path) -> Vec<(SystemTime, TaskLogId, u64, u64)> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let known = entries.filter_map(|entry| {
-        let (log, start) = parsed(entry.file_name().to_str()?)?;
+        let (log, start) = parse_file_name(entry.file_name().to_str()?)?;
         let about = entry.metadata().ok().filter(fs::Metadata::is_file)?;
         Some((about.modified().ok()?, log, start, about.len()))
     });
@@ -379,13 +380,13 @@ fn files(folder: &Path) -> Vec<(SystemTime, TaskLogId, u64, u64)> {
 }
 
 /// Returns the file of a piece, for example `t42-1-0` or `t42-1-0.stdout`.
-fn path(folder: &Path, TaskLogId { attempt, stream }: TaskLogId, start: u64) -> PathBuf {
+fn path(directory: &Path, TaskLogId { attempt, stream }: TaskLogId, start: u64) -> PathBuf {
     let extension = stream.map(|stream| format!(".{stream}")).unwrap_or_default();
-    folder.join(format!("{}-{}-{start}{extension}", attempt.task, attempt.number))
+    directory.join(format!("{}-{}-{start}{extension}", attempt.task, attempt.number))
 }
 
 /// Parses the file name of a piece into its log and its start.
-fn parsed(name: &str) -> Option<(TaskLogId, u64)> {
+fn parse_file_name(name: &str) -> Option<(TaskLogId, u64)> {
     let (name, stream) = match name.split_once('.') {
         Some((name, "stdout")) => (name, Some(Stream::Stdout)),
         Some((name, "stderr")) => (name, Some(Stream::Stderr)),
@@ -417,8 +418,8 @@ mod tests {
     }
 
     /// Opens a table in which the attempts of the tasks from t100 on are running.
-    fn table_in(folder: Option<PathBuf>, limits: Limits) -> LogTable {
-        LogTable::open(folder, limits, |attempt| attempt.task.0 >= 100)
+    fn table_in(directory: Option<PathBuf>, limits: Limits) -> LogTable {
+        LogTable::open(directory, limits, |attempt| attempt.task.0 >= 100)
     }
 
     /// Returns all output from this position on, and the position at which it begins.
@@ -437,8 +438,8 @@ mod tests {
 
     #[test]
     fn output_is_there_from_any_position_also_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        for place in [None, Some(folder.path().join("logs"))] {
+        let directory = tempfile::tempdir().unwrap();
+        for place in [None, Some(directory.path().join("logs"))] {
             let limits = Limits { attempt: 80, node: 800 };
             let mut table = table_in(place.clone(), limits);
             for (at, part) in [(0, "first "), (6, "second "), (13, "third")] {
@@ -458,8 +459,8 @@ mod tests {
 
     #[test]
     fn streams_outlive_a_restart_and_are_removed_with_their_task() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || table_in(Some(folder.path().to_owned()), Limits::default());
+        let directory = tempfile::tempdir().unwrap();
+        let open = || table_in(Some(directory.path().to_owned()), Limits::default());
         let [stdout, stderr] =
             [Stream::Stdout, Stream::Stderr].map(|stream| TaskLogId { stream: Some(stream), ..log(1) });
         for (log, text) in [(log(1), "both"), (stdout, "out"), (stderr, "err"), (log(2), "other")] {
@@ -472,8 +473,8 @@ mod tests {
 
     #[test]
     fn the_oldest_output_is_removed_first() {
-        let folder = tempfile::tempdir().unwrap();
-        for place in [None, Some(folder.path().to_owned())] {
+        let directory = tempfile::tempdir().unwrap();
+        for place in [None, Some(directory.path().to_owned())] {
             let mut table = table_in(place.clone(), Limits { attempt: 80, node: 120 });
             for at in 0..20 {
                 table.append(log(1), owner(), at * 10, &[b'a'; 10]).unwrap();
@@ -485,15 +486,15 @@ mod tests {
             assert_eq!(all(&table, log(1), 0), (160, vec![b'a'; 40]));
             assert_eq!(all(&table, log(2), 0), (0, vec![b'b'; 80]));
             assert_eq!(table.all.bytes, 120);
-            let count = place.map_or(12, |folder| files(&folder).len());
+            let count = place.map_or(12, |directory| files(&directory).len());
             assert_eq!(count, 12);
         }
     }
 
     #[test]
     fn a_flood_removes_the_logs_of_its_owner_also_after_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let open = || table_in(Some(folder.path().to_owned()), Limits { attempt: 80, node: 80 });
+        let directory = tempfile::tempdir().unwrap();
+        let open = || table_in(Some(directory.path().to_owned()), Limits { attempt: 80, node: 80 });
         open().append(log(1), LogOwner::new("billing/close", None), 0, b"checked").unwrap();
         for task in 2..20 {
             open().append(log(task), owner(), 0, &[b'x'; 10]).unwrap();
@@ -519,10 +520,10 @@ mod tests {
 
     #[test]
     fn output_goes_on_in_a_new_file_if_its_file_has_given_way() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut table = table_in(Some(folder.path().to_owned()), Limits::default());
+        let directory = tempfile::tempdir().unwrap();
+        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
         table.append(log(1), owner(), 0, b"old").unwrap();
-        fs::remove_file(path(folder.path(), log(1), 0)).unwrap();
+        fs::remove_file(path(directory.path(), log(1), 0)).unwrap();
         table.append(log(1), owner(), 3, b"new").unwrap();
         assert_eq!(all(&table, log(1), 0), (3, b"new".to_vec()));
     }
@@ -540,11 +541,11 @@ mod tests {
 
     #[test]
     fn a_gap_is_skipped_and_other_files_are_ignored() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for name in ["notes", "t1-1", "t1-x-0", "t1-1-0-0", "t1-1-0.old"] {
-            fs::write(folder.path().join(name), "text").unwrap();
+            fs::write(directory.path().join(name), "text").unwrap();
         }
-        let mut table = table_in(Some(folder.path().to_owned()), Limits::default());
+        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
         assert_eq!(table.all.bytes, 0);
         table.append(log(1), owner(), 0, b"begin").unwrap();
         table.append(log(1), owner(), 100, b"end").unwrap();
@@ -554,23 +555,23 @@ mod tests {
 
     #[test]
     fn a_full_disk_leaves_no_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut table = table_in(Some(folder.path().to_owned()), Limits::default());
+        let directory = tempfile::tempdir().unwrap();
+        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
         for at in [0, 7, 14] {
             // This device takes no data, like a full disk.
-            std::os::unix::fs::symlink("/dev/full", path(folder.path(), log(1), at)).unwrap();
+            std::os::unix::fs::symlink("/dev/full", path(directory.path(), log(1), at)).unwrap();
             let error = table.append(log(1), owner(), at, b"output ").unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::StorageFull);
         }
-        assert_eq!((table.all.pieces.len(), fs::read_dir(folder.path()).unwrap().count()), (0, 0));
+        assert_eq!((table.all.pieces.len(), fs::read_dir(directory.path()).unwrap().count()), (0, 0));
         table.append(log(1), owner(), 21, b"end").unwrap();
         assert_eq!(all(&table, log(1), 0), (21, b"end".to_vec()));
     }
 
     #[test]
     fn removed_files_are_skipped_however_many_there_are() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut table = table_in(Some(folder.path().to_owned()), Limits::default());
+        let directory = tempfile::tempdir().unwrap();
+        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
         let count = PIECES_MAX as u64;
         (0..count).for_each(|start| table.push(log(1), owner(), start, 1, SystemTime::now()));
         assert_eq!(table.read(log(1), 0, 10), LogExcerpt { offset: count, bytes: Bytes::new(), is_end: true });

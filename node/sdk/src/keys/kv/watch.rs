@@ -289,7 +289,7 @@ impl Watcher {
             let step = match self.origin {
                 RevisionOrigin::Unchecked | RevisionOrigin::Foreign => self.check().await,
                 RevisionOrigin::Own if self.reading.is_some() => self.read().await,
-                RevisionOrigin::Own => self.ask().await,
+                RevisionOrigin::Own => self.read_changes().await,
             };
             match step {
                 Ok(()) => {}
@@ -359,7 +359,7 @@ impl Watcher {
     }
 
     /// Waits for the changes after the last reported revision.
-    async fn ask(&mut self) -> Result<(), Error> {
+    async fn read_changes(&mut self) -> Result<(), Error> {
         // The end of a snapshot must not wait for a change.
         let answer = if self.pages.is_empty() || self.client.is_stale() {
             self.client.changes(&self.prefix, self.after, TIMEOUT).await

@@ -74,7 +74,7 @@ pub struct WatchedSession {
 ///
 /// If there is no such node on this machine, or if it does not answer.
 pub fn be_watched(node: NodeId, session: SessionId) -> io::Result<WatchedSession> {
-    let mut connection = NodeSocket::meet(node)?;
+    let mut connection = NodeSocket::connect(node)?;
     connection.tell(&BTreeSet::from([session]))?;
     Ok(WatchedSession { connection })
 }
@@ -121,7 +121,7 @@ impl WatchClient {
 
 impl Shared {
     /// Returns the sessions of this cluster that have not ended.
-    fn standing(&self, cluster: Option<ClusterId>) -> BTreeSet<SessionId> {
+    fn live_sessions(&self, cluster: Option<ClusterId>) -> BTreeSet<SessionId> {
         let mut sessions = self.sessions.lock();
         sessions.retain(|_, (_, validity)| matches!(*validity.borrow(), Validity::Until(_)));
         sessions.iter().filter(|(_, (opened_in, _))| *opened_in == cluster).map(|(session, _)| *session).collect()
@@ -135,9 +135,9 @@ fn keep_nodes_informed(shared: &Weak<Shared>) {
     let mut missed: BTreeMap<NodeId, FailedConnect> = BTreeMap::new();
     while let Some(shared) = shared.upgrade() {
         let Some(Look { cluster, peers, own }) = (shared.look)() else { return };
-        let mut sessions = shared.standing(cluster);
+        let mut sessions = shared.live_sessions(cluster);
         sessions.extend(own);
-        connections.retain(|node, connection| peers.contains(node) && connection.is_there());
+        connections.retain(|node, connection| peers.contains(node) && connection.is_open());
         missed.retain(|node, _| peers.contains(node));
         for node in peers {
             if missed.get(&node).is_some_and(|missed| missed.again > Instant::now()) {
@@ -148,12 +148,12 @@ fn keep_nodes_informed(shared: &Weak<Shared>) {
                 Err(error) => {
                     tracing::debug!(%node, %error, "the node does not watch this process");
                     connections.remove(&node);
-                    FailedConnect::once_more(&mut missed, node);
+                    FailedConnect::schedule_retry(&mut missed, node);
                 }
             }
         }
         drop(shared);
-        std::thread::park_timeout(LOOK);
+        std::thread::park_timeout(ROUND_INTERVAL);
     }
 }
 
@@ -165,22 +165,24 @@ fn tell(
     match connections.entry(node) {
         Entry::Occupied(mut connection) => connection.get_mut().tell(sessions),
         Entry::Vacant(_) if sessions.is_empty() => Ok(()),
-        Entry::Vacant(place) => place.insert(NodeSocket::meet(node)?).tell(sessions),
+        Entry::Vacant(place) => place.insert(NodeSocket::connect(node)?).tell(sessions),
     }
 }
 
 impl FailedConnect {
     /// Plans the next attempt to connect. The first pauses are short, because a linked node may be about to open its
     /// socket. They become longer, because a node on another machine never will.
-    fn once_more(missed: &mut BTreeMap<NodeId, Self>, node: NodeId) {
-        let pause = missed.get(&node).map_or(LOOK, |last| Backoff::new(LOOK, FAR).after(last.pause));
+    fn schedule_retry(missed: &mut BTreeMap<NodeId, Self>, node: NodeId) {
+        let pause = missed
+            .get(&node)
+            .map_or(ROUND_INTERVAL, |last| Backoff::new(ROUND_INTERVAL, RETRY_DELAY_MAX).after(last.pause));
         missed.insert(node, Self { again: Instant::now() + pause, pause });
     }
 }
 
 impl NodeSocket {
     /// Connects to the watch socket of a node, checks its owner, and echoes its greeting.
-    fn meet(node: NodeId) -> io::Result<Self> {
+    fn connect(node: NodeId) -> io::Result<Self> {
         let mut stream = UnixStream::connect_addr(&address(node)?)?;
         let owner = platform::system().peer(&stream)?;
         if !is_trusted(owner.user) {
@@ -189,8 +191,8 @@ impl NodeSocket {
         if owner.id == Pid::this() {
             return Err(io::Error::other("the node runs in this process, and ends with it"));
         }
-        stream.set_read_timeout(Some(DEADLINE))?;
-        stream.set_write_timeout(Some(DEADLINE))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
         let mut greeting = [0; GREETING];
         stream.read_exact(&mut greeting)?;
         stream.write_all(&greeting)?;
@@ -210,7 +212,7 @@ impl NodeSocket {
     }
 
     /// Returns true if the node has not closed the socket. It sends nothing after the greeting.
-    fn is_there(&mut self) -> bool {
+    fn is_open(&mut self) -> bool {
         let mut byte = [0];
         let read = self.stream.set_nonblocking(true).and_then(|()| self.stream.read(&mut byte));
         matches!(read, Err(error) if error.kind() == io::ErrorKind::WouldBlock)
@@ -219,10 +221,10 @@ impl NodeSocket {
 }
 
 /// Time limit for a response from a node, which may be frozen.
-const DEADLINE: Duration = Duration::from_millis(500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum pause between two attempts to connect to a node that is probably on another machine.
-const FAR: Duration = Duration::from_secs(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 /// Interval between two rounds.
-const LOOK: Duration = Duration::from_millis(500);
+const ROUND_INTERVAL: Duration = Duration::from_millis(500);

@@ -45,7 +45,7 @@ enum ProcessHandle {
 
 /// The sessions and processes that one process has named.
 #[derive(Default)]
-struct Named {
+struct Registrations {
     /// Its sessions. They are counted in the metrics.
     sessions: BTreeSet<SessionId>,
     /// The other processes that must have ended, too.
@@ -71,9 +71,9 @@ impl WatchServer {
             Ok(listener) => listener,
             Err(error) => return tracing::warn!(%error, "cannot watch client processes on this machine"),
         };
-        let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+        let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         loop {
-            let Ok(place) = Arc::clone(&places).acquire_owned().await else { return };
+            let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
             match listener.accept().await {
                 Ok((stream, _)) => {
                     let client = client.clone();
@@ -81,7 +81,7 @@ impl WatchServer {
                         if let Err(error) = watch(stream, &client).await {
                             tracing::debug!(%error, "a process is not watched");
                         }
-                        drop(place);
+                        drop(permit);
                     });
                 }
                 // Probably too many files are open. There may be fewer later.
@@ -96,25 +96,25 @@ impl WatchServer {
 
 /// Watches one process until it has ended or has closed its socket. If it has ended, ends its sessions.
 async fn watch(mut stream: UnixStream, client: &Client) -> io::Result<()> {
-    let process = WatchedProcess::behind(&stream)?;
+    let process = WatchedProcess::peer_of(&stream)?;
     tokio::time::timeout(DEADLINE, greet(&mut stream)).await??;
-    let mut named = Named::default();
+    let mut registered = Registrations::default();
     {
-        let mut left = pin!(listen(&mut stream, &mut named));
+        let mut listening = pin!(listen(&mut stream, &mut registered));
         tokio::select! {
             biased;
             // The last messages of the process may still be in the socket.
-            () = process.ended() => drop(tokio::time::timeout(DEADLINE, left).await),
+            () = process.ended() => drop(tokio::time::timeout(DEADLINE, listening).await),
             // The kernel closes the sockets of a process before it reports the end. So the report may still come.
-            _ = &mut left => if tokio::time::timeout(LINGER, process.ended()).await.is_err() {
+            _ = &mut listening => if tokio::time::timeout(LINGER, process.ended()).await.is_err() {
                 return Ok(());
             },
         }
     }
-    for other in &named.others {
+    for other in &registered.others {
         other.ended().await;
     }
-    testify(process.id, &named.sessions, client).await;
+    end_sessions(process.id, &registered.sessions, client).await;
     Ok(())
 }
 
@@ -129,28 +129,28 @@ async fn greet(stream: &mut UnixStream) -> io::Result<()> {
 }
 
 /// Reads messages until the process closes the socket or sends an invalid one.
-async fn listen(stream: &mut UnixStream, named: &mut Named) -> io::Result<()> {
+async fn listen(stream: &mut UnixStream, registered: &mut Registrations) -> io::Result<()> {
     loop {
         let mut message = [0; MESSAGE];
         stream.read_exact(&mut message).await?;
         match WatchMessage::decode(message) {
-            Some(WatchMessage::Mine(session)) => named.insert(session),
-            Some(WatchMessage::With(other)) => named.add(other)?,
-            Some(WatchMessage::NotMine(session)) => named.remove(session),
+            Some(WatchMessage::Mine(session)) => registered.insert(session),
+            Some(WatchMessage::With(other)) => registered.add(other)?,
+            Some(WatchMessage::NotMine(session)) => registered.remove(session),
             None => return Err(io::Error::other("invalid message")),
         }
     }
 }
 
 /// Ends the sessions of a process in the cluster.
-async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) {
+async fn end_sessions(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) {
     if sessions.is_empty() {
         return;
     }
     tracing::info!(process, sessions = sessions.len(), "a client process has ended");
     let client = &client.clone().timeout(TIMEOUT);
     let sessions: Vec<SessionId> = sessions.iter().copied().collect();
-    for some in sessions.chunks(AT_ONCE) {
+    for some in sessions.chunks(CONCURRENT_REQUESTS) {
         let ends = some.iter().map(|&session| async move {
             match client.write(Operation::EndSession { session, cause: ClientEnd::Proven }).await {
                 Ok(_) => metrics::counter!("tenure_sessions_proven_dead_total").increment(1),
@@ -168,7 +168,7 @@ async fn testify(process: i32, sessions: &BTreeSet<SessionId>, client: &Client) 
 
 impl WatchedProcess {
     /// Returns the process at the other end of a socket, if its user is trusted.
-    fn behind(stream: &UnixStream) -> io::Result<Self> {
+    fn peer_of(stream: &UnixStream) -> io::Result<Self> {
         let credentials = stream.peer_cred()?;
         if !is_trusted(credentials.uid()) {
             return Err(io::Error::new(io::ErrorKind::PermissionDenied, "the process belongs to another user"));
@@ -184,7 +184,7 @@ impl WatchedProcess {
     /// Returns the process that has this id at the moment. Must be called within a Tokio runtime.
     pub(crate) fn numbered(id: i32) -> io::Result<Self> {
         let Some(handle) = platform::system().process_descriptor(Pid::from_raw(id))? else {
-            return Self::looked_at(id);
+            return Self::without_descriptor(id);
         };
         #[expect(
             deprecated,
@@ -195,7 +195,7 @@ impl WatchedProcess {
     }
 
     /// Like [`WatchedProcess::numbered`], but without a process descriptor.
-    fn looked_at(id: i32) -> io::Result<Self> {
+    fn without_descriptor(id: i32) -> io::Result<Self> {
         let process = Self {
             id,
             handle: ProcessHandle::Begun(platform::system().process(Pid::from_raw(id)).map(|process| process.begun)),
@@ -236,14 +236,14 @@ impl WatchedProcess {
             }
             ProcessHandle::Begun(_) => {
                 while !self.has_ended() {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             }
         }
     }
 }
 
-impl Named {
+impl Registrations {
     fn insert(&mut self, session: SessionId) {
         if self.sessions.len() < NAMED_MAX && self.sessions.insert(session) {
             metrics::gauge!("tenure_sessions_witnessed").increment(1.0);
@@ -272,14 +272,14 @@ impl Named {
     }
 }
 
-impl Drop for Named {
+impl Drop for Registrations {
     fn drop(&mut self) {
         metrics::gauge!("tenure_sessions_witnessed").decrement(self.sessions.len() as f64);
     }
 }
 
 /// Interval between two checks of a process without a descriptor.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time limit for the greeting, and for the last messages.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -292,7 +292,7 @@ const LINGER: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Number of sessions that are ended at the same time.
-const AT_ONCE: usize = 64;
+const CONCURRENT_REQUESTS: usize = 64;
 
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -304,11 +304,11 @@ mod tests {
     #[tokio::test]
     async fn without_a_descriptor_the_end_of_a_process_is_seen_too() {
         let mut child = std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
-        let process = WatchedProcess::looked_at(i32::try_from(child.id()).unwrap()).unwrap();
+        let process = WatchedProcess::without_descriptor(i32::try_from(child.id()).unwrap()).unwrap();
         assert!(!process.has_ended());
         drop(child.stdin.take());
         process.ended().await;
         assert!(child.wait().unwrap().success(), "its exit code is still there for its parent");
-        assert!(process.has_ended() && WatchedProcess::looked_at(process.id).is_err());
+        assert!(process.has_ended() && WatchedProcess::without_descriptor(process.id).is_err());
     }
 }

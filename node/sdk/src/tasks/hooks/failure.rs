@@ -75,7 +75,7 @@ pub struct Failure {
 }
 
 /// A wrapper around the handler of a hook, which adds the description of the failure to the input.
-struct Informed {
+struct HookHandler {
     handler: Arc<dyn RawHandler>,
     kind: String,
     notice: FailureNotice,
@@ -83,7 +83,7 @@ struct Informed {
 
 impl Failure {
     /// Returns the short description of a failure. `dead` is the failed task, if its record still exists.
-    fn of(notice: &FailureNotice, dead: Option<&TaskDefinition>) -> Self {
+    fn from_notice(notice: &FailureNotice, dead: Option<&TaskDefinition>) -> Self {
         let FailureNotice { schedule, job, task, error, is_lost, failed, total, has_no_worker, .. } = notice.clone();
         let task = task.map(|task| task.to_string());
         let id = task.as_deref().unwrap_or_default();
@@ -105,8 +105,8 @@ impl Failure {
     /// Reads the record of the failed task, and returns the failure with its key, its input and its output.
     async fn read(cx: &TaskCx, notice: &FailureNotice) -> Self {
         let (ended, submitted) = tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
-        let Some((ended, submitted)) = ended.zip(submitted) else { return Self::of(notice, None) };
-        let mut failure = Self::of(notice, Some(&ended.definition));
+        let Some((ended, submitted)) = ended.zip(submitted) else { return Self::from_notice(notice, None) };
+        let mut failure = Self::from_notice(notice, Some(&ended.definition));
         failure.key = ended.definition.key_of_work().map(str::to_owned);
         match String::from_utf8(submitted.definition.spec.payload.into()) {
             Ok(text) => failure.input = Some(text),
@@ -162,7 +162,7 @@ impl Failure {
     }
 }
 
-impl RawHandler for Informed {
+impl RawHandler for HookHandler {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         Box::pin(async move {
             let failure = tokio::select! {
@@ -177,7 +177,7 @@ impl RawHandler for Informed {
 
 /// Returns the handler for an attempt of a hook of this kind.
 pub fn informed(handler: Arc<dyn RawHandler>, kind: &str, notice: &FailureNotice) -> Arc<dyn RawHandler> {
-    Arc::new(Informed { handler, kind: kind.into(), notice: notice.clone() })
+    Arc::new(HookHandler { handler, kind: kind.into(), notice: notice.clone() })
 }
 
 /// Reads the failed task of a hook. Retries while the cluster is unavailable. After any other error, the hook runs
@@ -210,7 +210,7 @@ mod tests {
     }
 
     fn input(kind: &str, payload: Bytes, notice: &FailureNotice) -> Bytes {
-        Failure::of(notice, None).into_input(kind, payload)
+        Failure::from_notice(notice, None).into_input(kind, payload)
     }
 
     #[test]
@@ -232,13 +232,13 @@ mod tests {
             [("conv", "exec, key conv"), (&*drawn, "exec"), (&*attached, "exec"), ("exec/replay/t1", "exec")]
         {
             dead.spec.once_key = Some(key.into());
-            assert_eq!(Failure::of(&notice, Some(&dead)).text, format!("task t3 ({shown}) failed"));
+            assert_eq!(Failure::from_notice(&notice, Some(&dead)).text, format!("task t3 ({shown}) failed"));
         }
     }
 
     #[test]
     fn the_text_has_no_colours() {
-        let failure = Failure::of(&notice("OSError: \x1b[1;31mno space left\x1b[0m"), None);
+        let failure = Failure::from_notice(&notice("OSError: \x1b[1;31mno space left\x1b[0m"), None);
         assert_eq!(failure.text, "schedule nightly failed: OSError: no space left");
     }
 

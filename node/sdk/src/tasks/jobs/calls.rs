@@ -72,12 +72,12 @@ impl JobCalls {
 
     /// Executes an action whose response is the job.
     pub async fn change(&self, action: JobAction) -> Result<JobView, Error> {
-        Ok(self.noted(self.write(action).await?.try_into()?))
+        Ok(self.remember_id(self.write(action).await?.try_into()?))
     }
 
     /// Adds members from the number `first` on. Inside a task, they are its children.
     pub async fn add(&self, first: u64, mut tasks: Vec<JobTask>) -> Result<JobView, Error> {
-        let parent = submission::parent(&self.client, &tasks, JobTask::size).await?;
+        let parent = submission::submitting_attempt(&self.client, &tasks, JobTask::size).await?;
         tasks.iter_mut().for_each(|task| task.definition.options.parent = parent);
         self.change(JobAction::Add { first, tasks }).await
     }
@@ -90,17 +90,17 @@ impl JobCalls {
     /// Returns the job as soon as it has ended, or as it is after `wait`.
     pub async fn wait(&self, wait: Duration) -> Result<JobView, Error> {
         let answer = self.read(JobQuery::Await(self.job()), wait, JobQuery::Job(self.job())).await?;
-        Ok(self.noted(answer.try_into()?))
+        Ok(self.remember_id(answer.try_into()?))
     }
 
     /// Returns a page as soon as it has a member or the job has ended, or an empty one after `wait`.
     pub async fn members(&self, range: MemberRange, wait: Duration) -> Result<MemberPage, Error> {
         let (waiting, plain) = (JobQuery::AwaitMembers(self.job(), range), JobQuery::Members(self.job(), range));
         let (job, members): (JobView, Vec<MemberView>) = self.read(waiting, wait, plain).await?.try_into()?;
-        let page = MemberPage::new(self.noted(job), members, range);
+        let page = MemberPage::new(self.remember_id(job), members, range);
         let has_caught_up = page.job.counts.unfinished() > 0 && page.members.len() < range.limit as usize;
         if has_caught_up && !wait.is_zero() {
-            tokio::time::sleep(GATHER).await;
+            tokio::time::sleep(CATCH_UP_DELAY).await;
         }
         Ok(page)
     }
@@ -168,7 +168,7 @@ impl JobCalls {
     }
 
     /// Remembers the id of the job from a response, and returns the response.
-    fn noted(&self, job: JobView) -> JobView {
+    fn remember_id(&self, job: JobView) -> JobView {
         self.id.get_or_init(|| job.id);
         job
     }
@@ -188,7 +188,7 @@ impl MemberPage {
 
 /// The delay of a reader that has caught up with the workers. Its next page has all members that end meanwhile, so it
 /// sends at most 50 queries in a second.
-const GATHER: Duration = Duration::from_millis(20);
+const CATCH_UP_DELAY: Duration = Duration::from_millis(20);
 
 /// The shortest pause before an action is repeated. Each try is an entry of the log.
 const BUSY_PAUSE: Duration = Duration::from_millis(100);

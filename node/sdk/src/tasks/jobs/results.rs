@@ -40,7 +40,7 @@ impl Job {
     /// another task.
     pub async fn wait(&self) -> Result<JobView, Error> {
         let has_ended = |job: &JobView| job.ended.is_some();
-        until(&self.calls, |wait| self.calls.wait(wait), has_ended, |job: &JobView| job.first_unfinished).await
+        read_until(&self.calls, |wait| self.calls.wait(wait), has_ended, |job: &JobView| job.first_unfinished).await
     }
 
     /// Returns a stream of the results, in the order of the task numbers. The stream waits for each result in the same
@@ -90,14 +90,14 @@ impl ResultReader {
         let range = MemberRange::new(from, PAGE, MemberFilter::Ended);
         let has_moved = move |page: &MemberPage| page.next != Some(from);
         let obstacle = |page: &MemberPage| page.job.first_unfinished;
-        let page = until(&self.calls, |wait| self.calls.members(range, wait), has_moved, obstacle).await?;
+        let page = read_until(&self.calls, |wait| self.calls.members(range, wait), has_moved, obstacle).await?;
         Ok(Some((page.members, Self { calls: self.calls, next: page.next, is_closed: page.job.is_closed })))
     }
 }
 
 /// Repeats a waiting read until `is_awaited` accepts its response. If the caller is a handler, it meanwhile reports the
 /// task that `obstacle` finds in the last response, so that the cluster can detect a deadlock.
-async fn until<T, F: Future<Output = Result<T, Error>>>(
+async fn read_until<T, F: Future<Output = Result<T, Error>>>(
     calls: &JobCalls,
     read: impl Fn(Duration) -> F,
     is_awaited: impl Fn(&T) -> bool,
