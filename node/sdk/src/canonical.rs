@@ -19,7 +19,8 @@ impl Canonical {
     }
 }
 
-/// A value whose hash maps and hash sets are serialized in a fixed order. serde hides a flattened map, which stays as it is.
+/// A value whose hash maps and hash sets are serialized in a fixed order. serde hides a flattened map, which stays as
+/// it is.
 pub(crate) struct Sorted<T>(pub(crate) T);
 
 impl<T: Serialize> Serialize for Sorted<T> {
@@ -182,7 +183,7 @@ mod tests {
         assert_eq!(values.iter().map(Canonical::of).collect::<BTreeSet<_>>().len(), values.len());
     }
 
-    /// The once keys of children depend on these bytes.
+    /// The idempotency keys of children depend on these bytes.
     #[test]
     fn the_bytes_are_the_usual_json_with_sorted_hashed_collections() {
         let raw = RawValue::from_string("[2,  1]".into()).unwrap();

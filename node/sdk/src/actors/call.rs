@@ -144,7 +144,7 @@ impl ActorRequests {
         self.client.call_timeout().min(KEEP)
     }
 
-    /// Appends a message, if possible in one request with those of other calls.
+    /// Appends a message, if possible in one request with the messages of other calls.
     pub(super) async fn send_one(&self, message: NewMessage) -> Result<MessageId, Error> {
         let mut ids = match self.client.outbox().send(&self.client, &self.actor, &message).await? {
             Some(Sent::Accepted(ids)) => ids,

@@ -1,6 +1,7 @@
 //! The actors of applications: durable actors, singletons and sharded actors.
 //!
-//! The mailboxes of the first two are in the replicated state (`protocol::state`), and `protocol::hosting` decides what a host does.
+//! The mailboxes of durable actors and singletons are in the replicated state (`protocol::state`), and
+//! `protocol::hosting` decides what a host does.
 
 mod address;
 mod answers;

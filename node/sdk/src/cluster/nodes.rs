@@ -71,8 +71,8 @@ pub enum NodeEvent {
 /// # Node membership
 impl Client {
     /// Returns a stream of the nodes that have a session. The master gives work only to these nodes. The stream begins
-    /// with all of them and then reports changes. [`Node::members`](struct.Node.html#method.members) lists the members that one
-    /// node *sees*.
+    /// with all of them and then reports changes. [`Node::members`](struct.Node.html#method.members) lists the members
+    /// that one node *sees*.
     #[must_use]
     pub fn members(&self) -> NodeSessions {
         NodeSessions::new(self.clone())

@@ -76,7 +76,7 @@ impl KnownSteps {
         self.cursor
     }
 
-    /// Applies the result of a read that was made with [`Self::cursor`].
+    /// Applies the result of a read that was made with the cursor of these steps.
     pub(crate) fn apply(&mut self, Update { steps, is_partial, cursor }: Update) {
         self.by_name.retain(|_, step| is_partial && step.end_order > 0);
         self.by_name.extend(steps.into_iter().map(|step| (step.name.clone(), step)));

@@ -88,7 +88,7 @@ struct OpenStep {
     ready: Option<Box<StepRecord>>,
     /// The number of roll calls since the handler last polled it.
     missed_calls: u8,
-    /// The value of [`OpenSteps::changes`] when the step was last woken because other steps were waiting for it.
+    /// The value of `changes` when the step was last woken because other steps were waiting for it.
     called_at: u64,
 }
 

@@ -12,8 +12,8 @@
 //! * A task is cancelled only if the cluster reports that the session has ended. If there is no response, the task
 //!   continues.
 //! * A task is not cancelled if its first step has detached it before the session ended.
-//! * An attempt begins only if its session was alive at most `CHECK_INTERVAL` ago, or if the cluster does not respond for
-//!   `TIMEOUT`. It does not begin if it must stop in the meantime.
+//! * An attempt begins only if its session was alive at most `CHECK_INTERVAL` ago, or if the cluster does not respond
+//!   for `TIMEOUT`. It does not begin if it must stop in the meantime.
 
 use std::collections::HashMap;
 use std::future::Future;

@@ -117,8 +117,8 @@ impl Client {
     }
 
     /// Like [`Self::replay_tasks`], but runs the named step and all later steps again, regardless of their stored
-    /// outcomes. The steps keep their idempotency keys, unless a step was undone. If a task has already been replayed, the existing replay is not
-    /// changed.
+    /// outcomes. The steps keep their idempotency keys, unless a step was undone. If a task has already been replayed,
+    /// the existing replay is not changed.
     ///
     /// # Errors
     ///

@@ -132,7 +132,7 @@ pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition)
 pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, Error> {
     let ScheduleDetails { name, edition, schedule, .. } = edited;
     let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
-    // The edition identifies the version that was read. Without one, the request is sent only to get the right error:
+    // The edition identifies the version that was read. Without one, the request is sent only to get an accurate error:
     // the cluster is too old, or the token hides a part of the schedule.
     match client
         .change_schedule(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next })

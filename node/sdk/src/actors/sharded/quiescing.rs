@@ -1,8 +1,8 @@
 //! The first step of a host's shutdown, in which its handlers finish while all actors of the node still run.
 //!
-//! The host refuses new work from other processes, so that no further handler begins. If the kind has other hosts, it does
-//! so only briefly: a slow handler must not hold up the other keys, and two hosts that stop together must take each
-//! other's messages.
+//! The host refuses new work from other processes, so that no further handler begins. If the kind has other hosts, it
+//! does so only briefly: a slow handler must not hold up the other keys, and two hosts that stop together must take
+//! each other's messages.
 
 use std::time::Duration;
 

@@ -48,8 +48,9 @@ impl Sharded {
         self
     }
 
-    /// Sets the time that an actor has to finish its present message and run `post_stop`, by default 30 seconds. After it, the
-    /// actor is killed, because the other actors of its shard cannot start on their next node before it has ended.
+    /// Sets the time that an actor has to finish its current message and run `post_stop`, by default 30 seconds. After
+    /// it, the actor is killed, because the other actors of its shard cannot start on their next node before it has
+    /// ended.
     pub const fn stop_timeout(mut self, timeout: Duration) -> Self {
         self.settings.stop_timeout = timeout;
         self

@@ -50,7 +50,8 @@ impl Client {
     }
 }
 
-/// The log stores the failures of a singleton like those of a durable actor, but only the latter have no effect.
+/// Marks the failure of a singleton as one that may have had an effect. The cluster stores it like the failure of a
+/// durable actor, which has no effect.
 fn unanswered(error: Error) -> Error {
     match error {
         Error::Actor(ActorFailure::Failed(why) | ActorFailure::Refused(why)) => {

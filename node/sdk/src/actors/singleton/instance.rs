@@ -113,8 +113,8 @@ async fn run_instance<A: Actor>(
     Ok(())
 }
 
-/// Kills an actor whose `post_stop` hangs, because no other instance can start meanwhile. During a shutdown, the drain time
-/// applies instead.
+/// Kills an actor whose `post_stop` hangs, because no other instance can start meanwhile. During a shutdown, the drain
+/// time applies instead.
 async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<ActorLifecycle>, member: &HostSession) -> Infallible {
     life.ending.notified().await;
     tokio::time::sleep(STOP_TIMEOUT).await;

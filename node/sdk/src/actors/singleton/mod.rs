@@ -1,7 +1,7 @@
 //! Singletons: ractor actors that run once in the cluster.
 //!
-//! A caller has a local actor, the `proxy`, which appends each message to the mailbox in the log. The node that holds the
-//! grant runs the `instance`, and passes the messages on to it.
+//! A caller has a local actor, the `proxy`, which appends each message to the mailbox in the log. The node that holds
+//! the grant runs the `instance`, and passes the messages on to it.
 
 mod call;
 mod instance;

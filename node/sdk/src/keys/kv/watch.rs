@@ -1,6 +1,6 @@
 //! Watches: changes of keys as a stream.
 //!
-//! Each query begins at the last revision that the stream has received, and any reachable node can answer it. So the
+//! Each query begins at the last revision that the stream has received, and any reachable node can serve it. So the
 //! failure of a node or link delays the stream, but no change is skipped.
 //!
 //! A revision has a meaning only in the cluster that has issued it. If another cluster responds, or the caller starts

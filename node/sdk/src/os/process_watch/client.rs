@@ -72,7 +72,7 @@ pub struct WatchedSession {
 ///
 /// # Errors
 ///
-/// If there is no such node on this machine, or if it does not answer.
+/// If there is no such node on this machine, or if it does not respond.
 pub fn be_watched(node: NodeId, session: SessionId) -> io::Result<WatchedSession> {
     let mut connection = NodeSocket::connect(node)?;
     connection.tell(&BTreeSet::from([session]))?;

@@ -68,7 +68,7 @@ fn group(unfit: impl Into<Option<Unfit>>, worker: u64) -> WorkerGroup {
     group
 }
 
-/// Returns the facts about a waiting task for which the master has given this answer.
+/// Returns the facts about a waiting task for which the master has given these reasons.
 fn answered(workers: Vec<WorkerGroup>) -> ExplanationFacts {
     let mut wait = TaskWait::new(TaskId(42), "resize".into());
     (wait.is_from_master, wait.workers) = (true, workers);
