@@ -7,9 +7,19 @@ use super::{DAY, details, note, notes, until, until_paused, with_one_slot};
 #[test]
 fn a_deployment_changes_no_decision_and_loses_no_signal() {
     with_one_slot(
-        |node| node.task::<collect>().task::<listen>().task::<offer>().task::<tally>().task::<browse>(),
+        |node| {
+            node.task::<collect>()
+                .task::<listen>()
+                .task::<offer>()
+                .task::<tally>()
+                .task::<browse>()
+                .task::<account>()
+                .task::<three>()
+        },
         async |client| {
             a_renamed_wait_gets_the_signal_of_the_old_one(client).await;
+            a_renamed_wait_that_the_task_has_passed_pauses_it(client).await;
+            concurrent_waits_take_signals_in_their_order(client).await;
             the_loser_of_a_select_leaves_its_signal(client).await;
             a_signal_in_a_checkpoint_is_not_received_again(client).await;
             a_wait_after_a_checkpoint_does_not_count_as_added(client).await;
@@ -46,6 +56,40 @@ async fn a_renamed_wait_gets_the_signal_of_the_old_one(client: &Client) {
     }
     client.send_signal(task.id(), "flush", &()).await.unwrap();
     assert_eq!(task.result().await.unwrap(), ["one", "two"]);
+}
+
+#[task]
+async fn account(cx: &TaskCx) -> Result<Vec<String>, TaskError> {
+    let name = if is_deployed("account") { "event" } else { "next" };
+    let first = cx.signal::<String>(format!("{name} 1")).of("deposit").await?;
+    Ok(vec![first, cx.signal::<String>(format!("{name} 2")).of("deposit").await?])
+}
+
+async fn a_renamed_wait_that_the_task_has_passed_pauses_it(client: &Client) {
+    let task = client.submit::<account>(()).await.unwrap();
+    client.send_signal(task.id(), "deposit", "one").await.unwrap();
+    until_awaiting(client, task.id(), "next 2").await;
+    note("account", "deployed");
+    client.send_signal(task.id(), "deposit", "two").await.unwrap();
+    let why = until_paused(client, task.id()).await.why;
+    assert!(why.contains("the new wait `event 1` takes the place of `next 1`"), "{why}");
+}
+
+#[task]
+async fn three(cx: &TaskCx) -> Result<Vec<u32>, TaskError> {
+    cx.signal::<()>("go").await?;
+    let wait = |name: &str| cx.signal::<u32>(name).of("number").into_future();
+    let (first, second, third) = tokio::join!(wait("c"), wait("b"), wait("a"));
+    Ok(vec![first?, second?, third?])
+}
+
+async fn concurrent_waits_take_signals_in_their_order(client: &Client) {
+    let task = client.submit::<three>(()).await.unwrap();
+    for number in 0..3_u32 {
+        client.send_signal(task.id(), "number", &number).await.unwrap();
+    }
+    client.send_signal(task.id(), "go", &()).await.unwrap();
+    assert_eq!(task.result().await.unwrap(), [0, 1, 2]);
 }
 
 #[task]

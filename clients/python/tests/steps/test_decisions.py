@@ -102,6 +102,18 @@ class Decisions(cases.Base):
         self.client._http.send("POST", f"/v1/tasks/{task.id}/resume", {"step": "next-1", "rerun": True})
         assert task.result(60) == [3, 4, 5]
 
+    def test_a_renamed_signal_wakes_a_task_at_its_wait_and_pauses_one_that_has_passed_it(self) -> None:
+        waiting, passed = (self.client.submit(decisions.shipment, "shipment") for _ in range(2))
+        passed.signal("approval", None)
+        self.await_wait(waiting, "approval")
+        self.await_wait(passed, "shipped")
+        SEEN["shipment"].append("deployed")
+        waiting.signal("approve", None)
+        self.await_wait(waiting, "shipped")
+        passed.signal("shipped", None)
+        assert "`approve` takes the place of `approval`" in self.settled(passed)["pause"]["why"]
+        passed.cancel()
+
     def test_a_task_may_skip_the_waits_before_the_one_at_which_it_has_slept(self) -> None:
         task = self.client.submit(decisions.cursor, "cursor", False)
         for row in range(3):
@@ -109,6 +121,13 @@ class Decisions(cases.Base):
             task.send("row", row)
         task.result(60)
         assert SEEN["cursor"] == [0, 1, 2]
+
+    def test_a_signal_that_a_failed_attempt_has_used_is_not_delivered_again(self) -> None:
+        task = self.client.submit(decisions.cursor, "failing-cursor", True)
+        task.send("row", 0)
+        assert "`row-1` takes the place of `row-0`" in self.settled(task)["pause"]["why"]
+        assert SEEN["failing-cursor"] == [0]
+        task.cancel()
 
     def test_concurrent_waits_take_signals_in_their_order(self) -> None:
         task = self.client.submit(decisions.eight_waits)

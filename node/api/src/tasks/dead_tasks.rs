@@ -59,7 +59,7 @@ pub struct WantedDeadTasks {
     /// lists a single task, each name must belong to a finished step without an undo task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_steps: Vec<String>,
-    /// For a replay only: true to replay nothing, and to return only `repeated_steps`.
+    /// For a replay only: true to replay nothing, and to return only `repeated_steps` and `kept_in_children`.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub preview: bool,
 }
@@ -86,6 +86,10 @@ pub struct ReplayedTasks {
     /// In a preview: the finished steps that the replays would run again, although they were not undone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeated_steps: Vec<RepeatedStep>,
+    /// In a preview: the finished steps whose values the replays would keep in children that have not succeeded, as paths
+    /// such as `import/read`. A path that ends with `*` stands for further steps.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_in_children: Vec<String>,
 }
 
 /// A finished step that a replay runs again with a new idempotency key, because an earlier step was undone.

@@ -198,10 +198,14 @@ pub struct Step {
     /// it would run again, as paths such as `seller/payout`. A path that ends with `*` stands for further steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeated_in_children: Vec<String>,
+    /// If a replay continues the children of the step: the finished steps whose values it would keep in the children and
+    /// descendants that have not succeeded, in the same form as `repeated_in_children`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub kept_in_children: Vec<String>,
     /// True if the step is a wait for a signal that is open or has taken a signal, and the cluster can withdraw it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub can_withdraw: bool,
-    /// True if the step is a wait that is open, or that has taken a signal after which no further step was started. An
+    /// True if the step is a wait that is open, or that has taken a signal which no earlier attempt can have seen. An
     /// attempt that does not reach the step should withdraw it. Included only in a list of steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unreceived: bool,
@@ -497,6 +501,7 @@ impl Step {
             end_order: (record.end_order > 0).then_some(record.end_order),
             is_repeated_by_replay: record.is_repeated_by_replay,
             repeated_in_children: record.repeated_in_children.clone(),
+            kept_in_children: record.kept_in_children.clone(),
             can_withdraw: record.can_withdraw,
             is_unreceived: record.is_unreceived,
             ..Self::default()

@@ -22,8 +22,8 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{BoxFuture, Shared};
 use parking_lot::{Mutex, MutexGuard};
-use protocol::TaskId;
 use protocol::state::{MemberView, StepKind, StepOutcome, StepRecord};
+use protocol::{ClusterTime, TaskId};
 use tokio::sync::OnceCell;
 
 use crate::client::Client;
@@ -68,7 +68,7 @@ struct JournalFacts {
     count: usize,
     /// True if the attempt has stored a step.
     has_stored: bool,
-    /// The last step whose outcome it has stored.
+    /// The last step whose outcome it has stored, except for the waits for signals.
     last_ended: Option<String>,
     /// True if an operator has drained the worker, according to the last response.
     is_draining: bool,
@@ -83,6 +83,10 @@ struct JournalFacts {
     cancelled: Vec<String>,
     /// The stored waits that must be withdrawn unless the attempt reaches them, until their withdrawal begins.
     unreceived: Vec<String>,
+    /// The stored waits whose signals an earlier attempt may have received, with the times of their ends.
+    received: BTreeMap<String, ClusterTime>,
+    /// The greatest number of a wait for a signal that has returned to the handler.
+    last_wait: u32,
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
     withdrawn_batches: u64,
@@ -208,6 +212,8 @@ impl StepJournal {
         facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
         facts.count = facts.stored.len();
         facts.unreceived = facts.stored.values().filter(|it| it.is_unreceived).map(|it| it.name.clone()).collect();
+        let received = facts.stored.values().filter(|it| it.can_withdraw && !it.is_unreceived);
+        facts.received = received.filter_map(|it| Some((it.name.clone(), it.ended?))).collect();
         self.open().note_unreached(facts.stored.values());
     }
 
@@ -227,12 +233,11 @@ impl StepJournal {
         has_checkpoint: bool,
         send: impl FnOnce(Vec<(String, bool)>) -> Withdrawals,
     ) -> Option<Withdrawals> {
-        let JournalFacts { cancelled, stored, unreceived, used, withdrawals, .. } = &mut *self.facts.lock();
+        let JournalFacts { cancelled, stored, unreceived, received, used, withdrawals, .. } = &mut *self.facts.lock();
         if withdrawals.is_none() {
-            // The cluster does not know whether a checkpoint contains the signal of a wait.
-            if has_checkpoint {
-                unreceived.retain(|name| stored.get(name).is_some_and(|wait| wait.outcome.is_none()));
-            }
+            // New code may drop a wait whose signal earlier code has used for steps that the attempt leaves out.
+            let is_built_on = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
+            cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(is_built_on));
             let unreached = unreceived.drain(..).filter(|name| !used.contains(name)).map(|name| (name, false));
             let waits = Vec::from_iter(unreached.chain(cancelled.drain(..).map(|name| (name, true))));
             *withdrawals = (!waits.is_empty()).then(|| send(waits));
@@ -251,6 +256,22 @@ impl StepJournal {
             self.open().forget_end(&record.name);
             facts.stored.entry(record.name.clone()).and_modify(|stored| *stored = record);
         }
+    }
+
+    /// Returns the greatest number of a wait for a signal that has returned to the handler.
+    pub(crate) fn last_wait(&self) -> u32 {
+        self.facts.lock().last_wait
+    }
+
+    /// Notes that the wait for a signal with this number returns to the handler.
+    pub(crate) fn note_wait(&self, end_order: u32) {
+        let mut facts = self.facts.lock();
+        facts.last_wait = facts.last_wait.max(end_order);
+    }
+
+    /// Calls a function with the stored steps to which the attempt has not come.
+    pub(crate) fn with_unreached<T>(&self, look: impl FnOnce(&BTreeMap<String, StepRecord>) -> T) -> T {
+        look(&self.facts.lock().stored)
     }
 
     /// Keeps the children of an ended step for later attempts on this worker.
@@ -290,7 +311,8 @@ impl StepJournal {
         let mut facts = self.facts.lock();
         facts.has_stored = true;
         facts.is_draining = record.is_draining;
-        if record.outcome.is_some() {
+        // A suspension at a wait would say that the handler has not seen its signal.
+        if record.outcome.is_some() && record.kind != StepKind::Signal {
             facts.last_ended = Some(record.name.clone());
         }
     }

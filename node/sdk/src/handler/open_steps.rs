@@ -20,6 +20,7 @@
 //!
 //! # Invariants
 //!
+//! * Waits for the same signal begin one after the other, so they take the signals in the order of their opening.
 //! * The first attempt follows the same rule as all later ones.
 //! * A step that the handler holds without polling it keeps no other step from its turn.
 
@@ -83,6 +84,8 @@ struct OpenStep {
     /// The time at which an earlier attempt began the step. It is `NEVER` if no attempt did, and zero if the time is
     /// unknown.
     began: ClusterTime,
+    /// The names for which it will wait, until the cluster has its wait.
+    unsent_sources: Vec<String>,
     waker: Waker,
     /// The record that has ended its wait.
     ready: Option<Box<StepRecord>>,
@@ -132,8 +135,18 @@ impl OpenSteps {
         self.changes += 1;
         let (name, waker, phase) = (name.to_owned(), Waker::noop().clone(), StepPhase::Active);
         let (opened_after, began) = (self.last_end.order, ClusterTime::NEVER);
-        let step =
-            OpenStep { name, phase, is_start, opened_after, began, waker, ready: None, missed_calls: 0, called_at: 0 };
+        let step = OpenStep {
+            name,
+            phase,
+            is_start,
+            opened_after,
+            began,
+            unsent_sources: Vec::new(),
+            waker,
+            ready: None,
+            missed_calls: 0,
+            called_at: 0,
+        };
         self.steps.insert(self.newest, step);
         self.newest
     }
@@ -148,6 +161,21 @@ impl OpenSteps {
         self.ends.unreached.remove(&stored.end_order);
         let began = stored.began.or((stored.attempt > 0).then_some(ClusterTime(0)));
         self.steps.entry(ticket).and_modify(|step| step.began = began.unwrap_or(ClusterTime::NEVER));
+    }
+
+    /// Sets the names for which a step is about to wait. The list is empty once the wait has begun.
+    pub(crate) fn set_unsent_sources(&mut self, ticket: StepTicket, sources: Vec<String>) {
+        self.steps.entry(ticket).and_modify(|step| step.unsent_sources = sources);
+    }
+
+    /// Returns the number of the last step that has returned in the stored order.
+    pub(crate) fn last_end(&self) -> u32 {
+        self.last_end.order
+    }
+
+    /// Returns true if the attempt knows a step for each number up to this one.
+    pub(crate) fn has_all_ends_through(&self, order: u32) -> bool {
+        self.ends.by_name.values().filter(|end| end.order <= order).count() == order as usize
     }
 
     /// Notes whether the handler has read or stored a checkpoint.
@@ -331,10 +359,17 @@ impl OpenSteps {
             self.last_end = self.ends.by_name[&self.steps[&ticket].name];
         }
         let (changes, mut has_woken) = (self.changes, false);
+        let mut claimed = BTreeSet::<String>::new();
         for (ticket, step) in &mut self.steps {
+            let is_queued = step.unsent_sources.iter().any(|source| claimed.contains(source));
+            if next == NextStepEvent::Begin && step.is_polled() {
+                claimed.extend(step.unsent_sources.iter().cloned());
+            }
             match next {
                 NextStepEvent::Return(chosen, _) if chosen == *ticket => step.phase = StepPhase::Active,
-                NextStepEvent::Begin if step.phase == StepPhase::Beginning => step.phase = StepPhase::Active,
+                NextStepEvent::Begin if step.phase == StepPhase::Beginning && !is_queued => {
+                    step.phase = StepPhase::Active;
+                }
                 // The wake-up shows whether the handler still polls the step.
                 NextStepEvent::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
                 _ => continue,

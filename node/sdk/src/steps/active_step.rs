@@ -18,6 +18,7 @@ use protocol::state::{
 use protocol::text::abridged;
 use serde::Serialize;
 
+use super::renamed_waits::is_reopened;
 use super::withdrawals::{await_withdrawals, withdraw_waits};
 use crate::client::until_answered;
 use crate::compat;
@@ -42,6 +43,8 @@ pub(super) struct ActiveStep<'a> {
     pub(super) began_code: OnceLock<()>,
     /// Set if it is a wait that may take a signal, or has taken one.
     may_take_signal: OnceLock<()>,
+    /// Set if it is a wait whose outcome an operator has discarded.
+    reopened: OnceLock<()>,
     /// Set when the step has an outcome that is a setback.
     setback: OnceLock<Setback>,
 }
@@ -84,7 +87,7 @@ impl<'a> ActiveStep<'a> {
         open.note_checkpoint(cx.has_checkpoint());
         let ticket = open.enter(&name, is_start);
         let (began_code, may_take_signal, setback) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, setback })
+        Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, reopened: OnceLock::new(), setback })
     }
 
     /// Does the work of the step, and returns in its turn. After a halt, work that has begun is finished, but does not
@@ -143,6 +146,9 @@ impl<'a> ActiveStep<'a> {
         let stored = journal.take_stored(&self.name).inspect(|record| journal.open().note_reached(self.ticket, record));
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
             self.may_take_signal.get_or_init(|| ());
+        }
+        if stored.as_ref().is_some_and(is_reopened) {
+            self.reopened.get_or_init(|| ());
         }
         // Only the cluster can tell what becomes of an early signal or skip.
         match stored.filter(|record| record.began.is_some()) {
@@ -212,6 +218,16 @@ impl<'a> ActiveStep<'a> {
         journal.open().set_phase(self.ticket, phase);
         // `run` has stored the waker.
         poll_fn(|_| journal.open().take_ready(self.ticket).map_or(Poll::Pending, Poll::Ready)).await
+    }
+
+    /// Sets the names for which the step is about to wait. Later waits for one of them begin when the list is empty again.
+    pub(super) fn set_unsent_sources(&self, sources: Vec<String>) {
+        self.cx.journal().open().set_unsent_sources(self.ticket, sources);
+    }
+
+    /// Returns true if it is a wait whose outcome an operator has discarded.
+    pub(super) fn is_reopened(&self) -> bool {
+        self.reopened.get().is_some()
     }
 
     /// Returns the name of another open step.

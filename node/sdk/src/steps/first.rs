@@ -10,6 +10,7 @@ use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 use serde::de::DeserializeOwned;
 
 use super::active_step::{ActiveStep, quoted};
+use super::renamed_waits::NewWait;
 use super::started::Started;
 use super::{hashed, order};
 use crate::handler::task::decode;
@@ -102,24 +103,20 @@ impl<'a, E: Send + 'a> First<'a, E> {
 
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
         let turn = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
-        let Some(event) = turn.run(self.winner(&turn, until).boxed()).await else { return Ok(None) };
+        let (cx, new, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
+        turn.set_unsent_sources(sources.clone());
+        let work = async {
+            let record = turn.ended(begin(&turn, &sources, new, until).await).await;
+            (record.end_order, self.winner(&turn, record).await)
+        };
+        let (end_order, event) = turn.run(work.boxed()).await;
+        cx.journal().note_wait(end_order);
+        let Some(event) = event else { return Ok(None) };
         event.await.map(Some)
     }
 
-    async fn winner(self, turn: &ActiveStep<'_>, until: When) -> Option<RaceEvent<'a, E>> {
-        let Self { cx, name, sources, mut arms } = self;
-        let action = if sources == [name.as_str()] {
-            StepAction::AwaitSignal { fence: cx.fence(), until }
-        } else {
-            StepAction::First { fence: cx.fence(), of: sources.clone(), until }
-        };
-        // A deployment may have changed the sources of an open race.
-        let is_outdated = |known: &StepRecord| known.outcome.is_none() && !known.of.is_empty() && known.of != sources;
-        let record = match turn.reach().await {
-            Some(known) if !is_outdated(&known) => known,
-            _ => turn.send(action).await,
-        };
-        let record = turn.ended(record).await;
+    async fn winner(self, turn: &ActiveStep<'_>, record: StepRecord) -> Option<RaceEvent<'a, E>> {
+        let Self { name, sources, mut arms, .. } = self;
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };
         let winner = record.winner.unwrap_or(name);
         let Some(place) = sources.iter().position(|source| *source == winner) else {
@@ -145,4 +142,26 @@ impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
         let received = self.timeout(SIGNAL_TIMEOUT);
         Box::pin(async move { received.await.and_then(|event| event.ok_or(missing)) })
     }
+}
+
+/// Returns the record of a wait for these sources, and begins the wait if it has none.
+async fn begin(turn: &ActiveStep<'_>, sources: &[String], new: NewWait, until: When) -> StepRecord {
+    let fence = turn.cx.fence();
+    let action = if sources == [turn.name.as_str()] {
+        StepAction::AwaitSignal { fence, until }
+    } else {
+        StepAction::First { fence, of: sources.to_vec(), until }
+    };
+    // A deployment may have changed the sources of an open race.
+    let is_outdated = |known: &StepRecord| known.outcome.is_none() && !known.of.is_empty() && known.of != sources;
+    let record = match turn.reach().await {
+        Some(known) if !is_outdated(&known) => known,
+        Some(_) => turn.send(action).await,
+        None => match new.objection(turn, sources) {
+            Some(why) => turn.pause(&why).await,
+            None => turn.send(action).await,
+        },
+    };
+    turn.set_unsent_sources(Vec::new());
+    record
 }

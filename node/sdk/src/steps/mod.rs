@@ -3,7 +3,8 @@
 //! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that
 //! submit tasks. `active_step` has the rules that they share, and `requests` the calls of clients. `driver` polls a
 //! handler, and `endings` decides what its error means. `handler::journal` keeps the state of an attempt, and
-//! `withdrawals` frees the signals of the waits that it does not await.
+//! `withdrawals` frees the signals of the waits that it does not await. `renamed_waits` keeps a new wait from
+//! replacing one that has its signal.
 //!
 //! # Invariants
 //!
@@ -19,6 +20,7 @@ mod endings;
 mod first;
 mod hashed;
 mod order;
+mod renamed_waits;
 mod requests;
 mod restarts;
 mod started;

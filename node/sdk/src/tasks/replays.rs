@@ -1,12 +1,12 @@
 //! The requests that replay dead tasks. The cluster decides what each replay inherits, and for which tasks it waits.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::TaskId;
 use protocol::state::bounds::MAX_FORGOTTEN;
 use protocol::state::{
-    Operation, Query, Replay, ReplayChoice, Replayed, StepPage, StepQuery, Submitted, TaskChanges, TaskDetails,
-    TaskStage,
+    Operation, Query, Replay, ReplayChoice, Replayed, StepPage, StepQuery, StepRecord, Submitted, TaskChanges,
+    TaskDetails, TaskStage,
 };
 
 use super::submission;
@@ -58,30 +58,49 @@ pub async fn replay(
     Ok(results)
 }
 
-/// Returns the finished steps that the replays of these tasks would run again although they were not undone, each with
-/// the tasks that have such a step. The key is the name of the step and false, or the path of a descendant's step and
-/// true.
-pub async fn repeated_steps(
-    client: &Client,
-    known: &[TaskDetails],
-    wanted: &ReplaySettings,
-) -> Result<BTreeMap<(String, bool), Vec<TaskId>>, Error> {
-    let mut repeated = BTreeMap::<_, Vec<TaskId>>::new();
+/// The finished steps of which an operator should know before a replay.
+#[derive(Debug, Default)]
+#[non_exhaustive]
+pub struct Preview {
+    /// The steps that run again although they were not undone, each with its tasks. The step of a descendant is given by
+    /// its path, and with true.
+    pub repeated: BTreeMap<(String, bool), Vec<TaskId>>,
+    /// The paths of the steps that descendants without a result keep.
+    pub kept_in_children: BTreeSet<String>,
+}
+
+/// Returns the preview of the replays of these tasks.
+pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySettings) -> Result<Preview, Error> {
+    let mut preview = Preview::default();
     for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
-        let mut query = StepQuery::new(dead.task);
-        query.with_values = false;
-        loop {
-            let page: StepPage = client.read(Query::Steps(query.clone())).await?.try_into()?;
-            for step in &page.steps {
-                let is_whole = step.is_repeated_by_replay && !wanted.kept_steps.contains(&step.name);
-                let names = if is_whole { std::slice::from_ref(&step.name) } else { &step.repeated_in_children };
-                names.iter().for_each(|name| repeated.entry((name.clone(), !is_whole)).or_default().push(dead.task));
+        let steps = steps_without_values(client, dead.task).await?;
+        let first = steps.iter().find(|step| Some(&step.name) == wanted.from_step.as_ref()).map(StepRecord::position);
+        for step in &steps {
+            let is_chosen = wanted.kept_steps.contains(&step.name);
+            let mut repeat = |name: &String, is_in_child: bool| {
+                preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
+            };
+            if step.is_repeated_by_replay && !is_chosen {
+                repeat(&step.name, false);
+            } else if is_chosen || first.is_none_or(|first| step.position() < first) {
+                step.repeated_in_children.iter().for_each(|path| repeat(path, true));
+                preview.kept_in_children.extend(step.kept_in_children.iter().cloned());
             }
-            let Some(last) = page.steps.last().filter(|_| page.has_more) else { break };
-            query.after.clone_from(&last.name);
         }
     }
-    Ok(repeated)
+    Ok(preview)
+}
+
+async fn steps_without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
+    let (mut steps, mut query) = (Vec::<StepRecord>::new(), StepQuery::new(task));
+    query.with_values = false;
+    loop {
+        let page: StepPage = client.read(Query::Steps(query.clone())).await?.try_into()?;
+        let has_more = page.has_more && !page.steps.is_empty();
+        steps.extend(page.steps);
+        let Some(last) = steps.last().filter(|_| has_more) else { return Ok(steps) };
+        query.after.clone_from(&last.name);
+    }
 }
 
 fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span: &SubmitSpan) -> Replay {

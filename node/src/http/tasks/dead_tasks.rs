@@ -40,14 +40,14 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     let is_preview = wanted.preview;
     let wanted = ReplaySettings { choice, changes, from_step: wanted.from_step, kept_steps: wanted.keep_steps };
     if is_preview {
-        let repeated = state.answer(replays::repeated_steps(&client, &dead, &wanted)).await?;
-        let repeated_steps = repeated.into_iter().map(|((name, is_in_child), tasks)| {
+        let preview = state.answer(replays::preview(&client, &dead, &wanted)).await?;
+        let repeated_steps = preview.repeated.into_iter().map(|((name, is_in_child), tasks)| {
             let mut step = RepeatedStep::new(name, &tasks);
             step.is_in_child = is_in_child;
             step
         });
-        let repeated_steps = repeated_steps.collect();
-        return Ok(ReplayedTasks { next, repeated_steps, ..ReplayedTasks::default() });
+        let (repeated_steps, kept_in_children) = (repeated_steps.collect(), Vec::from_iter(preview.kept_in_children));
+        return Ok(ReplayedTasks { next, repeated_steps, kept_in_children, ..ReplayedTasks::default() });
     }
     let keys = Vec::from_iter(dead.iter().map(|it| (it.task, it.definition.chosen_key().map(str::to_owned))));
     let results = state.answer(replays::replay(&client, dead, &wanted)).await?;

@@ -247,13 +247,7 @@ impl Laws {
 
     fn replay(&mut self, dead: TaskId, id: TaskId, command: &Command, state: &State) -> Result<Task, String> {
         let task = self.tasks.get_mut(&dead).expect("only workflows are replayed");
-        // A child whose undo task has failed outlasts the job of its step (W27).
-        let member = definition(state, dead).and_then(|it| it.options.job);
-        let is_in_job = member.is_some_and(|member| {
-            let query = Query::Jobs(JobQuery::Job(JobRef::new(member.name.as_str(), Some(member.id))));
-            matches!(state.query(&query), Answer::Jobs(_))
-        });
-        require(!is_in_job, || format!("W9 the child {dead} was replayed"))?;
+        require(task.parent.is_none(), || format!("W9 the child {dead} was replayed"))?;
         let (from_step, kept) = match command {
             Command::Client { operation: Operation::SubmitWith { options, .. }, .. } => {
                 (options.values().find_map(|options| options.unpack().from_step), Vec::new())
@@ -277,7 +271,7 @@ impl Laws {
         let Some(old) = former else { return Ok(Task::default()) };
         let task = self.tasks.get_mut(&old).expect("it was found above");
         let mut child = task.replay(old, (&records(state, old), &records(state, id)), None, &[]);
-        child.resumes = None;
+        (child.resumes, child.continues) = (None, Some(old).filter(|_| !has_result));
         Ok(child)
     }
 
@@ -400,8 +394,8 @@ impl Laws {
         require(step.children.len() == expected, || format!("W6 {id} has {step:?} after {part:?}"))
     }
 
-    /// Checks that a new child has the key of an earlier one at its place, unless that key was undone (W12). No child of
-    /// another round has it (W19).
+    /// Checks that a new child has the key of an earlier one at its place, or of the child that it continues, unless that
+    /// key was undone (W12). No child of another round has it (W19).
     fn children_have_their_keys(
         &mut self,
         (id, name): (TaskId, &str),
@@ -426,11 +420,20 @@ impl Laws {
             };
             let undone = undone_with(key);
             require(undone.is_none(), || format!("W12 {child} has the key of the undone {undone:?}"))?;
-            let kept = earlier.last().filter(|it| undone_with(&self.tasks[*it].key).is_none());
+            let former = self.tasks[&child].continues.map(|old| (old, &self.tasks[&old]));
+            let is_reused = former.is_some_and(|(_, old)| old.is_undone() && old.key == *key);
+            require(!is_reused, || format!("W12 {child} has the key of its undone predecessor"))?;
+            let stands = |old: &Task| !self.tasks.values().any(|it| it.is_undone() && it.key == old.key);
+            let inherited = former.filter(|(_, old)| stands(old)).map(|(id, _)| id);
+            let last = earlier.last().filter(|it| undone_with(&self.tasks[*it].key).is_none());
+            let kept = inherited.as_ref().or(last);
             require(kept.is_none_or(|it| self.tasks[it].key == *key), || {
                 format!("W12 {child} lacks the key of {kept:?}")
             })?;
-            earlier.push(child);
+            // A key that comes from another place is not the key of this one.
+            if former.is_none_or(|(id, old)| old.key != *key || earlier.contains(&id)) {
+                earlier.push(child);
+            }
         }
         Ok(())
     }

@@ -58,6 +58,8 @@ pub struct Task {
     pub parent: Option<TaskId>,
     /// The task whose keys its steps have, if that is another one.
     pub resumes: Option<TaskId>,
+    /// The child without a result that this child continues.
+    pub continues: Option<TaskId>,
     pub limits: TaskLimits,
     /// The source of the keys of its steps, if it is a child or if its line has a once key.
     pub key: Option<String>,
@@ -104,6 +106,8 @@ pub struct Step {
     has_lent: bool,
     /// The steps to which attempts have come since it has ended.
     followers: Vec<String>,
+    /// True if an attempt that could see its outcome has ended, and was not suspended at it.
+    may_be_seen: bool,
 }
 
 impl Task {
@@ -144,7 +148,7 @@ impl Task {
         }
         let is_new_signal =
             matches!(action, StepAction::Send { .. } | StepAction::Signal(_)) && self.count_signals() > signals;
-        if is_new_signal && self.awaits.iter().any(|name| !self.steps[name].of.is_empty()) {
+        if is_new_signal && self.awaits.iter().any(|name| self.steps[name].kind == StepKind::Signal) {
             self.awaits.clear();
         }
         self.decide_all(now);
@@ -179,6 +183,7 @@ impl Task {
 
     /// Follows the command after which the task is pending again.
     pub fn end_attempt(&mut self, command: &Command, now: ClusterTime) {
+        self.note_seen();
         match command {
             Command::Master(MasterCommand::Finish { outcome: Outcome::Suspended(why), .. }) => self.suspend(why, now),
             Command::Master(
@@ -193,6 +198,7 @@ impl Task {
 
     /// Follows the end of the task. A result discards its undo tasks.
     pub fn finish(&mut self, stage: TaskStage) {
+        self.note_seen();
         (self.end, self.fence, self.pause) = (Some(stage), None, None);
         self.awaits.clear();
         self.steps.values_mut().for_each(|step| step.is_cut_short = step.outcome.is_none());
@@ -385,6 +391,7 @@ impl Step {
             former: None,
             has_lent: false,
             followers: Vec::new(),
+            may_be_seen: false,
         }
     }
 

@@ -175,7 +175,7 @@ impl Tasks {
         if let Some(task) = self.lineages.successor(dead) {
             return Err(Replayed::Submitted(Submitted { task, fresh: false }));
         }
-        if let Some(parent) = self.jobs.parent_of(dead) {
+        if let Some(parent) = self.parent_of_dead(dead) {
             return Err(Replayed::Child(parent));
         }
         if self.workflows.is_closing(dead) {

@@ -68,7 +68,7 @@ impl Tasks {
     /// a replay while a task that a signal has started for the same key is unfinished (W24 in
     /// `docs/internals/rules.md`).
     pub(super) fn check_independent(&self, dead: TaskId) -> Result<(), Refused> {
-        let parent = self.jobs.parent_of(dead);
+        let parent = self.parent_of_dead(dead);
         require(parent.is_none(), RefusalCode::REPLAYED_CHILD, parent.unwrap_or_default().0)?;
         let rival = self.rival_of(dead);
         require(rival.is_none(), RefusalCode::REPLAYED_RIVAL, rival.unwrap_or_default().0)?;

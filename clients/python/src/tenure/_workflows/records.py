@@ -109,9 +109,7 @@ class Records:
                 self._earlier.sort(key=lambda it: it.get("number", 0))
                 ended = (it["name"] for it in self._earlier if it["name"] in self.orders)
                 self._expected = deque(sorted((self.orders[name], name) for name in ended))
-                # The cluster does not know whether a checkpoint contains the signal of a wait.
-                unused = (it for it in listed if not (self.has_checkpoint and has_ended(it)))
-                self.unreceived = frozenset(it["name"] for it in unused if it.get("is_unreceived"))
+                self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
                 self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
                 # A withdrawn wait still has its timeout.
                 waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")

@@ -1,6 +1,6 @@
 //! The steps of which the operator of `tenure task replay` must know.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
@@ -13,8 +13,8 @@ use crate::compat;
 use crate::shell::output::Output;
 use crate::shell::question;
 
-/// Names the finished steps that these requests would run again although they were not undone. In a terminal, fails
-/// unless the operator agrees.
+/// Names the finished steps that these requests would run again although they were not undone, and those that
+/// failed children keep. In a terminal, fails unless the operator agrees to the repetitions.
 pub(crate) async fn announce(
     cluster: &Cluster,
     requests: &[WantedDeadTasks],
@@ -23,7 +23,10 @@ pub(crate) async fn announce(
     for request in requests {
         check_kept_steps(cluster, request).await?;
     }
-    let repeated = repeated_steps(cluster, requests).await?;
+    let Preview { repeated, kept_in_children } = preview(cluster, requests).await?;
+    if !kept_in_children.is_empty() {
+        output.note(note_on_kept_steps(&kept_in_children));
+    }
     for ((name, is_in_child), tasks) in repeated.iter().take(NAMED_STEPS_MAX) {
         let (name, first) = (name.escape_debug(), tasks.first().map_or("", String::as_str));
         let others = if tasks.len() > 1 {
@@ -66,12 +69,27 @@ async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Resul
     Ok(())
 }
 
-/// Returns the tasks by their repeated steps. A node without previews refuses the request as invalid, and adds none.
-async fn repeated_steps(
-    cluster: &Cluster,
-    requests: &[WantedDeadTasks],
-) -> Result<BTreeMap<(String, bool), Vec<String>>, Diagnostic> {
-    let mut repeated = BTreeMap::<_, Vec<String>>::new();
+/// The previews of all requests.
+#[derive(Default)]
+struct Preview {
+    /// The tasks by their repeated steps. True marks the step of a descendant.
+    repeated: BTreeMap<(String, bool), Vec<String>>,
+    kept_in_children: BTreeSet<String>,
+}
+
+fn note_on_kept_steps(paths: &BTreeSet<String>) -> String {
+    let named = Vec::from_iter(paths.iter().take(NAMED_STEPS_MAX).map(|path| format!("`{}`", path.escape_debug())));
+    let more = if paths.len() > named.len() { " and more" } else { "" };
+    format!(
+        "the children that have not succeeded keep the values of {}{more}; to run children from the beginning, use \
+         --from-step with the name of their map or call",
+        named.join(", ")
+    )
+}
+
+/// Returns the previews. A node without previews refuses the request as invalid, and adds nothing.
+async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Preview, Diagnostic> {
+    let mut preview = Preview::default();
     for request in requests {
         let mut request = WantedDeadTasks { preview: true, ..request.clone() };
         loop {
@@ -80,13 +98,14 @@ async fn repeated_steps(
                 part => part?,
             };
             for RepeatedStep { name, tasks, is_in_child, .. } in part.repeated_steps {
-                repeated.entry((name, is_in_child)).or_default().extend(tasks);
+                preview.repeated.entry((name, is_in_child)).or_default().extend(tasks);
             }
+            preview.kept_in_children.extend(part.kept_in_children);
             let Some(next) = part.next else { break };
             request.after = Some(next);
         }
     }
-    Ok(repeated)
+    Ok(preview)
 }
 
 async fn agrees() -> bool {

@@ -65,7 +65,7 @@ impl Task {
         // A former leader may have told the handler of the steps of an earlier round.
         self.awaits.retain(|name| self.steps.contains_key(name));
         let awaited = self.steps.iter_mut().filter(|(name, _)| self.awaits.contains(name));
-        awaited.for_each(|(_, step)| step.followers.clear());
+        awaited.for_each(|(_, step)| (step.followers, step.may_be_seen) = (Vec::new(), false));
     }
 
     /// Gives another outcome to the wait whose unread signal has this name. Returns `None` if there is none.

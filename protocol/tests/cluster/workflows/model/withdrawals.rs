@@ -6,6 +6,14 @@ use protocol::state::StepKind;
 use super::{Step, Task};
 
 impl Task {
+    /// Follows the end of the live attempt, if there is one. Its code may have acted on any outcome.
+    pub(super) fn note_seen(&mut self) {
+        let is_live = self.fence.is_some();
+        self.steps
+            .values_mut()
+            .for_each(|step| step.may_be_seen |= is_live && step.has_begun && step.outcome.is_some());
+    }
+
     /// Withdraws a wait, unless its signal must stay. Returns `None` if the request is refused.
     pub(super) fn withdraw(&mut self, name: &str, fence: Fence, is_cancelled: bool) -> Option<()> {
         let wait = self.steps.get(name).filter(|_| self.fence == Some(fence))?.clone();
@@ -14,7 +22,8 @@ impl Task {
             wait.winner.as_ref().filter(|it| wait.queued.is_none() && self.steps.get(*it).is_some_and(is_taken));
         let is_own = wait.of.is_empty() && wait.queued.is_none();
         let can_return = wait.has_signal() && (wait.queued.is_some() || plain.is_some() || is_own);
-        let is_free = wait.outcome.is_none() || (can_return && (is_cancelled || wait.followers.is_empty()));
+        let is_unreceived = wait.followers.is_empty() && !wait.may_be_seen;
+        let is_free = wait.outcome.is_none() || (can_return && (is_cancelled || is_unreceived));
         if wait.kind != StepKind::Signal || !wait.has_begun || !is_free {
             return Some(());
         }

@@ -7,6 +7,10 @@
 //! A replay may fail before it comes to the children, and the earlier records may be removed by then. So the rounds
 //! belong to a **line**: the root of a tree, and all replays that have its keys.
 //!
+//! A child that a replay [continues](super::former_children) has the key of its predecessor, unless that key was undone.
+//! This key may be of an earlier line, whose rounds do not last. So the new children of such a child take their places
+//! in the line of the root.
+//!
 //! # Invariants
 //!
 //! * The hash of a place never changes between releases, because other systems remember the keys.
@@ -72,6 +76,10 @@ impl Tasks {
         let Some(owner) = self.jobs.owner(job) else { return };
         let record = self.records[&owner].record();
         let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
+        let root = self.path_to_root(owner).last().and_then(|root| self.records.get(&root));
+        if let Some(root) = root.map(|root| key_of_parent(&root.record())).filter(|root| root.line != parent.line) {
+            parent = ChildKey { place: place_of(&(parent.place, root.place)), round: parent.round, ..root };
+        }
         if restarts > 0 && !is_on(Bug::RestartKeepsKeys) {
             parent.place = place_of(&(parent.place, restarts));
         }
@@ -81,6 +89,13 @@ impl Tasks {
             let round = self.workflows.lines.next_round(parent.line, place);
             options.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
         }
+    }
+
+    /// Returns the key of a child that has ended without a result, unless work under that key was undone.
+    pub(super) fn key_to_inherit(&self, former: TaskId) -> Option<ChildKey> {
+        let key = self.records[&former].record().options.child_key()?;
+        let is_retired = self.workflows.lines.next_round(key.line, key.place) > key.round;
+        (!is_retired && !self.workflows.has_undoable_steps(former)).then_some(key)
     }
 
     /// Begins the next round of the keys of a task that has just ended, if its steps are about to be undone.

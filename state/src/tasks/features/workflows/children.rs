@@ -12,6 +12,7 @@ use crate::bounds::{MAX_KIND, cut};
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{Fence, JobId, TaskId};
+use crate::version::Version;
 use crate::{JobTask, Options, Parent, RefusalCode, Refused, Step};
 
 impl Tasks {
@@ -113,6 +114,11 @@ impl Tasks {
     /// Returns an unfinished child of each step for whose end a task sleeps.
     pub(in crate::tasks) fn awaited_children(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         self.workflows.awaited_by(id).filter_map(|stored| self.jobs.first_unfinished((stored.open_job()?, 1)))
+    }
+
+    /// Returns the parent of a task that has ended. A child whose undo task has failed can outlast its job (W27).
+    pub(in crate::tasks) fn parent_of_dead(&self, id: TaskId) -> Option<TaskId> {
+        self.jobs.parent_of(id).or_else(|| self.path_to_root(id).nth(1).filter(|_| self.version >= Version::V11))
     }
 
     /// Returns a task and its ancestors. It reads their records, because a new child is in no job yet.

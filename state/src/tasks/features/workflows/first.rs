@@ -73,11 +73,13 @@ impl Tasks {
         Ok(())
     }
 
-    /// Wakes a task that has got a new signal while it sleeps at a race. Newer code may have added the signal to it.
-    pub(super) fn wake_racer(&mut self, task: TaskId, step: &mut Step<'_>) {
-        let race = self.workflows.awaited_by(task).find(|stored| !stored.record.of.is_empty()).cloned();
-        if let Some(race) = race.filter(|_| self.version >= Version::V10) {
-            self.wake(task, &race.record.name, step);
+    /// Wakes a task that has got a new signal while it waits for another. Newer code may wait for the new one there.
+    pub(super) fn wake_for_signal(&mut self, task: TaskId, step: &mut Step<'_>) {
+        let since = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
+        let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= since(wait);
+        let wait = self.workflows.awaited_by(task).find(|stored| wakes(&stored.record)).cloned();
+        if let Some(wait) = wait {
+            self.wake(task, &wait.record.name, step);
         }
     }
 

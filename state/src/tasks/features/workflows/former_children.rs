@@ -58,9 +58,10 @@ impl Tasks {
         if let Some(result) = self.result_of(old) {
             return (self.record(&spec, None, Some(&options.into()), step).task, Some(result));
         }
-        // The keys of a child follow from its place, and not from the first task of its lineage.
         let inherited = self.inherit_steps(old, self.records.last_id().next(), options);
-        let options = Options { resumes: None, key_round: 0, ..inherited };
+        // The keys of a child's steps follow from its own key, and not from the first task of its lineage.
+        let child_key = self.key_to_inherit(old).map(Box::new).or_else(|| inherited.child_key.clone());
+        let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
         self.link(old, task);
         (task, None)
@@ -83,23 +84,25 @@ impl Tasks {
             || self.jobs.tasks_of(job).any(|child| self.workflows.has_steps(child) || self.has_restarted(child))
     }
 
-    /// Adds the paths of the finished steps that a replay repeats in these children and their descendants. If the
-    /// `budget` of visited children and steps runs out, the last path ends with `*`.
-    pub(super) fn find_repeated(&self, job: JobId, path: &str, budget: &mut usize, paths: &mut Vec<String>) {
+    /// Adds to the `view` of a step the paths of the finished steps that a replay repeats or keeps in these children and
+    /// their descendants. If the `budget` of visited children and steps runs out, the last paths end with `*`.
+    pub(super) fn preview_children(&self, job: JobId, path: &str, budget: &mut usize, view: &mut StepRecord) {
         for child in self.jobs.unsuccessful(job) {
             let cost = 1 + self.count_steps(child) as usize;
-            if cost > *budget || paths.len() >= PATHS_MAX {
-                paths.extend(paths.last().is_none_or(|last| !last.ends_with('*')).then(|| format!("{path}/*")));
+            if cost > *budget {
+                add_path(&mut view.repeated_in_children, path, "*");
+                add_path(&mut view.kept_in_children, path, "*");
                 return;
             }
             *budget -= cost;
             let (is_repeated, continued) = (self.repeated_by_replay(child), self.continued_by_replay(child));
             for step in self.workflows.steps_after(child, "").map(|stored| &stored.record) {
-                let path = || format!("{path}/{}", step.name);
                 if is_repeated(step) {
-                    paths.extend((paths.len() < PATHS_MAX && !paths.contains(&path())).then(path));
+                    add_path(&mut view.repeated_in_children, path, &step.name);
                 } else if let Some(&job) = continued.get(&step.name) {
-                    self.find_repeated(job, &path(), budget, paths);
+                    self.preview_children(job, &format!("{path}/{}", step.name), budget, view);
+                } else if step.queued_as.is_none() && self.workflows.stands(child, step) {
+                    add_path(&mut view.kept_in_children, path, &step.name);
                 }
             }
         }
@@ -122,11 +125,19 @@ impl Tasks {
     }
 }
 
-/// The number of children and steps that one query visits to find repeated work.
+/// Adds the path of a step to a list that is not cut off yet. The path that exceeds the limit cuts it off.
+fn add_path(paths: &mut Vec<String>, parent: &str, name: &str) {
+    let path = format!("{parent}/{name}");
+    if !paths.contains(&path) && paths.last().is_none_or(|last| !last.ends_with("/*")) {
+        paths.push(if paths.len() < PATHS_MAX { path } else { format!("{parent}/*") });
+    }
+}
+
+/// The number of children and steps that one query visits to find repeated and kept work.
 pub(super) const BUDGET: usize = 20_000;
 
 /// The number of children among which one step is searched for progress. More children count as progress.
 const VISITED_MAX: usize = 64;
 
-/// The number of paths in [`StepRecord::repeated_in_children`].
+/// The number of paths in [`StepRecord::repeated_in_children`], and in [`StepRecord::kept_in_children`].
 const PATHS_MAX: usize = 16;

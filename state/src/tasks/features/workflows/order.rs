@@ -48,7 +48,7 @@ impl Tasks {
         if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
             let next = self.workflows.last_end(task).saturating_add(1);
             self.workflows.edit(task, name, |stored| stored.record.end_order = next);
-            self.note_unreceived(task, name);
+            self.note_unreceived(task, name, false);
         }
     }
 

@@ -71,10 +71,11 @@ impl Tasks {
         let view = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
             record.is_repeated_by_replay = is_repeated(&stored.record);
-            record.is_unreceived = record.can_withdraw && record.is_unreceived_at(last_reached);
+            record.is_unreceived = record.can_withdraw
+                && record.is_unreceived_at(last_reached, self.records[&query.task].record().attempts);
             if let Some(&job) = continued.get(&record.name) {
                 let mut left = budget.get();
-                self.find_repeated(job, &stored.record.name, &mut left, &mut record.repeated_in_children);
+                self.preview_children(job, &stored.record.name, &mut left, &mut record);
                 budget.set(left);
             }
             complete(record)

@@ -109,6 +109,10 @@ numbered! {
         /// The paths of finished steps of its descendants that a replay runs again although it continues this step, such
         /// as `seller/payout`. A path that ends with `*` stands for further ones. Only in the answer to a query.
         36, V11 => pub repeated_in_children: Vec<String>,
+        /// The paths of the finished steps that a replay keeps in the descendants that it continues, in the same form.
+        37, V11 => pub kept_in_children: Vec<String>,
+        /// If it has taken a signal: the first attempt whose code can see that signal.
+        38, V11 => pub first_reader: u32,
     }
 }
 
@@ -241,7 +245,8 @@ impl StepRecord {
         let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
         let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
         let child = if self.only_child.is_some() || !self.small_children.is_empty() { self.fields_size() } else { 0 };
-        let paths: usize = self.repeated_in_children.iter().map(|path| 5 + path.len()).sum();
+        let paths: usize =
+            self.repeated_in_children.iter().chain(&self.kept_in_children).map(|path| 5 + path.len()).sum();
         STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + paths
     }
 
@@ -270,7 +275,8 @@ impl StepRecord {
     }
 
     /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
-    pub(super) fn position(&self) -> StepPosition {
+    #[doc(hidden)]
+    pub fn position(&self) -> StepPosition {
         self.reached_after.map_or((self.number, None), |(all, turn)| (all, Some(turn)))
     }
 

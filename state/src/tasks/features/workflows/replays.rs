@@ -117,7 +117,7 @@ impl Tasks {
         let resumes = (!is_undone).then(|| Box::new(Resumed::of(&record)));
         let is_first = |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (is_undone && step.has_undo);
         let steps = self.kept_steps(&record, is_first, &also_kept);
-        let has_steps = !steps.is_empty() || restarts > 0;
+        let (has_steps, attempts) = (!steps.is_empty() || restarts > 0, record.attempts);
         let positions = Vec::from_iter(steps.iter().map(|stored| stored.record.position()));
         let renumbered = |last| (positions.partition_point(|position| *position <= last) as u32, None);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
@@ -127,7 +127,9 @@ impl Tasks {
             }
             let (unreceived_at, until) =
                 (record.unreceived_at.map(renumbered), until.filter(|_| record.began.is_some()));
-            let record = StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, ..record };
+            let first_reader = u32::from(record.first_reader > attempts);
+            let record =
+                StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, first_reader, ..record };
             self.workflows
                 .put(to, StoredStep { record: StepRecord { unread_by: None, unreceived_at, ..record }, until });
         }
@@ -225,7 +227,7 @@ impl StepRecord {
 
 impl Workflows {
     /// Returns true if a step has finished work or has received a signal, and nothing undoes that.
-    fn stands(&self, task: TaskId, step: &StepRecord) -> bool {
+    pub(super) fn stands(&self, task: TaskId, step: &StepRecord) -> bool {
         let has_worked = match step.outcome {
             Some(StepOutcome::Value(_)) => step.kind == StepKind::Run && !step.is_patch,
             Some(StepOutcome::Joined { failed }) => failed == 0,

@@ -82,7 +82,7 @@ impl Tasks {
         target.check_room(signal.size())?;
         self.workflows.inbox.push(task, signal);
         self.offer(task, name, step);
-        self.wake_racer(task, step);
+        self.wake_for_signal(task, step);
         Ok(())
     }
 

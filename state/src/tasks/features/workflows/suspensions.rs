@@ -61,7 +61,7 @@ impl Tasks {
     /// Lets a task sleep until one of these steps is ready. Returns the earliest time of its next attempt.
     fn begin_sleep(&mut self, id: TaskId, names: &[String], now: ClusterTime) -> ClusterTime {
         // The attempt still waits for these steps, whatever its other branches have done since they ended.
-        names.iter().for_each(|name| self.note_unreceived(id, name));
+        names.iter().for_each(|name| self.note_unreceived(id, name, true));
         let steps = Vec::from_iter(names.iter().filter_map(|name| self.workflows.step(id, name)));
         if steps.iter().any(|stored| stored.is_ready()) && !is_on(Bug::SleepsPastTheEnd) {
             return now;

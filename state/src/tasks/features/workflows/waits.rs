@@ -97,7 +97,7 @@ impl Tasks {
             }
         }
         self.end_wait_for_client(target, stored, outcome, step)?;
-        self.wake_racer(target.task, step);
+        self.wake_for_signal(target.task, step);
         Ok(())
     }
 

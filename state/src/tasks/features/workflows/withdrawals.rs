@@ -3,7 +3,9 @@
 //! A wait takes a signal in the entry in which that arrives, but only the worker knows whether any code still awaits
 //! it. A withdrawn wait is a step that no attempt has reached, so code that comes to it later begins it again.
 //!
-//! A signal counts as **received** once an attempt has come to a further step, which may rest on its value.
+//! A signal counts as **received** once an attempt has come to a further step, which may rest on its value. So it does
+//! once an attempt that could see it has ended, because that may have acted on it without storing anything. The exception
+//! is an attempt that was suspended at the wait.
 //!
 //! # Invariants
 //!
@@ -36,7 +38,7 @@ impl Tasks {
         let is_unseen = if is_cancelled {
             !requeued_as.is_some_and(|id| workflows.inbox.knows_id(task, source, id))
         } else {
-            wait.is_unreceived_at(workflows.last_reached(task))
+            wait.is_unreceived_at(workflows.last_reached(task), attempt)
         };
         if !is_unseen || !workflows.can_withdraw(task, wait) {
             return Ok(());
@@ -63,12 +65,19 @@ impl Tasks {
         self.version >= Version::V11 && self.workflows.can_withdraw(task, wait) && is_unfinished()
     }
 
-    /// Records that no code has seen the signal of this wait yet, if it has one.
-    pub(super) fn note_unreceived(&mut self, task: TaskId, name: &str) {
+    /// Records that no code has seen the signal of this wait yet, if it has one. A live attempt can still see it,
+    /// unless it `is_suspended` at the wait.
+    pub(super) fn note_unreceived(&mut self, task: TaskId, name: &str, is_suspended: bool) {
         let wait = self.workflows.step(task, name).map(|stored| &stored.record);
         if wait.is_some_and(|wait| wait.outcome.is_some() && self.is_withdrawable(task, wait)) {
             let last = self.workflows.last_reached(task);
-            self.workflows.edit(task, name, |wait| wait.record.unreceived_at = last);
+            let (attempts, is_live) = {
+                let record = self.records[&task].record();
+                (record.attempts, record.grant().is_some() && !is_suspended)
+            };
+            let reader = attempts.saturating_add(u32::from(!is_live));
+            self.workflows
+                .edit(task, name, |wait| (wait.record.unreceived_at, wait.record.first_reader) = (last, reader));
         }
     }
 }
@@ -90,8 +99,8 @@ impl Workflows {
 }
 
 impl StepRecord {
-    /// Returns true if this wait is open, or if the task has come to no further step since it took its signal.
-    pub(super) fn is_unreceived_at(&self, last_reached: Option<StepPosition>) -> bool {
-        self.outcome.is_none() || last_reached <= self.unreceived_at
+    /// Returns true if this wait is open, or if no further step and no attempt before this one can have used its signal.
+    pub(super) fn is_unreceived_at(&self, last_reached: Option<StepPosition>, attempt: u32) -> bool {
+        self.outcome.is_none() || (last_reached <= self.unreceived_at && attempt <= self.first_reader)
     }
 }

@@ -65,6 +65,35 @@ fn a_replay_renews_only_the_keys_at_and_below_an_undone_task() {
 }
 
 #[test]
+fn a_continued_child_keeps_its_key_although_its_parent_was_undone() {
+    let mut world = limited();
+    let (mut root, mut keys) = (world.submit(task()), Vec::new());
+    // The child is undone in the third run.
+    for is_undone in [false, false, true, false] {
+        let live = world.grant_next(root);
+        let child = world.spawn(live, 1)[0];
+        world.step(root, "lock", undoing(live.1, task()));
+        let of_child = world.grant_next(child);
+        let grandchild = world.spawn(of_child, 1)[0];
+        keys.push([world.child_key(child), world.child_key(grandchild)]);
+        if is_undone {
+            world.step(child, "lock", undoing(of_child.1, task()));
+        }
+        for (id, fence) in [world.grant_next(grandchild), of_child, live] {
+            world.finish(id, fence, failed("no", false));
+            for by in world.submitted() {
+                let (_, fence) = world.grant_next(by);
+                world.finish(by, fence, done(""));
+            }
+        }
+        world.reload();
+        root = world.replay(root);
+    }
+    assert!(keys[1] == keys[0] && keys[2] == keys[0], "{keys:?}");
+    assert!(keys[3][0] != keys[0][0] && keys[3][1] == keys[0][1], "{keys:?}");
+}
+
+#[test]
 fn an_undone_key_stays_retired_until_the_last_replay_is_removed() {
     let rounds = |world: &World| format!("{:?}", world.state.parts().tasks).matches("Round(").count();
     let mut world = limited();

@@ -89,7 +89,7 @@ fn a_replay_from_the_step_repeats_all_its_children() {
 }
 
 #[test]
-fn the_repeated_steps_of_descendants_are_named() {
+fn the_repeated_and_the_kept_steps_of_descendants_are_named() {
     let mut world = limited();
     let root = world.start();
     let child = world.spawn(root, 1)[0];
@@ -106,7 +106,24 @@ fn the_repeated_steps_of_descendants_are_named() {
         world.finish(id, fence, failed("no", false));
     }
     assert_eq!(world.steps(root.0)[0].repeated_in_children, ["pack/pack/payout"]);
+    assert_eq!(world.steps(root.0)[0].kept_in_children, ["pack/pack/quote"]);
     let replay = world.replay(root.0);
     world.end(replay, failed("no", false));
     assert_eq!(world.steps(replay)[0].repeated_in_children, ["pack/pack/payout"]);
+}
+
+#[test]
+fn a_child_that_outlasts_its_job_cannot_be_replayed() {
+    let mut world = limited();
+    let root = world.start();
+    let child = world.spawn(root, 1)[0];
+    let (_, fence) = world.grant_next(child);
+    world.step(child, "reserve", undoing(fence, task()));
+    world.finish(child, fence, failed("no", false));
+    let undo = world.submitted()[0];
+    world.end(undo, failed("no", false));
+    world.begin_round(root, "next");
+    world.pass(Duration::ZERO);
+    world.pass(Duration::ZERO);
+    assert_eq!(code_of(world.try_replay(child)), RefusalCode::REPLAYED_CHILD);
 }

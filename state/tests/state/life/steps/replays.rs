@@ -4,7 +4,7 @@ use super::*;
 use state::bounds::MIN_KEEP;
 
 impl World {
-    fn try_replay(&mut self, dead: TaskId) -> Answer {
+    pub(super) fn try_replay(&mut self, dead: TaskId) -> Answer {
         let found = self.state.parts().tasks.details(&[dead], TaskPart::Input, self.state.time()).remove(0).unwrap();
         self.client(Operation::submit(vec![found.definition.into_replay(dead)]))
     }

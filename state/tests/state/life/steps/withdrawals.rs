@@ -47,19 +47,54 @@ fn a_signal_stays_received_when_the_wait_that_followed_is_withdrawn() {
 }
 
 #[test]
-fn a_replay_counts_a_signal_as_received_only_if_it_keeps_a_later_step() {
-    for (from, expected) in [("charge", &["next"][..]), ("ship", &[])] {
-        let mut world = limited();
-        let live @ (id, fence) = world.start();
-        world.step(id, "dropped", StepAction::Sleep { fence, until: When::In(SECOND) });
-        world.queue_item(id, "tea");
-        world.take_item(live, "next");
-        world.store(live, "charge");
-        world.store(live, "ship");
-        world.finish(id, fence, failed("no", false));
-        let replay = world.replay_from(id, from);
-        assert_eq!(world.unreceived(replay), expected);
-    }
+fn a_signal_that_a_failed_attempt_may_have_used_does_not_return() {
+    let mut world = limited();
+    let live @ (id, _) = world.start();
+    world.take_item(live, "next");
+    world.suspend(live, "next");
+    world.queue_item(id, "tea");
+    let (_, fence) = world.grant_next(id);
+    assert_eq!(world.unreceived(id), ["next"]);
+    world.finish(id, fence, failed("no", false));
+    let replay = world.replay(id);
+    let live = world.grant_next(replay);
+    assert_eq!(world.unreceived(replay), [""; 0]);
+    assert!(world.withdraw(live, "next", false).outcome.is_some());
+}
+
+#[test]
+fn a_signal_is_received_when_its_attempt_is_suspended_at_another_step() {
+    let mut world = limited();
+    let live @ (id, _) = world.start();
+    world.store(live, "before");
+    world.queue_item(id, "tea");
+    world.take_item(live, "next");
+    world.suspend(live, "before");
+    let live = world.grant_next(id);
+    assert!(world.withdraw(live, "next", false).outcome.is_some());
+}
+
+#[test]
+fn a_replay_returns_a_signal_that_no_attempt_of_its_original_has_seen() {
+    let mut world = limited();
+    let live @ (id, _) = world.start();
+    world.take_item(live, "next");
+    world.suspend(live, "next");
+    world.queue_item(id, "tea");
+    world.cancel(id);
+    let again = world.replay(id);
+    world.grant_next(again);
+    assert_eq!(world.unreceived(again), ["next"]);
+}
+
+#[test]
+fn any_signal_wakes_a_task_that_waits_for_another() {
+    let mut world = limited();
+    let live @ (id, fence) = world.start();
+    world.step(id, "approval", StepAction::AwaitSignal { fence, until: When::In(SECOND) });
+    world.suspend(live, "approval");
+    world.step(id, "approve", StepAction::Signal("yes".into()));
+    assert!(!world.is_asleep(id));
 }
 
 #[test]

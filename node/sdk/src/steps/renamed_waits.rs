@@ -1,0 +1,62 @@
+//! The check that a new wait does not take the place of a wait whose signal the task has received.
+//!
+//! That signal does not return to the queue, and the stored steps behind its wait would not run for another one. The task
+//! therefore pauses before a new wait if the attempt has left out such a wait, and one of these holds:
+//!
+//! * The new wait accepts the same signal, and the handler has not passed a later wait for signals.
+//! * The wait that is left out is the next step that earlier attempts have seen end.
+//!
+//! An operator who discards a wait accepts the loss of its signal, and of those of all earlier waits.
+
+use std::collections::BTreeMap;
+
+use protocol::state::{StepKind, StepRecord};
+
+use super::active_step::{ActiveStep, quoted};
+use crate::handler::task_cx::TaskCx;
+
+/// The point at which a handler opens a wait, as numbers in the order of ends.
+#[derive(Clone, Copy)]
+pub(super) struct NewWait {
+    /// The last step that has returned to the handler.
+    after_step: u32,
+    /// The last wait for a signal among these steps.
+    after_wait: u32,
+}
+
+impl NewWait {
+    pub(super) fn at(cx: &TaskCx) -> Self {
+        let after_step = cx.journal().open().last_end();
+        Self { after_step, after_wait: cx.journal().last_wait() }
+    }
+
+    /// Returns the reason why the wait must not begin. Call this after the withdrawals.
+    pub(super) fn objection(self, turn: &ActiveStep<'_>, sources: &[String]) -> Option<String> {
+        let journal = turn.cx.journal();
+        let old = journal.with_unreached(|unreached| self.replaced(unreached, sources).cloned())?;
+        // A replay may keep a wait, and repeat the steps before it.
+        let is_explained = old.attempt == 0 && !journal.open().has_all_ends_through(old.end_order);
+        let (new, old, rerun) = (quoted(&turn.name), quoted(&old.name), turn.rerun());
+        (!is_explained && !turn.cx.has_checkpoint() && !turn.is_reopened()).then(|| {
+            format!(
+                "the new wait {new} takes the place of {old}, whose signal the task has received; deploy code that keeps \
+                 {old} for this task with `patched`, or discard the signal of {old} with {rerun}"
+            )
+        })
+    }
+
+    fn replaced<'a>(self, unreached: &'a BTreeMap<String, StepRecord>, sources: &[String]) -> Option<&'a StepRecord> {
+        let next = unreached.values().map(|step| step.end_order).filter(|order| *order > self.after_step).min();
+        let is_replaced = |wait: &StepRecord| {
+            let is_same_signal = sources.contains(wait.winner.as_ref().unwrap_or(&wait.name));
+            wait.can_withdraw && ((is_same_signal && wait.end_order > self.after_wait) || Some(wait.end_order) == next)
+        };
+        let waits = unreached.values().filter(|step| is_replaced(step) || is_reopened(step));
+        waits.max_by_key(|wait| wait.number).filter(|last| !is_reopened(last))
+    }
+}
+
+/// Returns true if an operator has discarded the outcome of a wait. A withdrawn wait would still have its timeout.
+pub(super) fn is_reopened(step: &StepRecord) -> bool {
+    step.kind == StepKind::Signal && step.began.is_none() && step.outcome.is_none() && step.until.is_none()
+}
