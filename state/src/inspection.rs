@@ -115,6 +115,7 @@ pub fn check_forms(forms: &mut Forms) {
     WorkerOffer::check_fields(forms);
     Notes::check_fields(forms);
     TaskDetails::check_fields(forms);
+    crate::TaskOutcome::check_fields(forms);
     TaskSearch::check_fields(forms);
     waits::TaskWait::check_fields(forms);
     waits::TaskHold::check_fields(forms);

@@ -184,8 +184,8 @@ pub use self::tasks::{
     AttemptReport, Decline, Delivery, FailureCause, FailureHistory, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine,
     KindView, Limit, LimitOperation, LimitView, LimitWait, Options, Outcome, PackedOptions, PlanView, Progress, Purge,
     QueuePosition, Rate, ReleaseCause, Replay, ReplayChoice, Replayed, Requirements, ReturnedTasks, Runner, Site,
-    StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits, TaskPart, TaskPlan, TaskQueue,
-    TaskRange, TaskSearch, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
+    StoppingAttempt, Submitted, TaskDefinition, TaskDetails, TaskFilter, TaskLimits, TaskOutcome, TaskPart, TaskPlan,
+    TaskQueue, TaskRange, TaskSearch, TaskSpec, TaskStage, TaskState, TaskView, Ticket, WaitingTasks, When,
 };
 use self::tokens::Tokens;
 use self::tree::Passwords;
@@ -258,6 +258,10 @@ impl State {
         match query {
             Query::Task(id) | Query::Await(id) => match self.tasks.view(*id) {
                 Some(view) => Answer::Task(Box::new(view)),
+                None => Answer::Refused(Refused::NotFound),
+            },
+            Query::TaskOutcome { task, .. } => match self.tasks.outcome_of(*task) {
+                Some(outcome) => Answer::TaskOutcome(Box::new(outcome)),
                 None => Answer::Refused(Refused::NotFound),
             },
             Query::Tasks { after, limit } => Answer::Tasks(self.tasks.page(*after, *limit)),
@@ -427,18 +431,6 @@ impl State {
     #[must_use]
     pub fn task_stage(&self, task: TaskId) -> Option<TaskStage> {
         self.tasks.stage(task)
-    }
-
-    /// Returns the warning that an attempt of a task has reported. It is final once the task is done.
-    #[must_use]
-    pub fn task_warning(&self, task: TaskId) -> Option<String> {
-        self.tasks.warning_of(task)
-    }
-
-    /// Returns the cause for which a task has failed, if it is known.
-    #[must_use]
-    pub fn task_failure(&self, task: TaskId) -> Option<FailureCause> {
-        self.tasks.failure_of(task)
     }
 
     /// Returns the dates of cluster times.

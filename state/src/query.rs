@@ -17,6 +17,9 @@ use crate::{
 };
 
 /// A query of the replicated state.
+///
+/// Some variants are marked "Only for compatibility". Earlier releases send them, and this release sends them only from
+/// its `compat` modules, to a cluster of an older version. New code must not use them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {
     /// One task. Answered with [`Answer::Task`].
@@ -149,6 +152,8 @@ pub enum Query {
         with: Option<TokenHash>,
     },
     /// The descriptions of these tasks. Answered with [`Answer::Descriptions`]. Since [`Version::V3`].
+    ///
+    /// Only for compatibility.
     Describe {
         /// The tasks.
         tasks: Vec<TaskId>,
@@ -156,9 +161,13 @@ pub enum Query {
         with_input: bool,
     },
     /// The plan of a task. Answered with [`Answer::Plan`]. Since [`Version::V3`].
+    ///
+    /// Only for compatibility.
     Plan(TaskId),
     /// Schedules in the order of their names. Answered with [`Answer::Schedules`], which is empty only at the end.
     /// Since [`Version::V3`].
+    ///
+    /// Only for compatibility.
     Schedules {
         /// Only schedules after this name.
         after: Option<String>,
@@ -166,9 +175,13 @@ pub enum Query {
         limit: u32,
     },
     /// The schedule with this name. Answered with [`Answer::Schedules`]. Since [`Version::V3`].
+    ///
+    /// Only for compatibility.
     Schedule(String),
     /// The next ticks of schedules, for the node that proposes them. Answered with [`Answer::Agenda`]. Since
     /// [`Version::V3`].
+    ///
+    /// Only for compatibility.
     Agenda,
     /// Limits in the order of their names, also those that tasks name and that are not set. Answered with
     /// [`Answer::Limits`], which is empty only at the end. Since [`Version::V3`].
@@ -181,6 +194,8 @@ pub enum Query {
     /// The limit with this name. Answered with [`Answer::Limits`]. Since [`Version::V3`].
     Limit(String),
     /// The limits for which a task waits. Answered with [`Answer::LimitWait`]. Since [`Version::V3`].
+    ///
+    /// Only for compatibility.
     LimitWait(TaskId),
     /// Kinds of task that have unfinished tasks or are paused, in the order of their names. Answered with
     /// [`Answer::Kinds`], which is empty only at the end. Since [`Version::V3`].
@@ -204,12 +219,18 @@ pub enum Query {
     /// The dates of cluster times. Answered with [`Answer::Calendar`]. Since [`Version::V4`].
     Calendar,
     /// The skipped dates of the schedules with these names. Answered with [`Answer::Skips`]. Since [`Version::V4`].
+    ///
+    /// Only for compatibility.
     Skips(Vec<String>),
     /// The tasks that a dead task or a cancelled replay still waited for. Answered with [`Answer::Plan`]. Since
     /// [`Version::V4`].
+    ///
+    /// Only for compatibility.
     Unmet(TaskId),
     /// The attempt of a task that has lost its grant and may still run. Answered with [`Answer::Stopping`]. Since
     /// [`Version::V4`].
+    ///
+    /// Only for compatibility.
     Stopping(TaskId),
     /// The external workers that have got attempts of a task. Answered with [`Answer::Runners`]. Since [`Version::V4`].
     Runners(TaskId),
@@ -225,6 +246,8 @@ pub enum Query {
     /// The last checkpoint of a task. Answered with [`Answer::Value`]. Since [`Version::V4`].
     Checkpoint(TaskId),
     /// The progress of these tasks. Answered with [`Answer::Progress`]. Since [`Version::V4`].
+    ///
+    /// Only for compatibility.
     Progress(Vec<TaskId>),
     /// Sets of shards. Answered with [`Answer::Shards`]. Since [`Version::V6`].
     Shards(ShardQuery),
@@ -355,6 +378,13 @@ pub enum Query {
     },
     /// The uploads with these keys. Answered with [`Answer::Uploads`]. Since [`Version::V10`].
     Uploads(Vec<crate::UploadKey>),
+    /// One task with the remarks about its result. Answered with [`Answer::TaskOutcome`]. Since [`Version::V11`].
+    TaskOutcome {
+        /// The task.
+        task: TaskId,
+        /// True if the replica holds its answer back until the task has ended.
+        waits: bool,
+    },
 }
 
 impl Query {
@@ -364,6 +394,7 @@ impl Query {
     pub fn waits(&self) -> bool {
         use Query::{Await, AwaitClaim, AwaitEnd, AwaitNodes, AwaitRight};
         matches!(self, Await(_) | AwaitRight { .. } | AwaitClaim { .. } | AwaitEnd { .. })
+            || matches!(self, Self::TaskOutcome { waits: true, .. })
             || (matches!(self, AwaitNodes { .. }) && *self != Self::OLDEST_NODE)
             || matches!(self, Self::Shards(ShardQuery::Set { known: Some(_), .. } | ShardQuery::Holding { .. }))
             || matches!(self, Self::Jobs(JobQuery::Await(_) | JobQuery::AwaitMembers(..)))

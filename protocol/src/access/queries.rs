@@ -10,6 +10,7 @@ impl Judge<'_> {
         match query {
             Query::Task(task)
             | Query::Await(task)
+            | Query::TaskOutcome { task, .. }
             | Query::Plan(task)
             | Query::LimitWait(task)
             | Query::Unmet(task)

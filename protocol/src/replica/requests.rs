@@ -333,6 +333,9 @@ impl Replica {
 fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
     match (query, answer) {
         (Query::Await(task), Answer::Task(view)) if !view.state.is_final() => Some(Subject::Task(*task)),
+        (Query::TaskOutcome { task, waits: true }, Answer::TaskOutcome(outcome)) => {
+            (!outcome.view.state.is_final()).then_some(Subject::Task(*task))
+        }
         (Query::AwaitClaim { claim, .. }, Answer::Claim(ClaimState::Waiting)) => Some(Subject::Claim(*claim)),
         (Query::AwaitNodes { known }, Answer::Nodes(nodes)) if WorkerView::sum(nodes) == *known => Some(Subject::Nodes),
         (Query::AwaitEnd { session, .. }, Answer::Ended(ended)) if ended.is_empty() => Some(Subject::Claims(*session)),

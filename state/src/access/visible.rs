@@ -30,6 +30,7 @@ impl Access {
         }
         match &mut answer {
             Answer::Task(task) => self.hide_once_key(&mut task.once_key),
+            Answer::TaskOutcome(outcome) => self.hide_once_key(&mut outcome.view.once_key),
             Answer::Tasks(tasks) => self.keep_own(tasks),
             Answer::Found { tasks, tenants, .. } => {
                 self.keep_own(tasks);

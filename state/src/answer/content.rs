@@ -16,7 +16,8 @@ use crate::{
     KindView, LaterDemands, LimitView, LimitWait, Mail, MemberView, OutsideAttempts, OutsidePage, PathView, PauseView,
     PlanView, PrefixQuota, Progress, ReplyState, ResourceDemands, Resources, Retried, RightLine, RightView, RunSurvey,
     Runner, ScheduleDetails, ScheduleView, Sent, SessionView, SetLine, ShardAnswer, ShardSet, Skips, Stalls, StepPage,
-    StepRecord, StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, Value,
+    StepRecord, StoppingAttempt, Submitted, Survey, TaskDetails, TaskOutcome, TaskView, TokenView, Transacted,
+    TreeResults, Value,
 };
 
 /// An answer that does not fit its request. The cluster is newer than the client, or there is a bug.
@@ -53,6 +54,7 @@ contents! {
     // Tasks
     Vec<Submitted>: Answer::Submitted(tasks) => tasks,
     TaskView: Answer::Task(task) => *task,
+    TaskOutcome: Answer::TaskOutcome(outcome) => *outcome,
     Vec<TaskView>: Answer::Tasks(tasks) => tasks,
     Vec<Option<Description>>: Answer::Descriptions(descriptions) => descriptions,
     Option<PlanView>: Answer::Plan(plan) => plan,

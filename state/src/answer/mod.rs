@@ -26,8 +26,8 @@ use crate::{
     FrozenState, JobAnswer, JoinedWorker, KeyPage, KindView, LimitView, LimitWait, NewSteps, OutsideAttempts,
     OutsidePage, PathView, PauseView, PlanView, Progress, ResourceDemands, Resources, RightLine, RightView, Roster,
     RunSurvey, Runner, ScheduleDetails, ScheduleView, SessionView, ShardAnswer, Skips, Stalls, StepPage, StepRecord,
-    StoppingAttempt, Submitted, Survey, TaskDetails, TaskView, TokenView, Transacted, TreeResults, UndeliveredSignals,
-    Value,
+    StoppingAttempt, Submitted, Survey, TaskDetails, TaskOutcome, TaskView, TokenView, Transacted, TreeResults,
+    UndeliveredSignals, Value,
 };
 
 /// The answer to an operation or a query.
@@ -234,6 +234,8 @@ pub enum Answer {
     Uploads(Vec<Option<super::Upload>>),
     /// A write with an idempotency key has created a key under this revision.
     Created(Revision),
+    /// A task with the remarks about its result.
+    TaskOutcome(Box<TaskOutcome>),
 }
 
 /// The quota, and how much of it is taken. All sizes are in bytes.

@@ -191,6 +191,7 @@ impl Query {
     #[must_use]
     pub fn since(&self) -> Version {
         match self {
+            Self::TaskOutcome { .. } => Version::V11,
             Self::TaskHistory(search) => search.fields_since().max(Version::V8),
             Self::Archive
             | Self::ArchiveFile { .. }

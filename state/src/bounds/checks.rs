@@ -240,6 +240,7 @@ pub fn check_query(query: &Query) -> Result<(), Refused> {
         | Query::OutsideAttempts(_)
         | Query::Stopping(_)
         | Query::Await(_)
+        | Query::TaskOutcome { .. }
         | Query::Tasks { .. }
         | Query::NewestTasks { .. }
         | Query::Nodes

@@ -77,6 +77,7 @@ pub use self::types::{
 };
 pub use self::views::details::{TaskDetails, TaskPart};
 pub use self::views::kinds::KindView;
+pub use self::views::outcome::TaskOutcome;
 pub use self::views::search::{TaskFilter, TaskRange, TaskSearch};
 use super::{Summary, earliest};
 use crate::prefix_quotas::PrefixBytes;

@@ -8,8 +8,8 @@ use protocol::access::Access;
 use protocol::client::{CallWork, Consistency};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::state::{
-    Answer, Changes, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails, TaskPart,
-    TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
+    Answer, Changes, NewToken, OpenSession, Operation, Query, Submitted, TaskDefinition, TaskDetails, TaskOutcome,
+    TaskPart, TaskView, TokenHash, TokenOperation, TokenView, UnexpectedAnswer, Watch,
 };
 use protocol::version::Version;
 use protocol::{Epoch, Fence, NodeId, Profile, Revision, SessionId, TaskId};
@@ -97,6 +97,10 @@ pub trait ClientInternals {
 
     /// Returns the task as soon as it has ended, or its current state after `timeout`.
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error>;
+
+    /// Does the same, and adds the remarks about the result. It needs cluster version 11, whereas an
+    /// [`OutcomeReader`](crate::tasks::details::OutcomeReader) works with every version.
+    async fn wait_for_outcome(&self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error>;
 
     /// Creates a token. `by` is the name of the caller's own token, if it has one, for the audit log.
     async fn create_token_by(
@@ -236,15 +240,12 @@ impl ClientInternals for Client {
     }
 
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error> {
-        if !timeout.is_zero() {
-            match self.call(CallWork::Read(Query::Await(task), self.consistency), timeout).await {
-                Ok(answer) => return Ok(answer.try_into()?),
-                // A task that takes longer is not an error. The query below reports any real problem.
-                Err(Error::NoQuorum { .. }) => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(self.read(Query::Task(task)).await?.try_into()?)
+        let query = |waits| if waits { Query::Await(task) } else { Query::Task(task) };
+        Ok(wait_or_read(self, query, timeout).await?.try_into()?)
+    }
+
+    async fn wait_for_outcome(&self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error> {
+        Ok(wait_or_read(self, |waits| Query::TaskOutcome { task, waits }, timeout).await?.try_into()?)
     }
 
     async fn create_token_by(
@@ -309,4 +310,16 @@ impl ClientInternals for Client {
         span.end(&result);
         result
     }
+}
+
+/// Sends `query(true)`, which waits. If it has no answer within `timeout`, sends `query(false)`, which does not wait.
+async fn wait_or_read(client: &Client, query: impl Fn(bool) -> Query, timeout: Duration) -> Result<Answer, Error> {
+    if !timeout.is_zero() {
+        match client.call(CallWork::Read(query(true), client.consistency), timeout).await {
+            // A task that takes longer is no error. The query below reports any real problem.
+            Err(Error::NoQuorum { .. }) => {}
+            result => return result,
+        }
+    }
+    client.read(query(false)).await
 }

@@ -6,6 +6,7 @@ pub mod cuts;
 pub(crate) mod declines;
 pub(crate) mod details;
 pub(crate) mod nodes;
+pub(crate) mod outcomes;
 pub mod parents;
 pub(crate) mod remedies;
 pub(crate) mod replays;

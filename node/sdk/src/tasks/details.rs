@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::TaskId;
-use protocol::state::{Query, TaskDetails, TaskPart, TaskView};
+use protocol::state::{Query, TaskDetails, TaskOutcome, TaskPart, TaskView};
 
 use super::replays::describe_own;
 use super::search::{PAGE, has_prefix};
@@ -65,6 +65,29 @@ pub async fn kinds(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId,
         found = all(client, tasks, TaskPart::Brief).await?;
     }
     Ok(found.into_iter().flatten().map(|it| (it.task, it.definition.spec.kind)).collect())
+}
+
+/// A reader of outcomes. It checks the version of the cluster once, however many tasks it reads.
+#[derive(Clone, Copy, Debug)]
+pub struct OutcomeReader<'a> {
+    client: &'a Client,
+    has_query: bool,
+}
+
+impl<'a> OutcomeReader<'a> {
+    /// Returns a reader that uses this client.
+    pub async fn new(client: &'a Client) -> Self {
+        Self { client, has_query: compat::outcomes::has_query(client).await }
+    }
+
+    /// Returns the outcome of a task as soon as it has ended, or its current state after `timeout`.
+    pub async fn wait(self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error> {
+        if self.has_query {
+            self.client.wait_for_outcome(task, timeout).await
+        } else {
+            Box::pin(compat::outcomes::wait(self.client, task, timeout)).await
+        }
+    }
 }
 
 /// The worker's remarks about the end of a task.

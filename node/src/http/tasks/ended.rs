@@ -13,12 +13,13 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use protocol::TaskId;
-use protocol::state::{TaskState, TaskView};
-use sdk::client::ClientInternals as _;
+use protocol::state::{TaskOutcome, TaskState};
+use sdk::client::Client;
 use sdk::error::Error;
+use sdk::tasks::details::OutcomeReader;
 
 use super::task;
-use super::task_details::add_dates_and_remarks;
+use super::task_answer::{self, Details};
 use crate::http::HttpState;
 use crate::http::server::routes::{Answer, json};
 
@@ -32,7 +33,8 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     let (client, begin) = (state.client(headers), Instant::now());
     // The query lasts longer than the wait of this function, so the wait ends first.
     let timeout = if wait.is_zero() { wait } else { wait + MARGIN };
-    let wait_for = |id| client.wait(id, timeout).map(move |task| (id, task));
+    let reader = OutcomeReader::new(&client).await;
+    let wait_for = |id| reader.wait(id, timeout).map(move |task| (id, task));
     let mut tasks: FuturesUnordered<_> = ids.iter().map(|&id| wait_for(id)).collect();
     let mut found = EndedAndMissing::default();
     if wait.is_zero() {
@@ -41,7 +43,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
         {
             found.add(id, task)?;
         }
-        return found.respond(state, headers, begin).await;
+        return found.respond(state, &client, begin).await;
     }
     tokio::select! {
         first = tasks.next() => first.into_iter().try_for_each(|(id, task)| found.add(id, task))?,
@@ -68,23 +70,23 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     {
         found.add(id, task)?;
     }
-    found.respond(state, headers, begin).await
+    found.respond(state, &client, begin).await
 }
 
 /// The tasks that have ended, and those that do not exist.
 #[derive(Default)]
 struct EndedAndMissing {
-    ended: Vec<TaskView>,
+    ended: Vec<TaskOutcome>,
     missing: Vec<String>,
     /// Total size of the outputs, in bytes.
     size: usize,
 }
 
 impl EndedAndMissing {
-    fn add(&mut self, id: TaskId, task: Result<TaskView, Error>) -> Result<(), Diagnostic> {
+    fn add(&mut self, id: TaskId, task: Result<TaskOutcome, Error>) -> Result<(), Diagnostic> {
         match task.map_err(Diagnostic::from) {
-            Ok(task) if task.state.is_final() => {
-                if let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &task.state {
+            Ok(task) if task.view.state.is_final() => {
+                if let TaskState::Done { output, .. } | TaskState::Failed { output, .. } = &task.view.state {
                     self.size += output.len();
                 }
                 self.ended.push(task);
@@ -102,10 +104,11 @@ impl EndedAndMissing {
         self.size >= OUTPUTS_MAX
     }
 
-    async fn respond(self, state: &HttpState, headers: &HeaderMap, begin: Instant) -> Answer {
-        let client = &state.client(headers);
-        let mut tasks = join_all(self.ended.iter().map(|task| task::with_output(state, client, task, begin))).await;
-        add_dates_and_remarks(state, headers, &mut tasks).await?;
+    async fn respond(self, state: &HttpState, client: &Client, begin: Instant) -> Answer {
+        let ended = join_all(self.ended.into_iter().map(|outcome| task::with_output(client, outcome, begin))).await;
+        let calendar = state.calendar().await;
+        let shown = |outcome| task_answer::task(outcome, Details::None, &*state.node, &calendar);
+        let tasks = ended.into_iter().map(shown).collect();
         Ok(json(&EndedTasks { schema: Schema, tasks, missing: self.missing }))
     }
 }

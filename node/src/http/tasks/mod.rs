@@ -18,7 +18,7 @@ pub(crate) mod payloads;
 pub(crate) mod schedules;
 mod steps;
 pub(crate) mod task;
-pub(crate) mod task_answer;
+mod task_answer;
 mod task_dates;
 mod task_details;
 pub(crate) mod task_input;

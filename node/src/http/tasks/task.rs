@@ -11,16 +11,17 @@ use api::tasks::definition::too_large;
 use api::tasks::task::{self, TaskQuery};
 use api::types::{
     CancelTask, ExplainedTask, NewTask, NewTasks, PurgeTasks, PurgedTasks, Recorded, RecordedTask, RecordedTasks,
-    Schema, Task, TaskState, encoded,
+    Schema, Task, TaskState,
 };
 use api::{parse, trace_context};
 use axum::http::{HeaderMap, StatusCode};
 use protocol::TaskId;
 use protocol::access::HIDDEN;
-use protocol::state::{Operation, Submitted, TaskDefinition, TaskPart, TaskView};
+use protocol::state::{Operation, Submitted, TaskDefinition, TaskDetails, TaskOutcome, TaskPart};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::traces;
+use sdk::tasks::details::OutcomeReader;
 use sdk::tasks::explanation::ExplanationFacts;
 use sdk::tasks::once_keys::{KeyUse, note_if_unsuccessful};
 use sdk::tasks::search::{Purge, Purged, Removed};
@@ -28,9 +29,7 @@ use sdk::tasks::{attached, details, explanation, search};
 use security::audit;
 use serde::de::DeserializeOwned;
 
-use super::task_answer;
-use super::task_dates::add_dates;
-use super::task_details::{add_dates_and_remarks, add_details};
+use super::task_answer::{self, Details};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
@@ -89,49 +88,28 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
     let waited = if wait.is_zero() {
         None
     } else {
+        let end = Box::pin(async { OutcomeReader::new(&client).await.wait(id, wait).await });
         // A stopping node responds with the current state, so that the client can continue at another node.
-        state.stopping.run_until_cancelled(state.await_change(&headers, Box::pin(client.wait(id, wait)))).await
+        state.stopping.run_until_cancelled(state.await_change(&headers, end)).await
     };
-    // These futures are large, and a request needs only one of them.
-    match waited.transpose().map_err(|error| naming_task(id, error))? {
-        Some(view) if view.state.is_final() => Box::pin(show_view(&state, &headers, &client, &view, begin)).await,
-        seen => Box::pin(show_details(&state, &headers, &client, id, seen, begin)).await,
-    }
-}
-
-/// Returns the response for a task without its details.
-async fn show_view(
-    state: &HttpState,
-    headers: &HeaderMap,
-    client: &Client,
-    view: &TaskView,
-    begin: Instant,
-) -> Answer<Task> {
-    let mut task = with_output(state, client, view, begin).await;
-    add_dates_and_remarks(state, headers, std::slice::from_mut(&mut task)).await?;
-    Ok(task)
-}
-
-/// Reads a task with its details, and returns its response. `seen` is the result of a wait for it.
-async fn show_details(
-    state: &HttpState,
-    headers: &HeaderMap,
-    client: &Client,
-    id: TaskId,
-    seen: Option<TaskView>,
-    begin: Instant,
-) -> Answer<Task> {
-    let (view, details) = match seen {
+    // These futures are large, and most requests do not need them.
+    let (outcome, details) = match waited.transpose().map_err(|error| naming_task(id, error))? {
+        Some(outcome) if outcome.view.state.is_final() => (outcome, None),
         // A wait must not fail because the details cannot be read.
-        Some(view) => details::with_view(client, id).await.unwrap_or((view, None)),
-        None => state.answer(details::with_view(client, id)).await.map_err(|error| naming_task(id, error))?,
+        Some(outcome) => Box::pin(read_details(&client, id)).await.unwrap_or((outcome, None)),
+        None => Box::pin(state.answer(read_details(&client, id))).await.map_err(|error| naming_task(id, error))?,
     };
-    let Some(details) = details else { return show_view(state, headers, client, &view, begin).await };
-    let mut task = with_output(state, client, &view, begin).await;
+    let outcome = with_output(&client, outcome, begin).await;
     let calendar = state.calendar().await;
-    add_details(&mut task, details, &calendar);
-    add_dates(&mut task, &calendar);
-    Ok(task)
+    Ok(task_answer::task(outcome, details.as_deref().map_or(Details::None, Details::All), &*state.node, &calendar))
+}
+
+/// Reads a task, with its details if the cluster has any.
+async fn read_details(client: &Client, id: TaskId) -> Result<(TaskOutcome, Option<Box<TaskDetails>>), Error> {
+    let (view, mut details) = details::with_view(client, id).await?;
+    let mut outcome = TaskOutcome::new(view);
+    outcome.cancelled_output = details.as_mut().and_then(|details| details.cancelled_output.take());
+    Ok((outcome, details.map(Box::new)))
 }
 
 async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<ExplainedTask> {
@@ -146,15 +124,13 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
     Ok(ExplainedTask { schema: Schema, explanation: facts.explanation(), placement: facts.placement() })
 }
 
-/// Returns the response for a task, without dates. If the task was cancelled, its output so far is included. The
-/// request for it began at `begin`.
-pub(crate) async fn with_output(state: &HttpState, client: &Client, view: &TaskView, begin: Instant) -> Task {
-    let output = attached::output_of(client, view, begin.elapsed() > NO_WAIT_MAX).await;
-    let mut task = task_answer::task(view, &*state.node);
-    if let Some(output) = output {
-        (task.output, task.output_encoding) = encoded(&output);
+/// Adds the output of a cancelled command if the outcome lacks it, because its node stores it only after the
+/// cancellation. The request for the task began at `begin`.
+pub(super) async fn with_output(client: &Client, mut outcome: TaskOutcome, begin: Instant) -> TaskOutcome {
+    if outcome.cancelled_output.is_none() {
+        outcome.cancelled_output = attached::output_of(client, &outcome.view, begin.elapsed() > NO_WAIT_MAX).await;
     }
-    task
+    outcome
 }
 
 async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<CancelTask>) -> Answer<Task> {
@@ -169,9 +145,8 @@ async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<Cance
         protocol::state::Answer::Task(task) => *task,
         _ => state.answer(client.wait(id, Duration::ZERO)).await?,
     };
-    let mut task = task_answer::task(&task, &*state.node);
-    add_dates(&mut task, &state.calendar().await);
-    Ok(task)
+    let calendar = state.calendar().await;
+    Ok(task_answer::task(TaskOutcome::new(task), Details::None, &*state.node, &calendar))
 }
 
 /// Names the replay of a task in the refusal of its cancellation, because the work continues there.

@@ -2,18 +2,47 @@
 
 use api::types::{RecordedTask, Task, TaskEvent, TaskEventKind, encoded};
 use protocol::ClusterTime;
-use protocol::state::{HistoryEvent, HistoryLine, ReleaseCause, Submitted, TaskState, TaskView};
+use protocol::state::{
+    Calendar, HistoryEvent, HistoryLine, ReleaseCause, Submitted, TaskDetails, TaskOutcome, TaskState, TaskView,
+};
 use sdk::tasks::held_tasks::why_lost;
 
+use super::task_dates::add_dates;
+use super::task_details::{add_brief, add_details};
 use crate::cluster::node_access::NodeAccess;
+
+/// The details that a response shows in addition to the outcome of its task.
+#[derive(Clone, Copy)]
+pub(super) enum Details<'a> {
+    None,
+    /// Those of a row in a list.
+    Row(&'a TaskDetails),
+    All(&'a TaskDetails),
+}
 
 /// Returns the response for the submission of a task.
 pub(super) fn recorded(submitted: &Submitted) -> RecordedTask {
     RecordedTask { id: submitted.task.to_string(), fresh: submitted.fresh, ..RecordedTask::default() }
 }
 
-/// Returns the response for a task, with its history.
-pub(crate) fn task(view: &TaskView, own: &dyn NodeAccess) -> Task {
+/// Builds the response for a task. Every route that returns a task uses this function.
+pub(super) fn task(outcome: TaskOutcome, details: Details<'_>, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
+    let mut task = from_view(&outcome.view, own);
+    (task.warning, task.failure) = (outcome.warning, outcome.failure.map(Into::into));
+    if let Some(output) = outcome.cancelled_output {
+        (task.output, task.output_encoding) = encoded(&output);
+    }
+    match details {
+        Details::None => {}
+        Details::Row(details) => add_brief(&mut task, details, calendar),
+        Details::All(details) => add_details(&mut task, details, calendar),
+    }
+    add_dates(&mut task, calendar);
+    task
+}
+
+/// Converts the state and the history of a task.
+pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
     let mut task = Task {
         id: view.id.to_string(),
         kind: view.kind.clone(),

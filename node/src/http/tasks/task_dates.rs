@@ -21,7 +21,7 @@ impl HttpState {
     }
 
     /// Like [`Self::calendar`], but with a query, which also works on a node that does not hold the log.
-    pub(super) async fn ask_for_calendar(&self) -> Calendar {
+    async fn ask_for_calendar(&self) -> Calendar {
         let client = self.node.client().timeout(TIMEOUT).stale();
         client.read(Query::Calendar).await.ok().and_then(|answer| answer.try_into().ok()).unwrap_or_default()
     }

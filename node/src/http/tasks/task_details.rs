@@ -1,56 +1,13 @@
 //! Adds the facts that a `TaskView` lacks to the response about a task. The *remarks* of a task are the warning about
 //! its result and the cause of its failure.
 
-use std::collections::BTreeMap;
-
 use api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskState};
-use axum::http::HeaderMap;
-use protocol::TaskId;
-use protocol::state::{Calendar, PackedHook, PlanView, State, TaskDetails, TaskStage};
-use sdk::tasks::details::Remarks;
-use sdk::tasks::{details, held_tasks, summary};
+use protocol::state::{Calendar, PackedHook, PlanView, TaskDetails};
+use sdk::tasks::{held_tasks, summary};
 
 use super::hooks;
-use super::task::task_id;
-use super::task_dates::{add_dates, date_of};
+use super::task_dates::date_of;
 use super::worker_sessions::add_runners;
-use crate::http::HttpState;
-use crate::http::server::routes::Answer;
-
-/// Adds the dates, the warnings of results and the causes of failures. An output must not be shown if this fails.
-pub(super) async fn add_dates_and_remarks(state: &HttpState, headers: &HeaderMap, tasks: &mut [Task]) -> Answer<()> {
-    let ended =
-        |task: &Task| task_id(&task.id).ok().filter(|_| matches!(task.state, TaskState::Done | TaskState::Failed));
-    let ids: Vec<TaskId> = tasks.iter().filter_map(ended).collect();
-    let asked = ids.clone();
-    let (calendar, remarks) = match state.inspect(move |own| read_applied(own, &asked)).await.flatten() {
-        Some(found) => found,
-        None => Box::pin(ask_cluster(state, headers, &ids)).await?,
-    };
-    for task in tasks {
-        let Remarks { warning, failure } = ended(task).and_then(|id| remarks.get(&id).cloned()).unwrap_or_default();
-        (task.warning, task.failure) = (warning, failure.map(Into::into));
-        add_dates(task, &calendar);
-    }
-    Ok(())
-}
-
-type RemarksByTask = BTreeMap<TaskId, Remarks>;
-
-/// Reads the calendar and the remarks from this node's state. Returns `None` unless all these tasks have finished in
-/// that state. Their remarks never change afterwards.
-fn read_applied(state: &State, ended: &[TaskId]) -> Option<(Calendar, RemarksByTask)> {
-    let is_applied = ended.iter().all(|&id| state.task_stage(id).is_some_and(TaskStage::is_final));
-    let remarks =
-        ended.iter().map(|&id| (id, Remarks { warning: state.task_warning(id), failure: state.task_failure(id) }));
-    is_applied.then(|| (state.calendar().clone(), remarks.collect()))
-}
-
-async fn ask_cluster(state: &HttpState, headers: &HeaderMap, ended: &[TaskId]) -> Answer<(Calendar, RemarksByTask)> {
-    let reader = state.report_reader(headers);
-    let (calendar, remarks) = tokio::join!(state.ask_for_calendar(), state.answer(details::remarks(&reader, ended)));
-    Ok((calendar, remarks?))
-}
 
 /// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
 pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
@@ -85,10 +42,10 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
 }
 
 /// Adds all facts.
-pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Calendar) {
-    add_brief(task, &details, calendar);
+pub(super) fn add_details(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
+    add_brief(task, details, calendar);
     add_runners(task, &details.runners);
-    task.budget = Some(Budget::from(&details));
+    task.budget = Some(Budget::from(details));
     task.options = Some(TaskOptions::from(&details.definition));
     let hook = details.definition.options.on_failure.as_ref().and_then(PackedHook::unpack);
     task.on_failure = hook.map(|hook| Box::new(hooks::shown(&hook)));
@@ -97,25 +54,15 @@ pub(super) fn add_details(task: &mut Task, details: TaskDetails, calendar: &Cale
     task.is_detached = details.definition.options.is_detached;
     task.unmet = details.unmet.iter().flat_map(|unmet| &unmet.after).map(ToString::to_string).collect();
     task.dead_followers = details.dead_followers.iter().map(ToString::to_string).collect();
-    task.first_key = details.definition.options.origin.and_then(|first| first.once_key);
+    task.first_key = details.definition.options.origin.as_ref().and_then(|first| first.once_key.clone());
     task.kept_until = details.lingers_until.and_then(|time| date_of(time, calendar));
-    task.tenant = details.definition.options.tenant;
+    task.tenant.clone_from(&details.definition.options.tenant);
     // Unlike a row of a list, this response names the job of a child, too.
-    (task.job, task.number) = details.definition.options.job.map(|job| (job.name, job.number)).unzip();
+    (task.job, task.number) = details.definition.options.job.as_ref().map(|job| (job.name.clone(), job.number)).unzip();
     task.replay = details.replay.map(|replay| replay.to_string());
     task.awaits = details.awaits.map(|other| other.to_string());
     if let Some(PlanView { start, deadline, .. }) = details.plan {
         task.not_before_ms = start.map(|start| start.0).or(task.not_before_ms);
         task.deadline_ms = deadline.map(|deadline| deadline.0);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_state_that_lags_says_nothing_about_warnings() {
-        assert!(read_applied(&State::default(), &[TaskId(1)]).is_none());
     }
 }

@@ -373,7 +373,7 @@ impl HttpState {
 
     /// Returns the response to a result. If it is not recorded, the error has the reason from the history of the task.
     fn recorded(&self, view: &TaskView, attempt: Attempt, is_recorded: bool) -> Answer<RecordedAttempt> {
-        let task = task_answer::task(view, &*self.node);
+        let task = task_answer::from_view(view, &*self.node);
         if is_recorded {
             return Ok(RecordedAttempt { schema: Schema, attempt: attempt.to_string(), state: task.state });
         }

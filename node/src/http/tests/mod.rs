@@ -2,6 +2,7 @@
 
 mod access;
 mod actors;
+mod archived_tasks;
 mod backup;
 mod bounds;
 mod cluster;
@@ -45,7 +46,7 @@ use protocol::durable::{ConfState, GENESIS, SnapMeta};
 use protocol::effects::Role;
 use protocol::events::{ClusterEvent, EventId, EventPage, EventsAfter};
 use protocol::replica::{Stats, Status, TaskTimes};
-use protocol::state::archive::ArchiveStats;
+use protocol::state::archive::{ArchiveStats, BundleFiles, FileName, Unavailable};
 use protocol::state::{
     ActorAnswer, Answer, ClaimState, ClusterChange, Command, FrozenId, FrozenState, JobAnswer, MasterCommand, Offer,
     OpenSession, Operation, Outcome, Query, ReplyState, ShardAnswer, ShardQuery, State, WorkerView,
@@ -89,6 +90,17 @@ struct Toy {
     waits: Mutex<Vec<TaskWait>>,
     /// The statistics of the archive. If there are none, the state answers.
     archive: Mutex<Option<ArchiveStats>>,
+    /// The number of queries that have needed the archive.
+    archive_reads: AtomicUsize,
+}
+
+/// The files of an archive whose bundles all stay in the state, because no node reports them as stored.
+struct NoFiles;
+
+impl BundleFiles for NoFiles {
+    fn frames(&mut self, file: FileName, _: TaskId) -> Result<Option<Vec<bytes::Bytes>>, Unavailable> {
+        Err(Unavailable(file))
+    }
 }
 
 impl Toy {
@@ -109,6 +121,7 @@ impl Toy {
             events: Mutex::default(),
             waits: Mutex::default(),
             archive: Mutex::default(),
+            archive_reads: AtomicUsize::new(0),
         })
     }
 
@@ -116,6 +129,15 @@ impl Toy {
         let mut guard = self.state.lock();
         let time = ClusterTime(guard.0.time().0 + 1);
         guard.0.apply(time, command, &mut Vec::new())
+    }
+
+    /// Answers a query from memory or from the archive, without waiting.
+    fn read(&self, query: &Query) -> Answer {
+        let state = &self.state.lock().0;
+        let from_memory = state.query(query);
+        let Some(read) = state.archive_read(query, &from_memory) else { return from_memory };
+        self.archive_reads.fetch_add(1, Ordering::SeqCst);
+        read.answer(&mut NoFiles).unwrap()
     }
 
     /// Raises the cluster from the first version to the newest one.
@@ -254,14 +276,16 @@ impl Backend for Toy {
                     };
                     Ok(self.apply(&Command::Client { session, seq, first_incomplete: seq, operation }))
                 }
-                CallWork::Read(Query::Await(task), _) => {
+                CallWork::Read(query @ (Query::Await(_) | Query::TaskOutcome { waits: true, .. }), _) => {
                     let end = async {
                         loop {
-                            let answer = self.state.lock().0.query(&Query::Task(task));
+                            let answer = self.read(&query);
                             match &answer {
-                                Answer::Task(view) if !view.state.is_final() => tokio::task::yield_now().await,
+                                Answer::Task(view) if !view.state.is_final() => {}
+                                Answer::TaskOutcome(outcome) if !outcome.view.state.is_final() => {}
                                 _ => return answer,
                             }
+                            tokio::task::yield_now().await;
                         }
                     };
                     let late = Error::NoQuorum { maybe_applied: false, waited: timeout, master: None };
@@ -319,7 +343,7 @@ impl Backend for Toy {
                 }
                 CallWork::Read(Query::Archive, _) => Ok(Answer::Archive(Box::new(self.archive_stats()))),
                 CallWork::HandOver { .. } => Ok(Answer::Ok),
-                CallWork::Read(query, _) => Ok(self.state.lock().0.query(&query)),
+                CallWork::Read(query, _) => Ok(self.read(&query)),
                 CallWork::Renew(session) => Ok(self.apply(&Command::Renew { sessions: vec![session] })),
                 CallWork::RenewAll(sessions) => Ok(self.apply(&Command::Renew { sessions })),
                 CallWork::Keep(_) => panic!("nobody keeps sessions here"),

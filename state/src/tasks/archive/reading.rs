@@ -228,7 +228,9 @@ impl Tasks {
     fn named_by<'a>(&self, query: &'a Query) -> impl Iterator<Item = TaskId> + use<'a> {
         let holder = |key: &str| self.records.once_keys().get(key).copied();
         let (one, several): (_, &[TaskId]) = match query {
-            Query::Task(task) | Query::Await(task) | Query::Runners(task) => (Some(*task), &[]),
+            Query::Task(task) | Query::Await(task) | Query::TaskOutcome { task, .. } | Query::Runners(task) => {
+                (Some(*task), &[])
+            }
             Query::Steps(query) | Query::NewSteps(query, _) => (Some(query.task), &[]),
             Query::Details(tasks, _) | Query::Describe { tasks, .. } => (None, tasks),
             Query::TaskWithKey(key) => (holder(key).or_else(|| self.newest_with_key(key)), &[]),

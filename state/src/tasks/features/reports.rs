@@ -294,10 +294,6 @@ impl Tasks {
         Ok(Answer::Ok)
     }
 
-    pub(crate) fn warning_of(&self, task: TaskId) -> Option<String> {
-        self.reports.notes.get(&task)?.warning.clone()
-    }
-
     /// Returns the cause for which a task has failed: the one that its worker has given, or else the time limit at
     /// which the master has revoked its last attempt.
     pub(crate) fn failure_of(&self, task: TaskId) -> Option<FailureCause> {

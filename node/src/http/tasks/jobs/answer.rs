@@ -1,11 +1,12 @@
 //! Converts a job and its members from the cluster's types into HTTP responses.
 
 use api::types::{Job, JobState, Schema, Task, encoded, millis};
-use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView};
+use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView, TaskOutcome};
 
 use crate::cluster::node_access::NodeAccess;
-use crate::http::tasks::task_dates::{add_dates, date_of};
-use crate::http::tasks::{hooks, task_answer};
+use crate::http::tasks::hooks;
+use crate::http::tasks::task_answer::{self, Details};
+use crate::http::tasks::task_dates::date_of;
 
 pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
     let (counts, settings) = (view.counts, &view.settings);
@@ -51,6 +52,8 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
 pub(crate) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
     let shown = view.source.as_ref().filter(|_| hooks::sees_inputs());
     let (line_text, line_text_encoding) = shown.map(|line| encoded(&line.text)).unwrap_or_default();
+    let mut outcome = TaskOutcome::new(view.task);
+    (outcome.warning, outcome.failure, outcome.cancelled_output) = (view.warning, view.failure, view.cancelled_output);
     let mut task = Task {
         job: Some(job.to_owned()),
         number: Some(view.number),
@@ -58,18 +61,12 @@ pub(crate) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar
         line: view.source.map(|line| line.number),
         line_text,
         line_text_encoding,
-        warning: view.warning,
-        failure: view.failure.map(Into::into),
         is_delivered: view.is_delivered,
-        ..task_answer::task(&view.task, own)
+        ..task_answer::task(outcome, Details::None, own, calendar)
     };
-    if let Some(output) = view.cancelled_output {
-        (task.output, task.output_encoding) = encoded(&output);
-    }
     if let Some(input) = view.input.filter(|_| hooks::sees_inputs()) {
         ((task.input, task.input_encoding), task.headers) = (encoded(&input), view.headers);
     }
-    add_dates(&mut task, calendar);
     task
 }
 

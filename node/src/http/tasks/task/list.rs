@@ -13,7 +13,9 @@ use api::types::{Schema, Task, TaskState, Tasks};
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::access::{ClientRole, Forbidden};
-use protocol::state::{self, Calendar, Query, TaskDetails, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
+use protocol::state::{
+    self, Calendar, Query, TaskDetails, TaskFilter, TaskOutcome, TaskRange, TaskSearch, TaskStage, TaskView,
+};
 use protocol::text::plain;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -24,9 +26,8 @@ use super::{LIST_MAX, SEARCH_MAX, WAIT_MAX, search_time};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::routes::{Answer, CustomResponse};
-use crate::http::tasks::task_dates::add_dates;
-use crate::http::tasks::task_details::add_brief;
-use crate::http::tasks::{ended, task_answer};
+use crate::http::tasks::ended;
+use crate::http::tasks::task_answer::{self, Details};
 
 pub(super) async fn list(
     state: HttpState,
@@ -44,13 +45,9 @@ pub(super) async fn list(
     let (rows, next) = state.answer(Box::pin(listing.page(range, limit))).await?;
     let calendar = state.calendar().await;
     let answer = |TaskRow { view, tenant, details }: TaskRow| {
-        let mut task = Task { tenant, ..task_answer::task(&view, &*state.node) };
-        task.message = task.message.as_deref().map(|text| plain(text).into_owned());
-        if let Some(details) = &details {
-            add_brief(&mut task, details, &calendar);
-        }
-        add_dates(&mut task, &calendar);
-        task
+        let details = details.as_ref().map_or(Details::None, Details::Row);
+        let task = task_answer::task(TaskOutcome::new(view), details, &*state.node, &calendar);
+        Task { tenant, message: task.message.as_deref().map(|text| plain(text).into_owned()), ..task }
     };
     let tasks = rows.into_iter().map(answer).collect();
     Ok(CustomResponse::new(Tasks { schema: Schema, tasks, next: next.map(|last| last.to_string()) }))

@@ -141,6 +141,7 @@ fn every_query_has_the_same_answer_from_the_archive() {
                 single.extend(
                     [TaskPart::Row, TaskPart::View, TaskPart::Input].map(|part| Query::Details(vec![id], part)),
                 );
+                single.push(Query::TaskOutcome { task: id, waits: false });
                 single.extend([Query::TaskWithKey(key.clone()), Query::NewestWithKey(key)]);
                 single
                     .extend([Query::Tasks { after: id, limit: 1 }, Query::NewestTasks { before: Some(id), limit: 1 }]);

@@ -1,0 +1,41 @@
+//! Tests of the reads of archived tasks.
+
+use protocol::state::AttemptReport;
+use protocol::state::archive::{ArchiveCommand, ArchiveMode, ArchiveSettings};
+
+use super::*;
+
+#[tokio::test]
+async fn an_archived_task_is_read_once_and_shown_as_in_an_older_cluster() {
+    let fixture = fixture();
+    let toy = &fixture.toy;
+    let worker = toy.add_worker("tenure.echo");
+    for version in 2..=Version::V10.0 {
+        toy.apply(&Command::Raise { version: Version(version) });
+    }
+    let settings = ArchiveSettings { mode: ArchiveMode::Eager, retention: Duration::from_secs(86_400), bytes: 1 << 30 };
+    toy.apply(&Command::Archive(ArchiveCommand::Configure(settings)));
+    let id = fixture.echo().await;
+    let task = api::parse::task(&id).unwrap();
+    toy.grant_first(worker, task);
+    let (fence, report) = (toy.fence(task), AttemptReport::Warning("cut".into()));
+    toy.call(CallWork::Write(Operation::Report { task, fence, report }), Duration::ZERO).await.unwrap();
+    toy.finish(worker, task, Outcome::done("1"));
+    (0..3).for_each(|_| toy.pass(Duration::from_secs(5)));
+
+    let list = format!("/v1/tasks?ended={id}");
+    let paths = [format!("/v1/tasks/{id}"), format!("/v1/tasks/{id}?wait=30s"), format!("{list}&wait=30s"), list];
+    let read_all = async || {
+        let (mut responses, mut reads) = (Vec::new(), Vec::new());
+        for path in &paths {
+            responses.push(fixture.get(path).await);
+            reads.push(toy.archive_reads.swap(0, Ordering::SeqCst));
+        }
+        (responses, reads)
+    };
+    let (older, reads) = read_all().await;
+    assert_eq!(reads, [1, 2, 2, 2]);
+    assert_eq!((&older[1]["warning"], &older[2]["tasks"][0]["warning"]), (&json!("cut"), &json!("cut")));
+    toy.apply(&Command::Raise { version: Version::V11 });
+    assert_eq!(read_all().await, (older, vec![1; 4]));
+}
