@@ -27,6 +27,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
@@ -49,6 +50,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::app::App;
+use super::flush_watch::FlushWatch;
 use super::handshakes::TlsHandshakes;
 use super::streams::{STREAMS_MAX, reconnecting};
 use crate::http::access::newcomers;
@@ -223,6 +225,7 @@ where
         let (answer, stop) = (app.answer(request.map(Body::new)), stopping.clone());
         Box::pin(async move { Ok::<_, Infallible>(close_if_stopping(answer.await, &stop)) })
     });
+    let (stream, is_flushed) = FlushWatch::new(stream);
     let mut connection = builder.serve_connection(TokioIo::new(stream), service);
     let ended = tokio::select! {
         ended = &mut connection => Some(ended),
@@ -232,11 +235,13 @@ where
         ended
     } else {
         Pin::new(&mut connection).graceful_shutdown();
-        // Only an idle connection ends immediately.
+        // An idle connection ends immediately. So does one whose last response is still in the buffer.
         match poll_fn(|cx| connection.poll_without_shutdown(cx)).now_or_never() {
-            Some(Ok(())) => return refuse_late_request(connection.into_parts().io.into_inner()).await,
-            Some(failed) => failed,
-            None => connection.await,
+            Some(Ok(())) if is_flushed.load(Ordering::Relaxed) => {
+                return refuse_late_request(connection.into_parts().io.into_inner()).await;
+            }
+            Some(Err(error)) => Err(error),
+            Some(Ok(())) | None => connection.await,
         }
     };
     // An error of a connection matters only to its client, so it is not logged as a problem.
@@ -407,6 +412,27 @@ mod tests {
         stream.peek(&mut [0]).await.unwrap();
         ask(&mut stream, "/").await;
         until(&mut stream, r#""maybe_applied":false"#).await;
+    }
+
+    #[tokio::test]
+    async fn a_stopping_node_sends_a_slow_reader_its_whole_response_and_nothing_else() {
+        let body = "x".repeat(100_000);
+        let app = Router::new().route("/", get(body.clone()));
+        let (mut client, server) = tokio::io::duplex(1024);
+        client.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
+        let (kept, stop) =
+            (ConnectionPermit::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap()), CancellationToken::new());
+        stop.cancel();
+        let mut serving = Box::pin(serve_stream(server, app.into(), kept, stop));
+        // The first poll fills the pipe and starts the wait for a last request. The second finds that wait expired.
+        assert!(serving.as_mut().now_or_never().is_none());
+        tokio::time::sleep(2 * LAST_REQUEST_WAIT).await;
+        assert!(serving.as_mut().now_or_never().is_none());
+
+        let mut response = String::new();
+        tokio::join!(serving, client.read_to_string(&mut response)).1.unwrap();
+        let (_, received) = response.split_once("\r\n\r\n").unwrap();
+        assert!(received == body, "{} bytes have arrived", received.len());
     }
 
     const HEAD: Duration = Duration::from_secs(1);

@@ -6,6 +6,7 @@ pub(crate) mod body;
 mod cluster_id;
 pub(crate) mod entrance;
 pub(crate) mod explain;
+mod flush_watch;
 pub(crate) mod handshakes;
 pub(crate) mod input;
 pub(crate) mod listening;
