@@ -3,8 +3,8 @@
 //! A job may have 100,000 small outputs, and a handshake for each would take longer than its command.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use protocol::NodeId;
 
 use super::hello_stream::HelloStream;
@@ -16,7 +16,7 @@ pub(super) struct Pool(Mutex<VecDeque<(NodeId, HelloStream)>>);
 impl Pool {
     /// Adds a connection. If the pool is full, the oldest one is closed.
     pub(super) fn put(&self, node: NodeId, stream: HelloStream) {
-        let mut idle = self.idle();
+        let mut idle = self.0.lock();
         if idle.len() == IDLE_MAX {
             idle.pop_front();
         }
@@ -25,13 +25,9 @@ impl Pool {
 
     /// Removes and returns the newest connection to a node.
     pub(super) fn take(&self, node: NodeId) -> Option<HelloStream> {
-        let mut idle = self.idle();
+        let mut idle = self.0.lock();
         let newest = idle.iter().rposition(|(peer, _)| *peer == node)?;
         idle.remove(newest).map(|(_, stream)| stream)
-    }
-
-    fn idle(&self) -> MutexGuard<'_, VecDeque<(NodeId, HelloStream)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
