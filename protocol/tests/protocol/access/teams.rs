@@ -85,6 +85,8 @@ fn the_once_keys_of_others_are_neither_shown_nor_taken() {
         other => panic!("{other:?}"),
     });
     assert_eq!(shown, [keys[0], keys[1], "(hidden)", "(hidden)"]);
+    let (outcome, _) = read(&state, &team("a/"), Query::TaskOutcome { task: TaskId(3), waits: true });
+    assert!(matches!(outcome, Answer::TaskOutcome(it) if it.view.once_key.as_deref() == Some("(hidden)")));
 
     let submit =
         |key| judge(&team("schedule/"), AccessRequest::Write(&Operation::Submit(vec![task("schedule/job", key)])));

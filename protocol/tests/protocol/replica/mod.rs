@@ -321,6 +321,25 @@ fn a_wait_that_was_given_up_holds_no_place() {
 }
 
 #[test]
+fn a_query_for_an_outcome_waits_only_if_it_says_so() {
+    let mut alone = Alone::new();
+    let session = alone.open_session();
+    let write = |seq, operation| RequestBody::Write { session, seq: Seq(seq), first_incomplete: Seq(seq), operation };
+    alone.ask(2, write(1, Operation::Submit(vec![TaskSpec::new("echo", "x")])));
+    let task = TaskId(1);
+    let read =
+        |waits| RequestBody::Read { query: Query::TaskOutcome { task, waits }, consistency: Consistency::Linearizable };
+    assert!(matches!(alone.ask(3, read(false)), Some(Answer::TaskOutcome(now)) if !now.view.state.is_final()));
+    assert_eq!(alone.ask(4, read(true)), None);
+
+    let body = write(2, Operation::Cancel { task, reason: String::new() });
+    let request = Request { origin: Origin { node: NodeId(9), number: 5, turn: 0 }, forwarded: false, body };
+    let responses = alone.step(Input::Request { from: NodeId(9), request });
+    let woken = responses.into_iter().find(|response| response.origin.number == 4).map(|response| response.result);
+    assert!(matches!(woken, Some(Ok(Answer::TaskOutcome(end))) if end.view.state.is_final()));
+}
+
+#[test]
 fn a_client_reads_the_state_of_one_moment_in_chunks() {
     let mut alone = Alone::new();
     let session = alone.open_session();
