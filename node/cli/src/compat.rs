@@ -67,7 +67,8 @@ pub(crate) fn for_older_nodes(order: &ExecPayload) -> ExecPayload {
     order
 }
 
-/// Returns those of these tasks that have ended, from a node that does not know the request for many tasks.
+/// Returns the tasks that have ended, with one request for each. This is for nodes that lack the request for many
+/// tasks.
 pub(crate) async fn ended_one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, Diagnostic> {
     let requests = tasks.iter().map(|task| task::GET.request(task, &TaskQuery { wait: Some(SHORT_WAIT) }));
     let mut looks: FuturesUnordered<_> = requests.map(|request| cluster.poll(request, SHORT_WAIT)).collect();
@@ -78,7 +79,7 @@ pub(crate) async fn ended_one_by_one(cluster: &Cluster, tasks: &[String]) -> Res
     Ok(ended)
 }
 
-/// Returns the task that holds a once key, from a node before release 0.9.0, which has no route to find work.
+/// Returns the task that holds an idempotency key, from a node before release 0.9.0, which has no route to find work.
 pub(crate) async fn holder_of_key(cluster: &Cluster, key: &str) -> Result<FoundWork, Diagnostic> {
     let query = TasksQuery { once_key: Some(key.to_owned()), ..TasksQuery::default() };
     let (holder, mut found) = (cluster.call(task::LIST, (), &query).await?.tasks.pop(), FoundWork::default());
@@ -86,7 +87,8 @@ pub(crate) async fn holder_of_key(cluster: &Cluster, key: &str) -> Result<FoundW
     Ok(found)
 }
 
-/// Returns a note if a once key has led to a dead task. A node before release 0.9.0 sends neither that nor the state.
+/// Returns a note if an idempotency key has led to a dead task. A node before release 0.9.0 sends neither that nor the
+/// state.
 pub(crate) async fn note_if_dead(cluster: &Cluster, recorded: &Recorded) -> Option<String> {
     if recorded.fresh || recorded.state.is_some() {
         return None;
@@ -129,8 +131,8 @@ pub(crate) fn error_in_text(event: &TaskEvent) -> Option<&str> {
     event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed).map(|(_, error)| error)
 }
 
-/// Returns the session with which a task ends, and its once key unless that only names the session. A node before
-/// release 0.8.0 shows only the key.
+/// Returns the session with which a task ends, and its idempotency key unless that only names the session. A node
+/// before release 0.8.0 shows only the key.
 pub(crate) fn session_and_key(task: &Task) -> (Option<String>, Option<&str>) {
     let key = task.once_key.as_deref();
     let in_key = key.and_then(attached_to).filter(|_| !task.is_detached);

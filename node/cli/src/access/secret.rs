@@ -1,4 +1,5 @@
-//! `tenure secret`: creates the secret that the nodes of a cluster share, and shows the authority that follows from it.
+//! `tenure secret`: creates the secret that the nodes of a cluster share, and shows the CA certificate that is derived
+//! from it.
 
 use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write as _};
@@ -63,7 +64,7 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-/// Returns the authorities that follow from the secrets in a file.
+/// Returns the CA certificates that are derived from the secrets in a file.
 fn authorities(cluster: &str, file: PathBuf) -> Result<String, Diagnostic> {
     let keyring = Keyring::open(cluster, KeyringFiles { secret: file, tls: None }).map_err(|error| {
         let diagnostic = Diagnostic::new(Code::Config, error.to_string());

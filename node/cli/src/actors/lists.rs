@@ -1,4 +1,4 @@
-//! `tenure actor ls`: the kinds of actor and the singletons, or the actors of one kind.
+//! `tenure actor ls`: the actor types and the singletons, or the actors of one type.
 
 use api::actors::{actor, singletons};
 use api::client::Cluster;
@@ -37,7 +37,8 @@ pub(super) async fn run(Args { kind, after, limit }: Args, frame: &Frame) -> Res
     Ok(())
 }
 
-/// Prints the kinds, and then the singletons. `-o name` has only the kinds, because only they fit other commands.
+/// Prints the actor types, and then the singletons. `-o name` prints only the types, because other commands accept only
+/// them.
 async fn list_kinds(frame: &Frame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let singletons = all_singletons(&cluster).await?;

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * Each event is printed once, even if the node that answers is lost meanwhile. Missing events are noted.
+//! * Each event is printed once, even if the contacted node is lost meanwhile. Missing events are noted.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub(crate) async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<E
 struct EventReader<'a> {
     cluster: Cluster,
     output: &'a Output,
-    /// The time without an answer after which `--follow` gives up.
+    /// The time without a response after which `--follow` gives up.
     timeout: Option<Duration>,
     /// The id of the last event that was printed.
     after: String,

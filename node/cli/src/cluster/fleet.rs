@@ -1,9 +1,10 @@
-//! Long lists of nodes or outside workers: their counts, their filters, and the rows that need attention.
+//! Long lists of nodes or external workers: their counts, their filters, and the rows that need attention. On a
+//! terminal, a list of 1,000 nodes shows only the counts, the voters, and a few nodes in each troubled state.
 //!
 //! # Invariants
 //!
 //! * Only a table on a terminal is shortened, and only if it has more than [`SMALL_MAX`] rows.
-//! * A shortened list has every voter. Many rows with one trouble do not displace those with another.
+//! * A shortened list has every voter. Many rows in one troubled state do not displace the rows in another.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ use protocol::state::Resources;
 
 use crate::shell::output::{Format, Output};
 
-/// The facts by which a node or an outside worker is counted, filtered and ordered.
+/// The facts by which a node or an external worker is counted, filtered and ordered.
 #[derive(Debug)]
 pub(crate) struct FleetRow<'a, T> {
     pub(crate) item: &'a T,
@@ -70,7 +71,7 @@ pub(crate) fn nodes<'a, T: Borrow<Member>>(members: &'a [T]) -> Vec<FleetRow<'a,
     members.iter().map(row).collect()
 }
 
-/// Returns the row of an outside worker.
+/// Returns the row of an external worker.
 pub(crate) fn worker<T: Borrow<Worker>>(item: &T) -> FleetRow<'_, T> {
     let worker = Borrow::<Worker>::borrow(item);
     FleetRow {
@@ -91,7 +92,7 @@ pub(crate) fn worker_state(worker: &Worker) -> &'static str {
     }
 }
 
-/// Returns the used and the offered amounts of a node or an outside worker: `cpus=2/8 memory=1GiB/16GiB`.
+/// Returns the used and the offered amounts of a node or an external worker: `cpus=2/8 memory=1GiB/16GiB`.
 pub(crate) fn resources(used: &BTreeMap<String, u64>, offered: &BTreeMap<String, u64>) -> String {
     let word = |(name, amount): (&String, &u64)| {
         let used = Resources::amount_text(name, used.get(name).copied().unwrap_or_default());
@@ -204,7 +205,8 @@ pub(crate) struct RowSelection<'a, T> {
 }
 
 impl<T> RowSelection<'_, T> {
-    /// Prints the rows with `list`. A shortened list begins with the counts, and ends with the way to the other rows.
+    /// Prints the rows with `list`. A shortened list begins with the counts, and ends with a hint on how to list the
+    /// other rows.
     pub(crate) fn show(&self, noun: &str, output: &Output, list: impl FnOnce(&[&T])) {
         let Some(counts) = &self.counts else { return list(&self.items) };
         output.line(format!("{}: {counts}", counted(self.total, noun)));
@@ -227,7 +229,7 @@ const ALIKE_MAX: usize = 5;
 const NODE_STATES: [&str; 8] =
     ["alive", "suspect", "unreachable", "left", "failing", "no-session", "other-cluster", "drained"];
 
-/// The states of outside workers.
+/// The states of external workers.
 pub(crate) const WORKER_STATES: [&str; 3] = ["open", "closed", "drained"];
 
 /// The states that need attention, the worst first.

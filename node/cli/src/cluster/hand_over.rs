@@ -11,7 +11,7 @@ use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
 
 /// Starts a hand-over, and shows its progress until it ends or `--timeout` has passed since `begin`. Returns its last
-/// state, or `None` if the asked node knows no such node or is too old.
+/// state, or `None` if the contacted node knows no such node or is too old.
 pub(crate) async fn wait(node: &str, begin: Instant, frame: &Frame) -> Result<Option<HandOver>, Diagnostic> {
     let (cluster, query) = (frame.cluster()?, HandOverQuery { round: Some(rand::random()) });
     let ask = || cluster.poll(roster::HAND_OVER.request(node, &query), ANSWER_WAIT);
@@ -33,5 +33,5 @@ pub(crate) async fn wait(node: &str, begin: Instant, frame: &Frame) -> Result<Op
     Ok(Some(state))
 }
 
-/// Time for which the asked node may wait for the one with the files.
+/// Time for which the contacted node may wait for the node with the files.
 pub(crate) const ANSWER_WAIT: Duration = Duration::from_secs(4);

@@ -1,4 +1,4 @@
-//! Facts about a node that follow from its answers.
+//! Facts about a node that follow from its responses.
 
 use std::net::SocketAddr;
 
@@ -17,8 +17,8 @@ pub fn contacts(members: &[Member]) -> Vec<&Member> {
     alive
 }
 
-/// Returns the HTTP address at which this machine reaches a node. Returns `None` if it is only for the node's own
-/// machine, which is another one.
+/// Returns the HTTP address at which this machine reaches a node. Returns `None` if the node is on another machine and
+/// serves HTTP only on loopback.
 pub fn address(member: &Member) -> Option<String> {
     let link: SocketAddr = member.link.as_ref()?.parse().ok()?;
     let http: SocketAddr = member.http.as_ref()?.as_ref()?.parse().ok()?;
@@ -28,7 +28,7 @@ pub fn address(member: &Member) -> Option<String> {
     (!http.ip().is_loopback() || link.ip().is_loopback()).then(|| http.to_string())
 }
 
-/// Returns the time since a node entered its epoch, in seconds, from its answer to `/metrics`.
+/// Returns the time since a node entered its epoch, in seconds, from its response to `/metrics`.
 pub fn epoch_age_s(metrics: &Reply) -> Option<i64> {
     let now = seconds(metrics.header("date")?)?;
     let text = String::from_utf8_lossy(&metrics.body);

@@ -67,7 +67,7 @@ fn headline(problem: &ClusterProblem, output: &Output) -> String {
     format!("{} {}", output.paint(paint, &format!("{:<10}", problem.severity)), problem.message)
 }
 
-/// Time limit for the answer.
+/// Time limit for the response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

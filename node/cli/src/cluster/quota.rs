@@ -1,4 +1,4 @@
-//! `tenure quota`: shows or sets the memory that all kept data, or that of a prefix, may take.
+//! `tenure quota`: shows or sets the limit on the memory that the replicated data may take, in total or for a prefix.
 
 use api::cluster::status;
 use api::diagnostic::Diagnostic;

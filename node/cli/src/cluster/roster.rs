@@ -1,7 +1,8 @@
 //! `tenure node promote|demote|remove|found` and `tenure master`: change the voters and the master.
 //!
-//! A verb waits until the cluster has made the change, and prints what the cluster waits for. If the time of the verb
-//! runs out, the cluster still continues with the change.
+//! A command waits until the cluster has made the change, and prints what the cluster waits for. If its timeout
+//! expires, the cluster still continues with the change. In the API, the *roster* is the set of voters and learners,
+//! and a *seat* is one node in it.
 
 use std::time::{Duration, Instant};
 
@@ -89,7 +90,7 @@ pub(crate) async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diag
     Ok(Exit::OK)
 }
 
-/// Prints the master that an answer names.
+/// Prints the master that a response names.
 fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, frame: &Frame) {
     let output = &frame.output;
     match output.format() {
@@ -155,7 +156,7 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
             told = waits;
         }
         tokio::time::sleep(POLL).await;
-        // During a leadership transfer, the cluster does not answer for a moment.
+        // During a leadership transfer, the cluster does not respond for a moment.
         match cluster.fetch(roster::GET.document().at(())).await {
             Ok(answer) => roster = answer,
             Err(error) if error.is_retryable() => {}
@@ -212,7 +213,7 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
 /// Time limit for a change, unless `--timeout` is given.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time that a node may take to answer a request for a leadership transfer.
+/// Time that a node may take to respond to a request for a leadership transfer.
 const WAIT: Duration = Duration::from_secs(5);
 
 const POLL: Duration = Duration::from_millis(100);

@@ -141,7 +141,7 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> R
     loop {
         let Err(error) = cluster.send(monitoring::READY.at(())).await else { return Ok(()) };
         if begin.elapsed() >= timeout {
-            // A node that is not ready answers with one reason per line. If no node was reached, there is one cause
+            // A node that is not ready responds with one reason per line. If no node was reached, there is one cause
             // per address.
             let lines = error.message.lines().map(|line| line.trim_start_matches("the node answered 503: "));
             let late = Diagnostic::new(Code::Timeout, format!("not ready within {}", duration_text(timeout)));

@@ -1,4 +1,6 @@
-//! The processes that a guarded command has started, and their end.
+//! Finds and stops the processes that a command has left behind, for example after `tenure lock x -- sh -c 'job &'`.
+//!
+//! A *filter* is a process that reads from a pipe, such as `tee`. It gets no SIGTERM, so that it can finish writing.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -14,7 +16,8 @@ use platform::Linger;
 /// The descendants of a command that this process can find.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Descendants {
-    /// All of them. Each one that loses its parent becomes a child of this process.
+    /// All descendants. This process is their subreaper: each one that loses its parent becomes a child of this
+    /// process.
     Adopted,
     /// Those that have stayed in the process group of the command.
     Group(Pid),
@@ -61,8 +64,8 @@ impl Descendants {
         !self.are_running()
     }
 
-    /// Waits until all have ended, or until `grace` has passed. After `silence`, sends SIGTERM to those that are left.
-    /// Filters get none: they end with their input, and the others may still write to them.
+    /// Waits until all have ended, or until `grace` has passed. After `sigterm_after`, sends SIGTERM to the remaining
+    /// processes. Filters get no signal: they exit at the end of their input, and the others may still write to them.
     pub(super) fn ask_to_end(self, grace: Duration, silence: Duration) {
         let begin = Instant::now();
         let mut seen = BTreeSet::new();
@@ -79,22 +82,22 @@ impl Descendants {
     /// Kills them until none is left that this process may kill.
     pub(super) fn kill(self) {
         let mut unseen = 0;
-        // Processes of another user, or processes that the system hides, could otherwise hold the right for as long as
-        // they like.
+        // The loop gives up on processes of another user and on processes that the system hides. They could otherwise
+        // keep the lock held indefinitely.
         while unseen <= UNSEEN_MAX && self.are_running() {
             let results: Vec<_> =
                 self.targets().into_iter().map(|target| self.signal(target, Signal::SIGKILL)).collect();
             if !results.is_empty() && results.iter().all(|result| *result == Err(Errno::EPERM)) {
                 return;
             }
-            // A group does not show its members. They may have ended, and only wait to be collected.
+            // A process group does not reveal its members. They may be zombies that only wait to be reaped.
             let are_seen = matches!(self, Self::Adopted) && !results.is_empty();
             unseen = if are_seen { 0 } else { unseen + 1 };
             std::thread::sleep(LOOK);
         }
     }
 
-    /// Returns true if one of them may still run. Collects the adopted ones that have ended.
+    /// Returns true if one of them may still run. Reaps the adopted processes that have ended.
     fn are_running(self) -> bool {
         match self {
             Self::Adopted => loop {
@@ -130,8 +133,8 @@ fn is_filter(id: Pid) -> bool {
     input(id).is_some_and(|pipe| Some(pipe) != input(Pid::this()))
 }
 
-/// Pause between two checks of the descendants.
+/// Interval between two checks of the descendants.
 const LOOK: Duration = Duration::from_millis(1);
 
-/// Number of checks that may show no process although there is one. Then the caller gives up.
+/// Number of consecutive checks that may find no process although one exists, before [`Descendants::kill`] gives up.
 const UNSEEN_MAX: u32 = 1_000;

@@ -1,4 +1,4 @@
-//! `tenure fence`: files that refuse a lock holder that was replaced, for scripts that run under `tenure lock` or
+//! `tenure fence`: files that reject writes with an outdated fencing token, for scripts that run under `tenure lock` or
 //! `tenure elect`.
 
 use std::io::Read;

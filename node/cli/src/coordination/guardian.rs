@@ -1,32 +1,33 @@
-//! The guardian of a command that runs under a right. It ensures that the right does not pass on while any process of
-//! the command lives.
+//! The *guardian* is a helper process that supervises a command under a lock. It ensures that the lock does not pass to
+//! another client while any process of the command is alive. In this module, "lock" stands for any coordination
+//! primitive.
 //!
-//! `tenure lock` can be killed without a chance to clean up, and the processes that its command has started would
-//! continue. So a separate process, the guardian, starts the command. A process below the guardian that loses its
-//! parent becomes a child of the guardian. The guardian kills all of these processes when the command has ended, when
-//! the right is about to end, and when `tenure lock` has ended. The node on this machine takes the session for dead
-//! only when both `tenure lock` and the guardian have ended.
+//! Suppose that `tenure lock backup -- ./backup.sh` is killed with SIGKILL. It cannot clean up, so the processes of the
+//! script would keep running. Therefore the guardian starts the command, and adopts every descendant that loses its
+//! parent. It kills all of these processes when the command has ended, when the lock is about to expire, and when
+//! `tenure lock` has ended. The node on this machine considers the session dead only when both `tenure lock` and the
+//! guardian have ended.
 //!
-//! The guardian is told until when the right lasts, at the start and with each renewal, and watches the time itself.
-//! So it stops the command in time even if `tenure lock` is frozen.
+//! The guardian is told when the lock expires, at the start and with each renewal, and watches the time itself. So it
+//! stops the command in time even if `tenure lock` is frozen.
 //!
 //! # Invariants
 //!
 //! * Every process that descends from the command descends from the guardian, even in a process group or session of
 //!   its own. The guardian ends after the last of them. If the guardian is killed, these processes become children of
 //!   the process that started it, which then kills them in the same way.
-//! * The command starts after the watching node was told of the guardian, and never when the right is about to end.
-//! * The remaining processes are killed before the right ends, by the margin of `GuardPolicy::COMMAND`. The end is the
-//!   latest that the guardian was told, by a clock that also runs while the machine sleeps. The command gets SIGTERM
-//!   its grace before that.
-//! * The guardian leads a session of processes, unless its command may use a terminal. The commands of shards never do.
+//! * The command starts after the watching node was told of the guardian, and never when the lock is about to expire.
+//! * The remaining processes are killed before the lock expires, by the margin of `GuardPolicy::COMMAND`. The expiry is
+//!   the latest one that the guardian was told, by a clock that also runs while the machine sleeps. The command gets
+//!   SIGTERM one grace period earlier.
+//! * The guardian leads a Unix session, unless its command may use a terminal. The commands of shards never do.
 //!
-//! If both processes are killed at once, the kernel kills the command itself, but the processes that it has started
-//! continue. The guardian cannot kill a process of another user, or one that a service has started on behalf of the
-//! command.
+//! If `tenure lock` and the guardian are killed simultaneously, the kernel kills the command itself, but the processes
+//! that it has started continue. The guardian cannot kill a process of another user, or one that a service has started
+//! on behalf of the command.
 //!
 //! Without Linux, no process can adopt orphans. The invariants then hold only for the process group of the command, and
-//! nothing kills the command if both processes are killed at once.
+//! nothing kills the command if both processes are killed simultaneously.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
@@ -59,7 +60,7 @@ use crate::shell::exit::Exit;
 use crate::shell::output::{Color, Format, Output};
 use crate::shell::parent;
 
-/// The hidden verb that starts a guardian.
+/// The hidden subcommand that starts a guardian.
 pub const VERB: &str = "guardian";
 
 /// `tenure guardian SOCKET GRACE -- CMD ARGS…`
@@ -102,19 +103,19 @@ pub(crate) enum GuardianWatch<'a> {
     Through(&'a Sentinel),
 }
 
-/// The end of a command.
+/// The way in which a guarded command has ended.
 pub(crate) enum GuardedEnd {
-    /// The guardian ended with this code. It is the exit code of the command, or 128 plus the number of the signal
-    /// that ended it. It is [`Exit::LOST`] if the right was about to end.
+    /// The guardian ended with this code. It is the exit code of the command, or 128 plus the number of the signal that
+    /// ended it. It is [`Exit::LOST`] if the lock was about to expire.
     Guarded(u8),
     /// The guardian was killed.
     Unguarded,
 }
 
 impl GuardedCommand {
-    /// Starts a command under a right that lasts until `until`. The command has `grace` between SIGTERM and SIGKILL.
-    /// A watched session is not taken for dead while processes of the command live. If the future is dropped
-    /// before the command has started, the command never starts, or is killed.
+    /// Starts a command under a lock that expires at `until`. The command has `grace` between SIGTERM and SIGKILL. A
+    /// watched session is not considered dead while processes of the command are alive. If the future is dropped before
+    /// the command has started, the command never starts, or is killed.
     pub(crate) async fn start(
         command: &[OsString],
         environment: &[Variable],
@@ -165,7 +166,7 @@ impl GuardedCommand {
         }
     }
 
-    /// Tells the guardian until when the right lasts.
+    /// Tells the guardian when the lock expires.
     pub(crate) fn lasts(&mut self, until: Nanos) {
         if let Some(link) = &mut self.link {
             // The message is lost if the guardian has ended, or if it is frozen and the buffer is full.
@@ -173,7 +174,7 @@ impl GuardedCommand {
         }
     }
 
-    /// Returns true, once, if the guardian has stopped the command because its right was about to end.
+    /// Returns true, once, if the guardian has stopped the command because its lock was about to expire.
     pub(crate) fn was_stopped(&mut self) -> bool {
         let mut said = [0];
         self.link.as_mut().is_some_and(|link| link.read(&mut said).is_ok()) && said == [STOPPED]
@@ -230,7 +231,7 @@ async fn meet(listener: UnixListener, guardian: u32) -> std::io::Result<tokio::n
     }
 }
 
-/// Tells the guardian until when the right lasts, which starts the command. Returns the process id of the command.
+/// Tells the guardian when the lock expires, which starts the command. Returns the process id of the command.
 async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Result<(UnixStream, Pid)> {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     link.write_u64(until.0).await?;
@@ -279,7 +280,8 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     Ok(if is_told.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
 }
 
-/// Ends the processes that a command with this exit code has left. Meanwhile, another thread still watches the right.
+/// Ends the processes that a command with this exit code has left behind. Meanwhile, another thread still watches the
+/// expiry of the lock.
 fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: bool) {
     let warn = |text: &str| Output::new(Format::Table, Color::Never, false, false).warning(text);
     if code == 0 {
@@ -307,20 +309,19 @@ fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: 
 struct CommandDeadline {
     until: Nanos,
     grace: Duration,
-    /// True if the command was told to end.
+    /// True if the command has been sent SIGTERM because of the deadline.
     is_told: Arc<AtomicBool>,
 }
 
 impl CommandDeadline {
-    /// Returns the time until the next check, for work that is guarded like this. Fails if the work must stop at
-    /// once.
+    /// Returns the time until the next check under this policy. Fails if the work must stop immediately.
     fn step(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
         let now = actors::now();
         policy.step(Validity::Until(self.until), now).map(|look| look.since(now))
     }
 
-    /// Returns when the command must be killed: the right is about to end, or the parent has ended. Sends SIGTERM to
-    /// the command when its grace begins.
+    /// Returns when the command must be killed: the lock is about to expire, or the parent has ended. Sends SIGTERM to
+    /// the command when its grace period begins.
     fn watch(&mut self, mut link: UnixStream, command: Pid) {
         let untold =
             GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
@@ -348,7 +349,7 @@ impl CommandDeadline {
 fn code_of(command: Pid) -> u8 {
     loop {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WUNTRACED)) {
-            // Continues the command after Ctrl-Z. A stopped holder loses its right, and the shell that could continue
+            // Continues the command after Ctrl-Z. A stopped holder loses its lock, and the shell that could continue
             // the command does not know of it.
             Ok(WaitStatus::Stopped(child, Signal::SIGTSTP)) if child == command => {
                 let _ = killpg(command, Signal::SIGCONT);
@@ -361,7 +362,8 @@ fn code_of(command: Pid) -> u8 {
     }
 }
 
-/// Returns a new name for the socket to a guardian. If the system needs a file for it, also returns its private folder.
+/// Returns a new name for the socket to a guardian. If the system needs a file for it, also returns its private
+/// directory.
 fn socket_name() -> std::io::Result<(OsString, Option<TempDir>)> {
     if !platform::is_portable() {
         return Ok((format!("tenure-guardian-{:032x}", rand::random::<u128>()).into(), None));

@@ -1,5 +1,8 @@
 //! A client session that is renewed over HTTP, and a command that runs as long as the session lives.
 //!
+//! For example, `tenure lock` opens a [`HeldSession`], claims the lock with it, and calls [`supervise`] to run the
+//! command.
+//!
 //! # Invariants
 //!
 //! * The end of the session is counted from the time at which a renewal was sent, by a clock that also runs while the
@@ -7,9 +10,9 @@
 //! * The command is killed as soon as the cluster says that its claim has ended, even if the session lives.
 //! * The command gets the signals that this process gets, and decides itself how to react. It ignores the signals
 //!   that this process was started to ignore.
-//! * The command gets SIGTERM its grace before the end of the session. It is killed before that end, with all
-//!   processes that it has started, even if this process is frozen. It is also killed if this process is killed,
-//!   before its right passes on (see `guardian`).
+//! * The command gets SIGTERM one grace period before the session expires. It is killed before the expiry, with all
+//!   processes that it has started, even if this process is frozen. If this process is killed, the command is killed
+//!   before its lock passes to another client (see `guardian`).
 
 use std::ffi::OsString;
 use std::pin::pin;
@@ -38,9 +41,9 @@ use crate::shell::signals::is_ignored;
 
 /// A session that is renewed until it is closed. If it is dropped, the renewals stop and the session expires.
 pub(crate) struct HeldSession {
-    /// Bound to the cluster that has opened the session.
+    /// A client that is bound to the cluster that has opened the session.
     cluster: Cluster,
-    /// For a successor, which any cluster may open.
+    /// A client without that binding, for opening a replacement session, even in a restored cluster.
     any_cluster: Cluster,
     id: String,
     label: String,
@@ -49,7 +52,7 @@ pub(crate) struct HeldSession {
     renewals: JoinHandle<()>,
     /// True if the last renewal failed because of the credentials.
     is_denied: Arc<AtomicBool>,
-    /// Lets the session end at once if this process is killed, provided that the node that opened the session is on
+    /// Lets the session end immediately if this process is killed, provided that the node that opened the session is on
     /// the same machine.
     watched: Option<WatchedSession>,
 }
@@ -57,7 +60,8 @@ pub(crate) struct HeldSession {
 /// The use of a session, which decides how it is renewed.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SessionPurpose {
-    /// Work rests on the session. Once it has expired here it is not continued: another client may have acted on its end.
+    /// The session holds locks or other primitives. Once it has expired by the local clock, it is not renewed again,
+    /// because another client may have acted on its expiry.
     Rights,
     /// The session lasts until the cluster says that it has ended.
     Presence,
@@ -83,7 +87,7 @@ impl HeldSession {
     ) -> Result<Self, Diagnostic> {
         let ttl_ms = ttl.map(millis);
         let new = NewSession { ttl_ms, label: label.to_owned() };
-        // If an answer is lost, the session that this try has opened owns nothing, and expires.
+        // If a response is lost, the session that this try has opened owns nothing, and expires.
         let reply = cluster.send(sessions::OPEN.request((), &new)).await?;
         let opened = reply.answer()?;
         let ttl = Duration::from_millis(opened.ttl_ms);
@@ -113,7 +117,7 @@ impl HeldSession {
         })
     }
 
-    /// Opens another session for rights, with the same settings.
+    /// Opens another session for locks and other primitives, with the same settings.
     pub(super) async fn successor(&self) -> Result<Self, Diagnostic> {
         Self::open(&self.any_cluster, Some(self.ttl), &self.label).await
     }
@@ -158,7 +162,7 @@ impl HeldSession {
         self.over(GuardPolicy::SESSION).await;
     }
 
-    /// Waits until work that is guarded like this must stop.
+    /// Waits until the session is so close to its expiry that work under this policy must stop.
     pub(super) async fn over(&self, policy: GuardPolicy) {
         let step = |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|look| look.since(now));
         while let Ok(look) = step(actors::now()) {
@@ -166,7 +170,7 @@ impl HeldSession {
         }
     }
 
-    /// Returns true if a command with this grace has been told to end.
+    /// Returns true if the session is so close to its expiry that a command with this grace period gets SIGTERM.
     pub(super) fn ends_within(&self, grace: Duration) -> bool {
         let untold = GuardPolicy { margin: grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         untold.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
@@ -194,7 +198,7 @@ impl HeldSession {
         loop {
             match self.cluster.poll(rights::GET_CLAIM.request(claim, &query), LONG_POLL).await {
                 Ok(claim) if matches!(claim.state, ClaimState::Gone | ClaimState::Settled) => return,
-                // This answer does not say that the claim has ended.
+                // This response does not say that the claim has ended.
                 Ok(_) => {}
                 Err(_) => tokio::time::sleep(PAUSE).await,
             }
@@ -224,7 +228,8 @@ pub(super) async fn watched(opened: &OpenedSession) -> Option<WatchedSession> {
     tokio::task::spawn_blocking(move || be_watched(node, session)).await.ok()?.ok()
 }
 
-/// Returns the end of the lease in an answer. The time at a frozen node before that try does not shorten it.
+/// Returns the end of the lease in a response. It counts from the try that got the response, so time lost at a frozen
+/// node before that try does not shorten it.
 fn end_of_lease<A>(reply: &Reply<A>, valid_for_ms: u64) -> Nanos {
     actors::now() + Duration::from_millis(valid_for_ms).saturating_sub(reply.age())
 }
@@ -237,7 +242,8 @@ async fn renew(
     until: watch::Sender<Nanos>,
     is_denied: Arc<AtomicBool>,
 ) {
-    // The interval and one try at a frozen node take half of the time to live. The longest grace begins after that.
+    // The interval and one try at a frozen node take half of the time to live. The longest grace period begins after
+    // that.
     let interval = if purpose == SessionPurpose::Rights { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
     let cluster = cluster.within(ttl / 3).patient();
     let mut pause = interval;
@@ -265,8 +271,8 @@ async fn renew(
     }
 }
 
-/// Runs a command as long as the session lives. With a right and the id of a claim, that claim must stand, too.
-/// Returns the exit code of the command.
+/// Runs a command as long as the session lives. If `claim` names a primitive and a claim on it, the command is also
+/// stopped when that claim ends. Returns the exit code of the command.
 pub(crate) async fn supervise(
     session: &mut HeldSession,
     claim: Option<(&RightId, &str)>,
@@ -298,7 +304,7 @@ pub(crate) async fn supervise(
     loop {
         tokio::select! {
             ended = guarded.ended() => return match ended? {
-                // A command may also exit with this code by itself.
+                // A command may also exit with this code on its own.
                 GuardedEnd::Guarded(code)
                     if Exit(code) == Exit::LOST && (guarded.was_stopped() || session.ends_within(grace)) =>
                 {
@@ -322,7 +328,8 @@ pub(crate) async fn supervise(
     }
 }
 
-/// Returns the signals for the command. The reaction of the command decides when this process ends.
+/// Returns the signals that must be forwarded to the command. The reaction of the command decides when this process
+/// ends.
 pub(super) fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
     let (told, signals) = mpsc::channel(1);
     for passed in PASSED_ON {
@@ -339,7 +346,7 @@ pub(super) fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
     Ok(signals)
 }
 
-/// Returns the error for a right or session that was lost before its command started.
+/// Returns the error for a primitive or session that was lost before its command started.
 pub(super) fn not_started(what: &str, why: &str) -> Diagnostic {
     Diagnostic::new(Code::Lost, format!("{what} was lost before the command could start: {why}")).hint(AGAIN)
 }
@@ -347,12 +354,12 @@ pub(super) fn not_started(what: &str, why: &str) -> Diagnostic {
 /// The advice after a loss that has interrupted no work.
 pub(super) const AGAIN: &str = "nothing has run; try again";
 
-/// Returns the error for a right or session that was lost while its command ran.
+/// Returns the error for a primitive or session that was lost while its command ran.
 fn lost(what: &str, why: &str) -> Diagnostic {
     Diagnostic::new(Code::Lost, format!("{what} was lost, and the command was stopped: {why}")).hint(LOST_HINT)
 }
 
-/// The advice after a command was stopped because its right was lost.
+/// The advice after a command was stopped because its lock or other primitive was lost.
 pub(super) const LOST_HINT: &str =
     "check the work before you repeat it: it may be incomplete, or another client may have continued it";
 
@@ -367,7 +374,7 @@ const PASSED_ON: [Signal; 7] = [
     Signal::SIGWINCH,
 ];
 
-/// Time between two renewals of a session without rights.
+/// Time between two renewals of a session that holds no primitives.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pause before an unanswered request is sent again.

@@ -1,9 +1,8 @@
-//! An item of a queue, as the command that was started for it finds it.
+//! Passes an item of a queue to the command that `tenure queue pop` starts for it.
 //!
-//! The item is in a file. For short commands it is also in an environment variable, if a variable can hold it. No
-//! command can be started with a variable that contains NUL or is longer than [`WORD_MAX`], and an item for which no
-//! command can be started would stay first in the queue for ever. If no file can be written, the variable alone must
-//! be enough.
+//! The item is in a file. For convenience, it is also in an environment variable, if a variable can hold it. No command
+//! can be started with a variable that contains NUL or is longer than [`WORD_MAX`], and an item for which no command
+//! can be started would stay first in the queue for ever. If no file can be written, the variable alone must be enough.
 
 use std::ffi::OsString;
 use std::io::{self, Write as _};
@@ -34,7 +33,7 @@ impl QueueItemFile {
         Self::within(&std::env::temp_dir(), value).map(Some)
     }
 
-    /// Creates an item in a file of this folder. Fails if the file cannot be written and no variable can hold the
+    /// Creates an item in a file of this directory. Fails if the file cannot be written and no variable can hold the
     /// item.
     fn within(folder: &Path, value: Vec<u8>) -> Result<Self, Diagnostic> {
         let written = || {
@@ -56,7 +55,7 @@ impl QueueItemFile {
         self.file.as_ref().err().map(|error| format!("cannot write the item to a file: {error}"))
     }
 
-    /// Returns the value of the variable, if a variable can hold the item.
+    /// Returns the value of `TENURE_ITEM`, if a variable can hold the item.
     fn word(&self) -> Option<OsString> {
         let fits = !self.value.contains(&0) && ITEM.len() + "=".len() + self.value.len() <= WORD_MAX;
         fits.then(|| OsString::from_vec(self.value.clone()))

@@ -1,6 +1,6 @@
-//! The sentinel: a process that lives as long as any guardian of a session.
+//! The *sentinel* is a helper process that lives as long as any guardian of a session (see `guardian`).
 //!
-//! A node takes a session for dead when all its processes have ended, but it watches only a few for each session.
+//! A node considers a session dead when all its processes have ended, but it watches only a few for each session.
 //! `tenure shards` has a guardian for each shard, so the node watches the sentinel in their place.
 //!
 //! # Invariants
@@ -14,7 +14,7 @@ use sdk::os::process_watch::WatchedSession;
 
 use crate::shell::exit::Exit;
 
-/// The hidden verb that starts a sentinel.
+/// The hidden subcommand that starts a sentinel.
 pub const VERB: &str = "sentinel";
 
 /// A running sentinel.
@@ -23,7 +23,7 @@ pub(crate) struct Sentinel {
 }
 
 impl Sentinel {
-    /// Starts a sentinel. The session of `watched` is not taken for dead while it lives.
+    /// Starts a sentinel. The session of `watched` is not considered dead while it lives.
     pub(crate) fn start(watched: Option<&mut WatchedSession>) -> io::Result<Self> {
         let (input, pipe) = io::pipe()?;
         let mut command = tokio::process::Command::new(platform::system().own_program()?);

@@ -1,4 +1,4 @@
-//! `tenure session`: the sessions of clients, which own keys and rights.
+//! `tenure session`: the sessions of clients, which own keys, locks and other primitives.
 
 use api::coordination::sessions;
 use api::diagnostic::Diagnostic;

@@ -1,4 +1,4 @@
-//! The terminal of a command that runs under a right.
+//! The terminal of a command that runs under a lock or another primitive.
 //!
 //! The command has a process group of its own, and a terminal lets only one group read. So that group gets the
 //! terminal, and with it Ctrl-C.

@@ -1,7 +1,7 @@
 //! Context files: they name the clusters that were started on this machine, so that a second terminal needs no flags.
 //!
-//! `tenure dev` and `tenure demo` write one file each. Every other verb asks the cluster that was started last and
-//! still runs, unless the user has chosen a saved context (see [`contexts`](crate::shell::contexts)).
+//! `tenure dev` and `tenure demo` write one file each. Every other command contacts the cluster that was started last
+//! and still runs, unless the user has chosen a saved context (see [`contexts`](crate::shell::contexts)).
 //!
 //! # Invariants
 //!
@@ -51,7 +51,7 @@ impl Context {
             let read = std::fs::metadata(&path).and_then(|about| Ok((about.modified()?, std::fs::read(&path)?)));
             let (written, text) = match read {
                 Ok(read) => read,
-                // The cluster has ended since the folder was listed.
+                // The cluster has ended since the directory was listed.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
                 Err(error) => {
                     unreadable = Some(unusable(&path, &error.to_string()));
@@ -84,7 +84,7 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// If the folder cannot be created or written.
+    /// If the directory cannot be created or written.
     pub fn save(&self) -> Result<(), Diagnostic> {
         let folder = folder().ok_or_else(|| {
             Diagnostic::new(Code::Config, "no directory for the context file: the home directory is unknown")
@@ -106,7 +106,7 @@ impl Context {
     pub fn keep(&self) {
         let path = folder().map(|folder| folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid)));
         if path.is_some_and(|path| !path.exists()) {
-            // Without the file, the cluster works, but other verbs need `--node`.
+            // Without the file, the cluster works, but other commands need `--node`.
             let _ = self.save();
         }
     }
@@ -119,7 +119,7 @@ impl Context {
     }
 }
 
-/// Removes the files whose context fulfils `is_meant`, and the files that lost their content.
+/// Removes the files whose context fulfils `should_remove`, and the files that lost their content.
 fn remove_if(folder: &Path, is_meant: impl Fn(&Context) -> bool) {
     for path in files(folder) {
         let Ok(text) = std::fs::read(&path) else { continue };
@@ -137,7 +137,7 @@ fn is_lost(text: &[u8]) -> bool {
     text.iter().all(|byte| *byte == 0)
 }
 
-/// Returns the paths of the context files in a folder. The list is empty if there is no such folder.
+/// Returns the paths of the context files in a directory. The list is empty if there is no such directory.
 fn files(folder: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_context = |path: &PathBuf| {
@@ -147,15 +147,16 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     entries.filter(is_context).collect()
 }
 
-/// Returns the folder of the context files: `TENURE_CONTEXT`, or `tenure` in `XDG_STATE_HOME`, or
-/// `.local/state/tenure` in the home folder. If `HOME` is not set, the system's user database names the home folder.
+/// Returns the directory of the context files: `TENURE_CONTEXT`, or `tenure` in `XDG_STATE_HOME`, or
+/// `.local/state/tenure` in the home directory. If `HOME` is not set, the system's user database names the home
+/// directory.
 fn folder() -> Option<PathBuf> {
     set("TENURE_CONTEXT").or_else(|| set("XDG_STATE_HOME").map(|state| state.join("tenure"))).or_else(|| {
         std::env::home_dir().filter(|home| !home.as_os_str().is_empty()).map(|home| home.join(".local/state/tenure"))
     })
 }
 
-/// Returns the path in an environment variable, unless it is empty. `~` stands for the home folder.
+/// Returns the path in an environment variable, unless it is empty. `~` stands for the home directory.
 pub(crate) fn set(name: &str) -> Option<PathBuf> {
     let written = std::env::var_os(name).filter(|value| !value.is_empty())?;
     Some(api::paths::expand_home(&written).unwrap_or_else(|_| written.into()))

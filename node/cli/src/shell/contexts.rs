@@ -1,5 +1,4 @@
-//! Saved contexts. Each has the nodes of a cluster and the credentials for them, so that other verbs
-//! need no flags.
+//! Saved contexts. Each has the nodes of a cluster and the credentials for them, so that other commands need no flags.
 //!
 //! All contexts are in one file, `context.toml`. The contexts of clusters on this machine, which need no credentials,
 //! are in files of their own (see [`context`](crate::shell::context)).
@@ -41,10 +40,10 @@ pub struct SavedContext {
     pub(crate) nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// The authorities of the nodes, in PEM format. This copy counts if their file cannot be used.
+    /// The CA certificates of the nodes, in PEM format. This copy is used if their file is unusable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) authority: Option<String>,
-    /// The path of the file with the authorities. It changes when the secret is replaced.
+    /// The path of the file with the CA certificates. It changes when the secret is replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) authority_file: Option<PathBuf>,
     /// The path of the file with the secret.
@@ -58,7 +57,7 @@ pub struct SavedContext {
 /// Returns the context with this name, or the chosen one if there is no name.
 pub fn find(name: Option<&str>) -> Result<Option<SavedContext>, Diagnostic> {
     match (path(), name) {
-        // Without a home folder, there are no contexts.
+        // Without a home directory, there are no contexts.
         (Err(_), None) => Ok(None),
         (path, name) => Contexts::read(&path?)?.take(name),
     }
@@ -69,7 +68,7 @@ impl Contexts {
         let unusable = |why: &str| Diagnostic::new(Code::Config, format!("cannot use {}: {why}", path.display()));
         let mode = match fs::metadata(path) {
             Ok(file) => file.mode(),
-            // Some services have a home folder that is no folder, or that of another user.
+            // The home directory of some services is not a directory, or belongs to another user.
             Err(error) if OUT_OF_REACH.contains(&error.kind()) => return Ok(Self::default()),
             Err(error) => return Err(unusable(&error.to_string())),
         };
@@ -130,8 +129,8 @@ impl SavedContext {
         }
     }
 
-    /// Returns the file with the authorities if it belongs to this user or to root. In a shared folder, another user
-    /// could have put a file in the place of a deleted one.
+    /// Returns the file with the CA certificates if it belongs to this user or to root. In a shared directory, another
+    /// user could have put a file in the place of a deleted one.
     pub(crate) fn own_authority_file(&self) -> Option<&Path> {
         let is_own = |file: fs::Metadata| file.is_file() && [0, geteuid().as_raw()].contains(&file.uid());
         self.authority_file.as_deref().filter(|file| file.metadata().is_ok_and(is_own))
@@ -152,7 +151,7 @@ fn unknown(name: &str) -> Diagnostic {
 }
 
 /// Returns the path of the file: `context.toml` in `TENURE_CONTEXT`, or in `tenure` in `XDG_CONFIG_HOME`, or in
-/// `.config/tenure` in the home folder.
+/// `.config/tenure` in the home directory.
 pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
     let home = || std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
     let folder = set("TENURE_CONTEXT")
@@ -167,7 +166,7 @@ pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
 /// The bits of a file's mode that give access to other users.
 const OTHERS: u32 = 0o077;
 
-/// The errors for a file whose folder does not exist or cannot be opened.
+/// The errors for a file whose directory does not exist or cannot be opened.
 const OUT_OF_REACH: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 

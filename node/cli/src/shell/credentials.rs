@@ -1,4 +1,4 @@
-//! The credentials of the command line: a token, and the authority of the nodes.
+//! The credentials of the command line: a token, and the CA certificate of the nodes.
 //!
 //! A flag takes precedence over an environment variable, and both over a saved context (see
 //! [`contexts`](crate::shell::contexts)).
@@ -66,13 +66,13 @@ impl CredentialArgs {
         if set.trim().is_empty() { Ok(None) } else { token(&set, "TENURE_TOKEN").map(Some) }
     }
 
-    /// Returns the authority that the user has given, in PEM format.
+    /// Returns the CA certificate that the user has given, in PEM format.
     pub(crate) fn authority(&self) -> Result<Option<String>, Diagnostic> {
         self.authority_file().as_deref().map(read).transpose()
     }
 
-    /// Returns the absolute path of the given file with the authority, unless it means something only to this process,
-    /// like `/dev/stdin` or a pipe.
+    /// Returns the absolute path of the given file with the CA certificate, unless it means something only to this
+    /// process, like `/dev/stdin` or a pipe.
     pub(crate) fn lasting_authority_file(&self) -> Option<PathBuf> {
         let file = std::path::absolute(self.authority_file()?).ok()?;
         (file.is_file() && !platform::is_relative_to_process(&file)).then_some(file)
@@ -105,7 +105,7 @@ impl CredentialArgs {
     }
 }
 
-/// Reads a token from a text. The error names only the place of the text.
+/// Parses a token. The error names only `place`, and never shows the string.
 pub(crate) fn token(text: &str, place: &str) -> Result<Token, Diagnostic> {
     text.trim().parse::<Token>().map_err(|why| {
         Diagnostic::new(Code::Config, format!("{place} has no valid token"))

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use api::diagnostic::Code;
 
-/// The exit code of a verb.
+/// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Exit(pub u8);
 
@@ -13,7 +13,7 @@ impl Exit {
     pub const OK: Self = Self(0);
     /// The job, task or node failed.
     pub const FAILED: Self = Self(1);
-    /// The right was lost while a command ran under it.
+    /// The lock or other primitive was lost while a command ran under it.
     pub const LOST: Self = Self(75);
     /// `--timeout` ran out.
     pub const TIMEOUT: Self = Self(124);
@@ -24,7 +24,7 @@ impl Exit {
     pub const UNREAD: Self = Self(141);
     /// Interrupted from the keyboard.
     pub const INTERRUPTED: Self = Self(130);
-    /// Ended at once by a signal that asks a process to end.
+    /// Terminated by SIGTERM.
     pub const TERMINATED: Self = Self(143);
 }
 

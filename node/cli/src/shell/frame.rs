@@ -1,4 +1,4 @@
-//! The settings that all verbs share.
+//! The settings that all subcommands share.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::shell::contexts::SavedContext;
 use crate::shell::credentials::CredentialArgs;
 use crate::shell::output::Output;
 
-/// Settings that all verbs share: the output, the timeout and the nodes to ask.
+/// Settings that all subcommands share: the output, the timeout and the nodes to contact.
 #[derive(Clone, Debug)]
 pub struct Frame {
     /// The printer for results, notes and errors.
@@ -46,7 +46,7 @@ impl Frame {
         })
     }
 
-    /// Returns the absolute path of the file with the authority of the nodes, if other processes can read it, too.
+    /// Returns the absolute path of the file with the CA certificate of the nodes, if other processes can read it, too.
     ///
     /// # Errors
     ///
@@ -66,8 +66,8 @@ impl Frame {
         self.nodes.iter().flat_map(|text| listed(text)).collect()
     }
 
-    /// Finds the nodes: those of `--node`, or those of `TENURE_NODES`, or those of a saved context (see [`contexts`]), or
-    /// those of a cluster on this machine (see [`Context`]), or the node of this machine, in this order.
+    /// Finds the nodes to contact. It tries these sources in order: `--node`, `TENURE_NODES`, a saved context (see
+    /// [`contexts`]), a cluster on this machine (see [`Context`]), and the node of this machine.
     ///
     /// Also returns the saved context, for its credentials. If the user has named the nodes, they may belong to another
     /// cluster than the chosen context. So its credentials are then used only with `--context`.

@@ -1,4 +1,4 @@
-//! A terminal for a view that is drawn again and again, with single keys as input.
+//! A terminal for a view that is redrawn continually, with single keys as input.
 //!
 //! # Invariants
 //!
@@ -144,7 +144,7 @@ fn write(text: &str) -> io::Result<()> {
 
 const ESCAPE: u8 = 0x1b;
 
-/// Switches to the second page of the terminal, without a cursor and without line breaks at the right edge.
+/// Switches to the terminal's alternate screen, hides the cursor, and turns line wrapping off.
 const ENTER: &str = "\x1b[?1049h\x1b[?25l\x1b[?7l";
 
 /// Undoes [`ENTER`].

@@ -190,7 +190,7 @@ impl Output {
         }
     }
 
-    /// Does the same as [`Output::bytes`] for a verb that must finish its work even if stdout cannot be written.
+    /// Does the same as [`Output::bytes`] for a command that must finish its work even if stdout cannot be written.
     pub(crate) fn try_bytes(&self, bytes: &[u8]) -> std::io::Result<()> {
         if bytes.is_empty() {
             return Ok(());
@@ -394,7 +394,7 @@ fn json_rows<T: Serialize>(field: &str, rows: &[T], is_first: bool) -> String {
     let begin = if is_first { format!("{{\n  \"{field}\": [") } else { ",".to_owned() };
     let rows = rows.iter().map(|row| {
         let row = serde_json::to_string_pretty(row).expect("documents are plain data");
-        // Line ends within texts are escaped, so this changes only the indentation.
+        // Line ends within strings are escaped, so this changes only the indentation.
         format!("\n{row}").replace('\n', "\n    ")
     });
     begin + &rows.collect::<Vec<_>>().join(",")
@@ -457,7 +457,7 @@ fn stderr_line(text: &str) {
     let _ = writeln!(std::io::stderr().lock(), "{begin}{}", security::without_secrets(text));
 }
 
-/// Returns the width of each column: that of its longest cell.
+/// Returns the width of each column: the width of its longest cell.
 fn widths(head: &[&str], rows: &[Vec<String>]) -> Vec<usize> {
     let mut widths: Vec<usize> = head.iter().map(|cell| width(cell)).collect();
     for row in rows {

@@ -20,7 +20,7 @@ use api::escaping;
 
 use crate::shell::exit::Exit;
 
-/// The hidden verb that wraps a command.
+/// The hidden subcommand that wraps a command.
 pub const VERB: &str = sdk::handler::exec::WRAPPER;
 
 /// `tenure with-parent PID -- CMD ARGS…`

@@ -1,8 +1,8 @@
 //! Lines for a terminal: with the colours of this program, and without any other control character.
 //!
-//! A verb builds a line from its own words, painted pieces and texts of users. So a painted piece cannot hold the escape
-//! sequence of its colour: a user could write the same one. It holds a random mark, and [`printable`] turns only that into
-//! a colour.
+//! A command builds a line from its own words, coloured pieces and strings from users. A coloured piece cannot contain
+//! its escape sequence directly, because a user's string could contain the same one. Instead it contains a random mark,
+//! and [`printable`] turns only that mark into a colour.
 //!
 //! # Invariants
 //!
@@ -31,7 +31,7 @@ pub enum Paint {
 }
 
 impl Paint {
-    /// Returns a text between the marks that begin and end this colour.
+    /// Returns `text` between the marks that begin and end this colour.
     pub(crate) fn around(self, text: &str) -> String {
         format!("{mark}{}{text}{mark}{RESET}", self as u8, mark = *MARK)
     }
@@ -57,7 +57,7 @@ pub(crate) fn printable(line: &str) -> String {
     printable
 }
 
-/// Returns the number of terminal columns that a text takes after [`printable`].
+/// Returns the number of terminal columns that `text` takes after [`printable`].
 pub(crate) fn width(text: &str) -> usize {
     pieces(text).map(|(_, text)| escaping::line(text).width()).sum()
 }

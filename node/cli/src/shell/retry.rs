@@ -1,4 +1,4 @@
-//! The repetition of a step that consists of several requests, or that must reach one certain node.
+//! Retries of an operation that consists of several requests, or that must reach one particular node.
 //!
 //! The HTTP client itself repeats a single request, at any node.
 
@@ -8,7 +8,7 @@ use api::diagnostic::Diagnostic;
 
 use crate::shell::output::Output;
 
-/// Repeats a step while its error may pass, at most for `timeout`.
+/// Repeats a step while its error is retryable, at most for `timeout`.
 pub(crate) async fn retrying<T, F>(timeout: Duration, step: impl Fn() -> F) -> Result<T, Diagnostic>
 where
     F: Future<Output = Result<T, Diagnostic>>,
@@ -22,8 +22,8 @@ where
     }
 }
 
-/// Repeats a step of a command that waits or follows, until the cluster answers again or `limit` has passed. Tells the
-/// user once. Most commands use this only after the cluster has answered, so that a wrong address fails at once.
+/// Repeats a step of a command that waits or follows, until the cluster responds again or `limit` has passed. Tells the
+/// user once. Most commands use this only after the cluster has responded, so that a wrong address fails immediately.
 pub(crate) async fn reconnecting<T, F>(
     limit: Option<Duration>,
     output: &Output,
@@ -51,7 +51,7 @@ where
     }
 }
 
-/// Time without an answer after which the user is told.
+/// Time without a response after which the user is told.
 const QUIET: Duration = Duration::from_secs(3);
 
 /// Pause before a step is repeated.

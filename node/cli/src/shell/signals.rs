@@ -1,4 +1,4 @@
-//! Signals that ask this process to end, and the end of the reader of its output.
+//! Waits for the signals that ask this process to exit, and for the reader of stdout to close its pipe.
 
 use std::convert::Infallible;
 use std::os::fd::AsFd as _;
@@ -47,7 +47,7 @@ impl Interrupts {
         *self = Self { is_interrupted: self.is_interrupted, ..Self::listen() };
     }
 
-    /// Waits for a Ctrl-C that follows another signal, and is no copy of it.
+    /// Waits for a Ctrl-C that follows another signal, and is not a duplicate of it.
     pub(crate) async fn insisted(&mut self) {
         if !self.is_interrupted {
             self.next().await;
@@ -138,15 +138,15 @@ pub async fn closed(hangup: &mut Option<Signal>, needs_closed_terminal: bool) {
 pub async fn arrival(signal: &mut Option<Signal>) {
     match signal {
         Some(signal) => drop(signal.recv().await),
-        // A signal without a handler is ignored, or ends the process by itself.
+        // A signal without a handler is ignored, or ends the process directly.
         None => std::future::pending().await,
     }
 }
 
-/// Time within which a second signal is taken for a copy of the first.
+/// Time within which a second signal counts as a duplicate of the first.
 const REPEAT: Duration = Duration::from_millis(50);
 
-/// Time in which a process that is not blocked can end by itself after the user has insisted.
+/// Time that a process gets to exit in an orderly way after a second Ctrl-C.
 const ORDERLY_END: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

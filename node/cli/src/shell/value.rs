@@ -1,4 +1,4 @@
-//! Bytes that a user gives to a verb: a word, a file, or standard input.
+//! Bytes that a user gives to a command: an argument, a file, or standard input.
 
 use std::ffi::OsStr;
 use std::io::Read;

@@ -1,9 +1,9 @@
-//! Arguments and environment variables, cleaned of the small differences with which people, scripts and files write
-//! them.
+//! Normalises arguments and environment variables, so that small differences are forgiven: blanks around list entries,
+//! a `~` that no shell has expanded, or a byte order mark from a file.
 //!
 //! # Invariants
 //!
-//! * The arguments after `--` are never changed, nor the words of a command that a verb takes without `--`.
+//! * The arguments after `--` are never changed, nor the arguments of a program that a subcommand takes without `--`.
 //! * An empty environment variable counts as not set. The join list is an exception: an empty one is more likely a
 //!   mistake of a script, and the node would create a cluster of its own.
 
@@ -32,7 +32,7 @@ fn with_negative_numbers(arg: Arg) -> Arg {
     }
 }
 
-/// A shell replaces `~` neither after `--flag=` nor in a variable that a service manager sets.
+/// Expands `~` in a path. A shell does that neither after `--flag=` nor in a variable that a service manager sets.
 fn with_home(arg: Arg) -> Arg {
     if is_path(&arg) { arg.value_parser(PathBufValueParser::new().try_map(paths::expand_home)) } else { arg }
 }

@@ -1,7 +1,7 @@
 //! The age of a task, and the duration of its last attempt.
 //!
-//! Both come from dates, because cluster time stands still without a master. A cluster with a node of release 0.3.0 has
-//! no dates, so cluster time takes their place there.
+//! Both are computed from wall-clock dates, because cluster time stands still without a master. A cluster with a node
+//! of release 0.3.0 has no dates, so cluster time takes their place there.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use jiff::Timestamp;
 
 use crate::shell::times;
 
-/// The present, by the clock of this machine and by that of the cluster.
+/// The current time, by the clock of this machine and in cluster time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CurrentTime {
     date: Timestamp,

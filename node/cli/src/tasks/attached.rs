@@ -1,6 +1,9 @@
-//! The client's session for attached tasks: tasks that end with the client that waits for their results.
+//! The client's session for *attached tasks*: tasks that end with the client that waits for their results.
 //!
-//! [`sdk::tasks::attached`] is the part of the nodes: they cancel the tasks when the session has ended.
+//! For example, if `tenure run` is killed, its command should not keep running. So the client opens a session, and
+//! names it in the idempotency key of each task.
+//!
+//! [`sdk::tasks::attached`] is the nodes' side: they cancel the tasks when the session has ended.
 
 use std::time::Duration;
 
@@ -18,7 +21,7 @@ use crate::shell::retry::retrying;
 pub(crate) struct WaitingSession {
     cluster: Cluster,
     label: &'static str,
-    /// Time limit for opening a session while the cluster gives no usable answer.
+    /// Time limit for opening a session while the cluster gives no usable response.
     timeout: Duration,
     ttl: Duration,
     session: Mutex<Option<AttachedSession>>,
@@ -34,7 +37,8 @@ impl WaitingSession {
         Self { cluster, label, timeout, ttl: TTL, session: Mutex::default() }
     }
 
-    /// Lets the session outlast the outages that such a task survives. Cluster time goes on while a sole voter is frozen.
+    /// Lets the session outlast the outages that such a task survives. Cluster time keeps advancing while a sole voter
+    /// is frozen.
     pub(crate) fn for_task(self, task: &NewTask) -> Self {
         let outage = Duration::from_millis(task.survive_outage_ms.unwrap_or_default());
         Self { ttl: (TTL + outage).min(MAX_TTL), ..self }
@@ -47,8 +51,8 @@ impl WaitingSession {
         Self { session: Mutex::new(Some(opened)), ..Self::new(cluster, "test", Duration::ZERO) }
     }
 
-    /// Returns the prefix for the once keys of tasks that end with this client. It changes when the cluster has ended
-    /// the client's session.
+    /// Returns the prefix for the idempotency keys of tasks that end with this client. It changes when the cluster has
+    /// ended the client's session.
     pub(crate) async fn prefix(&self) -> Result<String, Diagnostic> {
         let mut session = self.session.lock().await;
         if let Some(opened) = &*session
@@ -62,8 +66,8 @@ impl WaitingSession {
         Ok(prefix)
     }
 
-    /// Forgets the session to which this once key belongs, because the cluster has ended it and cancelled the task.
-    /// The next tasks belong to a new session.
+    /// Forgets the session to which this idempotency key belongs, because the cluster has ended it and cancelled the
+    /// task. The next tasks belong to a new session.
     pub(crate) async fn was_missed(&self, once_key: &str) {
         let mut session = self.session.lock().await;
         // Several tasks may have been cancelled, and the call for the first one has led to a new session. That one
@@ -81,8 +85,8 @@ impl WaitingSession {
 
 /// Time without a renewal after which the cluster ends the session. It is long, because a laptop that changes its
 /// network or sleeps for a moment must not lose the work of its tasks. The price is small: after a lost connection, a
-/// task may run for a minute without a client that prints its result. A node on the same machine notices the end of
-/// the client process at once.
+/// task may run for a minute without a client that prints its result. A node on the same machine notices the end of the
+/// client process immediately.
 ///
 /// The time beyond a minute covers the last renewal before a gap, and the first one after it.
 const TTL: Duration = Duration::from_secs(66);

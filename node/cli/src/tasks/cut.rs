@@ -1,4 +1,4 @@
-//! The warning about an output that is not whole.
+//! Warnings about outputs that are truncated ("cut").
 
 use api::escaping;
 use api::types::Task;

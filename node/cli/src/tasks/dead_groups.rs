@@ -1,4 +1,4 @@
-//! `tenure task dead ls --by-error`: dead tasks in groups with the same kind and error.
+//! `tenure task dead ls --by-error`: dead tasks in groups with the same task type and error.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -108,6 +108,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
+/// Replays the selected tasks page by page, after a warning about the steps that would run again. Prints a row for each
+/// task, and a note for each task that the cluster has left out.
 pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let (amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     note_short_keep(args.changes.keep, &frame.output);
@@ -206,7 +208,8 @@ async fn hint_if_cancelled(cluster: &Cluster, tasks: &[String]) -> Option<String
     None
 }
 
-/// Names the tasks that died with the replayed ones. The replays are recorded, so a failed read is no error.
+/// Names the tasks that died because they depended on the replayed tasks. The replays are already recorded, so a failed
+/// read is ignored.
 async fn note_followers(cluster: &Cluster, replays: &[ReplayedTask], output: &Output) {
     let mut followers = BTreeSet::new();
     for ReplayedTask { id, .. } in replays {
@@ -265,7 +268,8 @@ async fn drop_tasks(chosen: DeadTaskSelection, frame: &Frame) -> Result<(), Diag
 }
 
 impl DeadTaskSelection {
-    /// Resolves the keys, and takes out those whose work waits, runs or is done. A repeated command finds its own replay there.
+    /// Resolves the idempotency keys, and removes and returns those whose task is waiting, running or done. This is how
+    /// a repeated command finds its own earlier replay.
     async fn take_alive(&mut self, cluster: &Cluster) -> Result<Vec<ReplayedTask>, Diagnostic> {
         let mut alive = Vec::new();
         for name in std::mem::take(&mut self.tasks) {

@@ -26,7 +26,7 @@ pub(super) async fn read_input(
     }
     match cluster.fetch(description::INPUT.at(&task.id)).await {
         Ok(input) => Ok(Some(input)),
-        // The task has ended or expired since it was read, or a node of an earlier release has answered.
+        // The task has ended or expired since it was read, or a node of an earlier release has responded.
         Err(error) if matches!(error.code, Code::Ended | Code::NotFound) => Ok(None),
         Err(error) if error.code == Code::Forbidden => {
             output.note("the input is shown only to a token with the role `submitter` or a higher one");
@@ -36,7 +36,7 @@ pub(super) async fn read_input(
     }
 }
 
-/// Reads the beginning of an input for a table, if it is stored and visible. That of an `exec` task is its command.
+/// Reads the beginning of an input for a table, if it is stored and visible. For an `exec` task, it is the command.
 pub(super) async fn input_cell(cluster: &Cluster, task: &Task) -> Result<Option<String>, Diagnostic> {
     let input = match cluster.fetch(description::INPUT.at(&task.id)).await {
         Err(error) if matches!(error.code, Code::Ended | Code::NotFound | Code::Forbidden) => return Ok(None),
@@ -97,7 +97,7 @@ pub(super) fn print_input(input: &TaskInput, output: &Output) {
     }
 }
 
-/// Returns as much of a text as fits on a screen beside the rest of a task.
+/// Returns as much of `text` as fits on a screen beside the rest of a task.
 fn beginning(text: &str) -> &str {
     let lines: usize = text.split_inclusive('\n').take(LINES_MAX).map(str::len).sum();
     &text[..text.floor_char_boundary(lines.min(BYTES_MAX))]

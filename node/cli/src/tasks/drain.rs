@@ -34,7 +34,7 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
                 }
                 known = Some(drained);
             }
-            // During a failover, the cluster does not answer for a moment.
+            // During a failover, the cluster does not respond for a moment.
             Err(error) if known.is_some() && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
             Err(error) => return Err(error),
         }
@@ -55,7 +55,8 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
     }
 }
 
-/// Waits for the files of a node that runs no tasks. Those that remain get a warning, because a restart keeps them.
+/// Waits until a node that runs no more tasks has handed its files over. Remaining files only cause a warning, because
+/// they survive a restart.
 async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (left, why) = match hand_over::wait(&node.node, begin, frame).await? {
         Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),

@@ -7,7 +7,7 @@ use api::types::{ReleaseCause, Task, TaskEvent, TaskEventKind, TaskState};
 use crate::compat;
 use crate::shell::times;
 
-/// Returns the error with which a task has ended, or that of its last failed attempt if it may still succeed. A
+/// Returns the error with which a task has ended, or the error of its last failed attempt if it may still succeed. A
 /// suspension shows that the task has got past the errors before it.
 pub(super) fn error(task: &Task) -> Option<&str> {
     match task.state {
@@ -37,8 +37,8 @@ pub(super) fn lines(task: &Task) -> Vec<String> {
     lines
 }
 
-/// Returns the number of attempts of a task, without those that followed a suspension or were handed back. If there are
-/// any, it counts only the attempts that the history still has.
+/// Returns the number of attempts of a task, without those that followed a suspension or were handed back. If such
+/// attempts exist, it counts only the attempts that the history still has.
 pub(super) fn tries(task: &Task) -> u32 {
     let is_handed_back = |event: &TaskEvent| event.cause == Some(ReleaseCause::HandedBack);
     if !task.history.iter().any(|event| event.is_suspended || is_handed_back(event)) {

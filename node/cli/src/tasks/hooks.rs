@@ -49,8 +49,8 @@ impl HookArgs {
         self.task_for(&NewTask::default(), &CommandOptions::default())
     }
 
-    /// Returns the hook of a task, with its `--queue` and `--env`. The folder stays the current one, in which the user has
-    /// written the hook: a missing `--folder` is one of the failures to report.
+    /// Returns the hook of a task, with its `--queue` and `--env`. The hook runs in the current directory and not in
+    /// `--folder`, because a missing `--folder` is one of the failures that it must report.
     pub(crate) fn task_for(&self, task: &NewTask, options: &CommandOptions) -> Result<Option<NewTask>, Diagnostic> {
         let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.on_failure_needs.iter().find(|(label, value)| needs[label] != *value) {

@@ -1,4 +1,4 @@
-//! `tenure kind`: lists the kinds of task, pauses and drains them.
+//! `tenure kind`: lists the task types, pauses and drains them.
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;

@@ -1,4 +1,4 @@
-//! `tenure limit`: how many tasks that name a limit run at once, and how many start in a time.
+//! `tenure limit`: named limits on how many tasks run concurrently, and on how many start per period.
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
@@ -104,7 +104,7 @@ fn cells(limit: &Limit) -> Vec<String> {
     ]
 }
 
-/// Returns the parts of a limit, such as `5 at once` and `100 per minute`.
+/// Returns the parts of a limit, such as `5 at a time` and `100 per minute`.
 fn in_words(limit: &Limit) -> Vec<String> {
     limit.at_once.map(|count| format!("{count} at a time")).into_iter().chain(rate(limit)).collect()
 }

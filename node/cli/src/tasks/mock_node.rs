@@ -1,4 +1,4 @@
-//! A node for tests, which answers each request as the test says.
+//! A node for tests, which responds to each request as the test says.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -28,7 +28,7 @@ impl MockNode {
     }
 }
 
-/// A request that waits for its answer.
+/// A request that waits for its response.
 pub(super) struct MockRequest(TcpStream);
 
 impl MockRequest {

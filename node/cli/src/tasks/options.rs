@@ -84,7 +84,7 @@ pub(crate) struct TaskOptionArgs {
 }
 
 impl TaskOptionArgs {
-    /// Returns a task with these settings, to which the command adds the kind and the payload.
+    /// Returns a task with these settings, to which the command adds the task type and the payload.
     pub(crate) fn task(&self) -> Result<NewTask, Diagnostic> {
         check_needs(&self.needs)?;
         let (deadline_in_ms, deadline_at) = match self.deadline {
@@ -183,7 +183,7 @@ fn header(text: &str) -> Result<(String, String), String> {
     parse::label(text).map_err(|_| format!("`{text}` is not a header; use NAME=VALUE"))
 }
 
-/// Refuses two values of `--needs` for one label. No node has both, and a task has room for only one.
+/// Refuses two values of `--needs` for one label. No node has both, and a task can store only one.
 fn check_needs(needs: &[(String, String)]) -> Result<(), Diagnostic> {
     for (key, value) in needs {
         if let Some((_, other)) = needs.iter().find(|(name, other)| name == key && other != value) {

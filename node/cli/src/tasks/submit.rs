@@ -1,4 +1,4 @@
-//! `tenure submit`: records a task, and waits for its end if asked.
+//! `tenure submit`: submits a task, and with `--wait` waits for its result.
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -79,7 +79,7 @@ pub(super) struct SubmissionArgs {
 }
 
 impl SubmissionArgs {
-    /// Returns a task with these settings, to which the command adds the input and the once key.
+    /// Returns a task with these settings, to which the command adds the input and the idempotency key.
     pub(super) async fn settings(&self, kind: &str, cluster: &Cluster, output: &Output) -> Result<NewTask, Diagnostic> {
         let task = self.options.task()?;
         note_short_keep(self.options.keep, output);
@@ -202,8 +202,8 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-/// Returns the task to wait for, unless it is done and only the history knows that. A done task with a record stays
-/// named, so that the cluster keeps its result.
+/// Returns the id of a dependency, or `None` if that task is done and only the history still knows it. A done task that
+/// has a record remains a dependency, so that the cluster keeps its result.
 async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskId>, Diagnostic> {
     let (id, state) = name.find(cluster).await?;
     let is_past = state == Some(TaskState::Done)
@@ -220,7 +220,7 @@ fn has_piped_data() -> bool {
         && platform::system().has_own_stdin()
 }
 
-/// Returns an error if a once key has led to a task of another kind.
+/// Returns an error if an idempotency key has led to a task of another type.
 pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
     let id = answered_id(&recorded.id)?;
     let found = match &recorded.kind {
@@ -266,7 +266,7 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
     })
 }
 
-/// The fate of a task for which this program has stopped waiting.
+/// What has happened to a task for which this program has stopped waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AbandonedTask {
     Cancelled,
@@ -318,13 +318,13 @@ async fn finish(
     }
 }
 
-/// Submits a task. The once key is in the body, because a header can hold little more than ASCII. With the key, a
-/// repeated request cannot create two tasks.
+/// Submits a task. The idempotency key is in the body, because a header can hold little more than ASCII. With the key,
+/// a repeated request cannot create two tasks.
 pub(super) async fn record(cluster: &Cluster, task: &NewTask) -> Result<Document<Recorded>, Diagnostic> {
     cluster.fetch(SUBMIT.document().request((), task).repeatable()).await
 }
 
-/// Returns a new once key. It begins with the kind, so a token that may use the kind may use the key.
+/// Returns a new idempotency key. It begins with the task type, so a token that may use the type may use the key.
 fn new_key(kind: &str) -> String {
     format!("{kind}#auto-{:032x}", rand::random::<u128>())
 }

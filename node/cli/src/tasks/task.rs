@@ -68,7 +68,7 @@ pub struct PurgeArgs {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReturnedFiles {
     Fetch,
-    /// The user is told of them. The task may be another user's, so its files are not written unasked.
+    /// The user is told of them. The task may be another user's, so its files are only written on request.
     Mention,
 }
 
@@ -77,7 +77,7 @@ pub(crate) enum ReturnedFiles {
 pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut wait_state = WaitState { begin: Instant::now(), has_answered: false };
     let (cluster, mut ids) = (frame.cluster()?, Vec::new());
-    // A key may mean other work by the time that its turn comes.
+    // Resolve all keys first, because a key may refer to another task by the time that its turn comes.
     for task in tasks {
         match task.id(&cluster).await {
             Err(error) if error.code != Code::NotFound => return Err(error),
@@ -108,12 +108,12 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Frame
 pub(crate) struct WaitState {
     /// The time from which `--timeout` is counted.
     pub(crate) begin: Instant,
-    /// True if the cluster has answered once. Only then is it worth waiting for a cluster that does not answer.
+    /// True if the cluster has responded once. Only then is it worth waiting for a cluster that does not respond.
     pub(crate) has_answered: bool,
 }
 
 impl WaitState {
-    /// Repeats a step until the cluster answers, or until `--timeout` has expired.
+    /// Repeats a step until the cluster responds, or until `--timeout` has expired.
     pub(crate) async fn answered<T, F>(&self, frame: &Frame, step: impl Fn() -> F) -> Result<T, Diagnostic>
     where
         F: Future<Output = Result<T, Diagnostic>>,
@@ -141,7 +141,7 @@ pub(crate) async fn end_of(
     let left = || frame.timeout.map_or(LONG_POLL, |timeout| timeout.saturating_sub(begin.elapsed()).min(LONG_POLL));
     let ask = |wait| cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(wait) }), wait);
     loop {
-        // The first request does not wait, so that a later loss of contact is not taken for a wrong address.
+        // The first request does not wait, so that a later loss of contact is not mistaken for a wrong address.
         let task = if wait_state.has_answered {
             wait_state.answered(frame, || ask(left())).await?
         } else {
@@ -364,7 +364,7 @@ pub(crate) fn budget_in_words(budget: &Budget, backoff_max_ms: Option<u64>) -> S
     format!("retries: {used} {share}{pause}; dead workers: {worker_deaths}{limit}")
 }
 
-/// Prints the processor time and the peak memory of an ended command, as far as they are known.
+/// Prints the CPU time and the peak memory of an ended command, as far as they are known.
 fn print_usage(task: &Task, output: &Output) {
     let report = task.output().filter(|_| task.kind == exec::KIND);
     let Some(usage) = report.and_then(|report| Usage::parse(&report)) else { return };
@@ -394,7 +394,7 @@ fn quote_output(task: &Task, output: &Output) {
     }
 }
 
-/// Time after `--timeout` in which the last answer may arrive. It is enough to pass by a frozen node.
+/// Time after `--timeout` in which the last response may arrive. It is enough to skip a frozen node.
 const LAST_ANSWER: Duration = Duration::from_secs(6);
 
 #[cfg(test)]

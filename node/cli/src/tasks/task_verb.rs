@@ -1,4 +1,4 @@
-//! `tenure task`: the verbs for tasks.
+//! `tenure task`: the subcommands for tasks.
 
 pub mod cancel;
 

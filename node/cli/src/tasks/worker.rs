@@ -1,4 +1,4 @@
-//! `tenure worker`: runs tasks with Python or another program, lists the outside workers, and drains workers.
+//! `tenure worker`: runs tasks with Python or another program, lists the external workers, and drains workers.
 
 mod attempt;
 mod exec;
@@ -118,5 +118,5 @@ fn cells(worker: &Worker) -> Vec<String> {
 /// The columns of the table. The last one is shown only if a worker offers resources.
 const COLUMNS: &[&str] = &["ID", "NAME", "NODE", "STATE", "RUNNING", "KINDS", "RESOURCES"];
 
-/// The number of kinds in a row of the table.
+/// The number of task types in a row of the table.
 const KINDS_SHOWN: usize = 3;

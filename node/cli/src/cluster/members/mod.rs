@@ -1,4 +1,4 @@
-//! `tenure node ls` and `tenure members`: the nodes, as the node that answers sees them.
+//! `tenure node ls` and `tenure members`: the nodes, as the contacted node sees them.
 
 mod watch;
 
@@ -122,7 +122,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
     }
 }
 
-/// Returns a text that says which kind of task fails on a node, since when, and why.
+/// Returns a message that says which task type fails on a node, since when, and why.
 fn failure(failing: &Failing) -> String {
     let since = failing.for_ms.flatten().map_or(String::new(), |ms| format!(" for {}", times::rounded(ms)));
     let last = if failing.last_failure.is_empty() { "" } else { "; last failure: " };

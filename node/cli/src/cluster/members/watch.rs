@@ -1,13 +1,13 @@
-//! `tenure members --watch`: changes among the members, as the node that answers sees them.
+//! `tenure members --watch`: changes among the members, as the contacted node sees them.
 //!
-//! A node keeps no history of its view. So the list is read again and again, from any node that answers, and compared
-//! with the previous list.
+//! A node keeps no history of its view. So the list is read repeatedly, from any node that responds, and compared with
+//! the previous list.
 //!
 //! # Invariants
 //!
 //! * The printed changes lead from the previous list to the new one. A state that lasted only for a moment may be
 //!   missing.
-//! * Nodes may have different views. If another node answers than before, the differences are printed as changes.
+//! * Nodes may have different views. If a different node responds than before, the differences are printed as changes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -105,7 +105,7 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
     if let Some(role) = now.role.as_ref().filter(|_| before.role != now.role) {
         told.push(format!("is now {role}"));
     }
-    // If only its session tells of a node, its HTTP address is unknown.
+    // If a node is known only through its session, its HTTP address is unknown.
     if let Some(Some(http)) = now.http.as_ref().filter(|_| before.http != now.http) {
         told.push(format!("now serves HTTP at {http}"));
     }

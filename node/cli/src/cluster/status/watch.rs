@@ -1,4 +1,4 @@
-//! `tenure status --watch`: the status of the node that answers, printed again when it changes.
+//! `tenure status --watch`: the status of the contacted node, printed again when it changes.
 //!
 //! # Invariants
 //!

@@ -1,6 +1,6 @@
 //! `tenure top`: a view of the cluster that stays up to date.
 //!
-//! One future reads the cluster again and again, and another one draws. So keys work while no node answers.
+//! One future reads the cluster repeatedly, and another one draws. So the keyboard works even while no node responds.
 
 mod snapshot;
 mod view;
@@ -29,7 +29,7 @@ use crate::shell::output::{Format, Output};
 use crate::shell::signals::{arrival, interrupted};
 use crate::tasks::explain;
 
-/// News for the view.
+/// An update for the view.
 #[derive(Debug)]
 enum ViewUpdate {
     Snapshot(Box<ClusterSnapshot>),
@@ -38,7 +38,7 @@ enum ViewUpdate {
         epoch: u64,
         age: Duration,
     },
-    /// No node answers, for this reason.
+    /// No node responds, for this reason.
     Silence(Diagnostic),
     /// The explanation of a task, or the reason why there is none.
     Explained(Vec<String>),
@@ -108,7 +108,7 @@ async fn follow(mut cluster: Cluster, news: mpsc::Sender<ViewUpdate>) -> Infalli
     loop {
         let next = match NodeDocuments::read(&cluster).await.and_then(ClusterSnapshot::new) {
             Ok(snapshot) => {
-                // If the named nodes end, their cluster may go on.
+                // Remember further addresses, because the cluster may outlive the nodes that the user has named.
                 if cluster.nodes().len() < NODES_MAX {
                     cluster = cluster.also(snapshot.addresses());
                 }
@@ -139,8 +139,8 @@ async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc
     let _ = news.send(ViewUpdate::Explained(lines)).await;
 }
 
-/// Shortest pause between two looks at the cluster.
+/// Shortest pause between two reads of the cluster.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Maximum number of addresses to ask, about.
+/// Approximate maximum number of addresses to contact.
 const NODES_MAX: usize = 32;

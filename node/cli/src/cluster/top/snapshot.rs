@@ -1,4 +1,4 @@
-//! The answers from which `top` makes its view.
+//! The responses from which `top` builds its view.
 //!
 //! # Invariants
 //!
@@ -38,7 +38,7 @@ pub(super) struct NodeDocuments {
 /// The state of a cluster at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct ClusterSnapshot {
-    /// The time at which the answers had arrived.
+    /// The time at which the responses had arrived.
     pub(super) at: Instant,
     /// The address of the node that sent the status.
     pub(super) node: String,
@@ -127,7 +127,7 @@ async fn part<A>(cluster: &Cluster, request: Request<A>) -> Value {
     cluster.send(request).await.and_then(|reply| reply.json()).unwrap_or_default()
 }
 
-/// An answer that is missing looks like one without rows.
+/// Replaces a missing response with one that has no rows.
 fn or_empty(document: Value) -> Value {
     if document.is_null() { json!({}) } else { document }
 }

@@ -21,9 +21,9 @@ pub(super) struct TopView {
     rate: Option<f64>,
     /// The epoch, and the time at which it began.
     epoch: Option<(u64, Instant)>,
-    /// A change of the node that answers, and its time.
+    /// A note that another node responds now, with the time of that change.
     moved: Option<(Instant, String)>,
-    /// The reason why no node answers, if none does.
+    /// The reason why no node responds, while that is so.
     silence: Option<String>,
     order: SortOrder,
     /// The id of the selected task. Empty if there is none.
@@ -271,7 +271,7 @@ impl TopView {
         kinds.into_iter().map(row).collect()
     }
 
-    /// Returns the rows of the limits that have no room.
+    /// Returns the rows of the limits that are exhausted.
     fn limits(&self) -> Vec<Vec<String>> {
         let of = |used: u64, max: Option<u32>| max.map_or(used.to_string(), |max| format!("{used}/{max}"));
         let row = |limit: &Limit| {

@@ -27,7 +27,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let session = HeldSession::open(&cluster, None, "barrier").await?;
     let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };
     let wait = frame.timeout.unwrap_or(FOREVER);
-    // It never claims again: the barrier may have opened meanwhile, and this party would count for the next round.
+    // Unlike other primitives, a barrier is not claimed again after a lost session: it may have opened meanwhile, and
+    // this party would then count for the next round.
     let passed = claimed(
         &session,
         &RightId::new(RightKind::Barrier, args.name.as_str()),

@@ -1,4 +1,5 @@
-//! The claim of a right, and its wait in line.
+//! Claims a lock or another coordination primitive, and waits in line until it is granted. The API's name for such a
+//! primitive is "right", as in [`RightId`].
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::coordination::held_session::{AGAIN, HeldSession, not_started};
 use crate::shell::output::Output;
 use crate::shell::retry::reconnecting;
 
-/// Claims a right, and waits in line until `end`. Nothing has run yet, so a session that is lost, or that leaves a
-/// command less than its `grace`, is replaced, and the right is claimed again.
+/// Claims a primitive, and waits in line until `end`. The command has not started yet. So if the session is lost, or
+/// has less than `grace` left, it is replaced, and the primitive is claimed again.
 pub(super) async fn granted(
     session: &mut HeldSession,
     (right, claim): (&RightId, NewClaim),
@@ -43,7 +44,7 @@ pub(super) async fn granted(
     }
 }
 
-/// Claims a right with one session. If there is no time to wait, the claim does not join the line.
+/// Claims a primitive with one session. If there is no time to wait, the claim does not join the line.
 pub(super) async fn claimed(
     session: &HeldSession,
     right: &RightId,
@@ -89,7 +90,7 @@ pub(super) async fn claimed(
 }
 
 /// Returns the error for a session that ended while its claim waited in line. The claim held nothing yet, so if the
-/// cluster did not answer, that is the error to report.
+/// cluster did not respond, that is the error to report.
 fn out_of_line(session: &HeldSession, right: &RightId, unanswered: Option<Diagnostic>) -> Diagnostic {
     if session.is_ended() {
         return session_ended(session, right);

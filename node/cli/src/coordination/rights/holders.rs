@@ -1,4 +1,4 @@
-//! The holders of a right, printed once or after each change.
+//! The holders of a lock or another primitive, printed once or after each change.
 
 use std::convert::Infallible;
 
@@ -16,7 +16,7 @@ use crate::shell::retry::reconnecting;
 use crate::shell::signals::until_stopped;
 use crate::shell::value::cell;
 
-/// A right with all its holders.
+/// A primitive with all its holders.
 type PrimitiveWithHolders = Right<Document<Holder>>;
 
 pub(super) fn print(right: &PrimitiveWithHolders, output: &Output) {

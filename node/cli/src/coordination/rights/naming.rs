@@ -1,4 +1,4 @@
-//! The names of a right and of its holders, for error messages.
+//! The names of a coordination primitive and of its holders, for error messages.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use protocol::state::{RightId, RightKind};
 
 use crate::shell::value::cell;
 
-/// Returns a right as a part of a sentence: the lock `backup`.
+/// Returns a primitive as a part of a sentence, such as "the lock `backup`".
 pub(crate) fn named(right: &RightId) -> String {
     let (kind, name) = (right.kind, right.name.escape_debug());
     match kind {
@@ -23,7 +23,7 @@ pub(crate) fn named(right: &RightId) -> String {
     }
 }
 
-/// Adds the present holders to the error for a right that was refused or lost. `own` is the session of this client.
+/// Adds the present holders to the error for a primitive that was refused or lost. `own` is the session of this client.
 pub(super) async fn with_holders(mut error: Diagnostic, right: &RightId, own: &str, cluster: &Cluster) -> Diagnostic {
     // The other holders of a group or queue have taken nothing from this client.
     if !matches!(error.code, Code::Held | Code::Lost) || matches!(right.kind, RightKind::Group | RightKind::Queue) {
@@ -60,5 +60,6 @@ const HOLDERS_SHOWN: usize = 3;
 /// Maximum length of a holder's value in a message, in bytes. A longer one is data rather than a name.
 const VALUE_MAX: usize = 100;
 
-/// Time limit for reading the holders. It is short, because a right is often lost when the cluster does not answer.
+/// Time limit for reading the holders. It is short, because a primitive is often lost because the cluster does not
+/// respond.
 const TIMEOUT: Duration = Duration::from_secs(1);

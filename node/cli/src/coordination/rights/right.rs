@@ -1,4 +1,4 @@
-//! `tenure right`: lists the rights in use, and shows their holders.
+//! `tenure right`: lists the locks and other coordination primitives in use, and shows their holders.
 
 use api::coordination::rights;
 use api::diagnostic::{Code, Diagnostic};

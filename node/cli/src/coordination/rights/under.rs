@@ -1,4 +1,8 @@
-//! A command that runs under a right. It finds its fence in `TENURE_FENCE`, and is stopped before the right ends.
+//! Runs a command under a lock or another coordination primitive. `tenure lock`, `elect`, `sem`, `once`, `queue pop`
+//! and `group join` share this code.
+//!
+//! It opens a session, claims the primitive, and starts the command with the fencing token in `TENURE_FENCE`. The
+//! command is stopped before the session expires.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -51,9 +55,10 @@ impl Under {
     }
 }
 
-/// Returns the time that a command has to end: `asked`, or the default. Fails if the session is too short for it. The
-/// command is told to end this time and a margin before the session ends. It must not be told so only because a
-/// renewal is a little late, and a session that is renewed in time always has more than half of its time left.
+/// Returns the grace period of a command: `requested`, or the default. Fails if the session's TTL is too short for it.
+///
+/// The command gets SIGTERM one grace period and a margin before the session expires. That must not happen merely
+/// because a renewal is a little late. A session that is renewed in time always has more than half of its TTL left.
 fn grace_within(asked: Option<Duration>, ttl: Duration) -> Result<Duration, Diagnostic> {
     let margin = GuardPolicy::COMMAND.margin;
     let most = (ttl / 3).saturating_sub(margin);
@@ -71,14 +76,15 @@ fn grace_within(asked: Option<Duration>, ttl: Duration) -> Result<Duration, Diag
     Ok(grace)
 }
 
-/// The end of a right after its command has succeeded.
+/// The treatment of a primitive after its command has succeeded.
 pub(super) enum OnSuccess {
-    /// Release the right to the next in line.
+    /// Release it to the next client in line.
     Release,
-    /// Settle the right with this outcome: the work is done for good.
+    /// Settle it with this outcome: the work is done permanently.
     Settle(&'static str),
 }
 
+/// Claims a primitive, waits at most `wait` for it, and runs the command while it is held. Then closes the session.
 pub(super) async fn run_under(
     frame: &Frame,
     right: RightId,
@@ -143,9 +149,9 @@ async fn run_granted(
     Ok(exit)
 }
 
-/// Records that the work of a right is done. If an answer is lost, it tries again as long as the right lives.
+/// Records that the work under a primitive is done. If a response is lost, it tries again as long as the session lives.
 async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'static str) -> Result<(), Diagnostic> {
-    // Each try is a request of its own, so that it is known whether one of them got no answer.
+    // Each try is a request of its own, so that it is known whether one of them got no response.
     let cluster = session.cluster().clone().timeout(SETTLE);
     let owner = OwnerQuery { session: Some(session.id().to_owned()) };
     let request = rights::SETTLE.request(claim, &(owner, outcome.into()));
@@ -157,7 +163,7 @@ async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'stati
         };
         match settled {
             Ok(_) => return Ok(()),
-            // The claim has ended. If its session lives, an earlier try without an answer has settled the claim,
+            // The claim has ended. If its session lives, an earlier try without a response has settled the claim,
             // unless another client released it in the session's name.
             Err(error) if error.code == Code::Fenced => match session.lives().await {
                 Ok(true) if is_open => return Ok(()),
@@ -176,10 +182,10 @@ fn unrecorded(right: &RightId) -> Diagnostic {
     Diagnostic::new(Code::Lost, why).hint("another client may do the same work again")
 }
 
-/// Time limit for the answer to one try to settle.
+/// Time limit for the response to one try to settle.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Default time that a command has to end. It is less if the session is short.
+/// Default grace period between SIGTERM and SIGKILL. It is shorter if the session's TTL is short.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //!
-//! * A shard has at most one command here, even if it is granted again with a new fence.
+//! * A shard has at most one command here, even if it is granted again with a new fencing token.
 //! * A shard is released only after all processes of its command have ended.
 //! * The session is closed only after all commands have ended. After an error, only that releases the shards.
 
@@ -49,7 +49,7 @@ struct ShardHolder<'a> {
     runner: &'a ShardRunner<'a>,
     /// The latest grants, by shard.
     grants: BTreeMap<u32, ShardGrant>,
-    /// The commands that have not ended for good, by shard.
+    /// The commands that have not ended permanently, by shard.
     commands: BTreeMap<u32, ShardCommand>,
     /// The futures that drive these commands. Each returns its shard.
     runs: FuturesUnordered<LocalBoxFuture<'a, (u32, Result<(), Diagnostic>)>>,
@@ -132,7 +132,8 @@ impl<'a> ShardHolder<'a> {
         }
     }
 
-    /// Leaves the set because of an error. The first one counts, unless it is an internal one that a loss explains.
+    /// Leaves the set because of an error. The first error is reported, except that the loss of the shards replaces an
+    /// earlier internal error, because it explains that error.
     fn fail(&mut self, error: Diagnostic, order: RunnerCommand) {
         self.order = self.order.max(order);
         if self.result.as_ref().err().is_none_or(|first| (first.code, error.code) == (Code::Internal, Code::Lost)) {

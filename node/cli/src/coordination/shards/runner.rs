@@ -38,9 +38,9 @@ pub(super) struct ShardRunner<'a> {
 pub(super) enum RunnerCommand {
     /// Run, and start again after an end.
     Run,
-    /// End within the grace.
+    /// Stop within the grace period.
     Stop,
-    /// End at once.
+    /// Stop immediately.
     Kill,
 }
 
@@ -172,10 +172,10 @@ fn next_pause(last: Duration, lifetime: Duration) -> Duration {
 /// The exit codes with which the guardian and shells report a program that is not executable or does not exist.
 const CANNOT_START: [u8; 2] = [126, 127];
 
-/// Time after which a command counts as started, so that its earlier ends are forgotten.
+/// Time after which a command counts as running stably, so that its restart delay is reset.
 const STEADY: Duration = Duration::from_secs(10);
 
-/// The pauses before the restarts of a command.
+/// The delays before the restarts of a command.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// Number of commands that start at the same time. Hundreds of starts would delay the renewals of the session.

@@ -24,7 +24,7 @@ pub(super) struct ShardSession<'a> {
 pub(super) struct MemberReport {
     /// True if the member wants no more shards.
     pub(super) is_draining: bool,
-    /// The fences of the revoked grants that have no running command.
+    /// The fencing tokens of the revoked grants that have no running command.
     pub(super) stopped: Vec<u64>,
 }
 
@@ -61,7 +61,7 @@ impl ShardSession<'_> {
     }
 }
 
-/// Repeats a request until it is answered. The caller gives up when its session expires.
+/// Repeats a request until it gets a response. The caller gives up when its session expires.
 async fn answered<F>(request: impl Fn() -> F) -> Result<ShardMembership, Diagnostic>
 where
     F: Future<Output = Result<ShardMembership, Diagnostic>>,

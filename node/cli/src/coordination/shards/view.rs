@@ -65,7 +65,7 @@ fn print_holder(set: &ShardSet, key: &str, output: &Output) -> Result<(), Diagno
     Ok(())
 }
 
-/// Prints the holders after each change, until the user interrupts it or no node answers.
+/// Prints the holders after each change, until the user interrupts it or no node responds.
 pub(super) async fn watch(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     until_stopped(follow(name, frame)).await
 }

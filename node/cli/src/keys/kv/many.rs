@@ -1,4 +1,4 @@
-//! Verbs for many keys: list them, and change them in one step.
+//! Subcommands for many keys: listing them, and changing them in one transaction.
 
 use std::path::Path;
 

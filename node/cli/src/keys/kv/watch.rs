@@ -79,7 +79,7 @@ impl WatchPrinter<'_> {
     async fn follow(&self) -> Result<Exit, Diagnostic> {
         let mut position = match self.args.from {
             Some(revision) => WatchPosition { revision, ..WatchPosition::default() },
-            // The first request is not repeated, so that a wrong address fails at once.
+            // The first request is not repeated, so that a wrong address fails immediately.
             None if self.args.snapshot => self.snapshot(self.newest().await?).await?,
             None => self.newest().await?,
         };
@@ -107,8 +107,8 @@ impl WatchPrinter<'_> {
         }
     }
 
-    /// Moves the position past an answer, and prints the changes that the pages of a snapshot lack. Returns the changes
-    /// after the end of that snapshot.
+    /// Moves the position past a response, and prints the changes that the pages of a snapshot lack. Returns the
+    /// changes after the end of that snapshot.
     fn complete_snapshot<'a>(
         &self,
         position: &mut WatchPosition,

@@ -15,7 +15,7 @@ use zookeeper::wire::{
     Welcome, op,
 };
 
-/// The answer of a server to one request.
+/// The reply of a server to one request.
 pub(crate) type ServerReply = Result<Reply, wire::Code>;
 
 /// A session on one connection.
@@ -110,7 +110,7 @@ impl ZooKeeper {
         self.pending.push_back((xid, request.op()));
     }
 
-    /// Waits for the answer to the oldest request.
+    /// Waits for the reply to the oldest request.
     pub async fn receive(&mut self) -> Result<ServerReply, Diagnostic> {
         loop {
             if let Some(answer) = self.take().await? {
@@ -119,7 +119,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Sends one request and waits for its answer.
+    /// Sends one request and waits for its reply.
     pub(crate) async fn call(&mut self, request: &Request) -> Result<ServerReply, Diagnostic> {
         self.send(request);
         self.receive().await
@@ -141,7 +141,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Handles one frame. Returns its answer, unless it is an event.
+    /// Handles one frame. Returns its reply, unless it is an event.
     async fn take(&mut self) -> Result<Option<ServerReply>, Diagnostic> {
         let frame = self.frame().await?;
         let malformed = |error: wire::Malformed| broken(&self.address, error);
@@ -157,7 +157,7 @@ impl ZooKeeper {
         Ok(Some(if code == wire::Code::OK { Ok(Reply::decode(op, body).map_err(malformed)?) } else { Err(code) }))
     }
 
-    /// Returns the next frame that is no answer to a ping.
+    /// Returns the next frame that is not a reply to a ping.
     ///
     /// A silent server gets pings, as from any other client. A follower of ZooKeeper 3.8.0 sometimes overlooks a
     /// committed write until the next request arrives.

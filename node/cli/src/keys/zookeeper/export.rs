@@ -124,7 +124,7 @@ async fn advance_numbers(target: &mut ZooKeeper, key: &str, wanted: u64) -> Resu
     Ok(())
 }
 
-/// The number of reads of the cluster that are in flight at once.
+/// The number of concurrent reads of the cluster.
 const READS: usize = 16;
 
 /// The name of the child that exists only within a `multi`.

@@ -145,5 +145,5 @@ async fn store(cluster: Option<&Cluster>, keys: Vec<ImportedTreeKey>, zxid: i64)
 /// The size up to which further keys join a request, in bytes. A request is one entry of the log.
 const BATCH_BYTES: usize = 256 * 1024;
 
-/// The size of a key or a rule in the log, in addition to its texts.
+/// The size of a key or a rule in the log, in addition to its strings.
 const KEY_BYTES: usize = 128;

@@ -1,8 +1,10 @@
-//! The containers and TTL znodes in ZooKeeper's files. Its protocol shows them as persistent znodes.
+//! Finds the containers and TTL znodes in ZooKeeper's data files. This is necessary because its protocol shows them as
+//! persistent znodes.
 //!
 //! They are collected from the newest snapshot and from the transaction logs. Each is recorded with the zxid that
-//! created it, so a later znode with the same path is never mistaken for it, and removals need not be followed. The server
-//! may be writing: a log ends at its first incomplete record, and an incomplete snapshot gives way to the one before.
+//! created it, so a later znode with the same path is never mistaken for it, and removals need not be followed. The
+//! server may be writing: a log ends at its first incomplete record, and an incomplete snapshot is skipped in favour of
+//! the one before.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -12,7 +14,7 @@ use std::path::{Path, PathBuf};
 use api::diagnostic::{Code, Diagnostic};
 use zookeeper::wire::op;
 
-/// A kind of znode that ends by itself.
+/// A kind of znode that ZooKeeper removes automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ZnodeKind {
     Container,
@@ -24,7 +26,7 @@ pub(super) enum ZnodeKind {
 #[derive(Debug, Default)]
 pub(super) struct ZnodeKinds(HashMap<String, (i64, ZnodeKind)>);
 
-/// Reads the files in these folders, or in their folders `version-2`.
+/// Reads the files in these directories, or in their subdirectories `version-2`.
 pub(super) fn read(folders: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
     let mut kinds = ZnodeKinds::default();
     let Some(first) = folders.first() else { return Ok(kinds) };

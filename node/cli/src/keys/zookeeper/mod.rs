@@ -102,7 +102,7 @@ pub(crate) async fn export(verb: ExportTarget, frame: &Frame) -> Result<Exit, Di
 }
 
 impl SubtreeArgs {
-    /// Opens a session at the first server that answers.
+    /// Opens a session at the first server that responds.
     async fn connect(&self) -> Result<ZooKeeper, Diagnostic> {
         let own =
             self.tls_cert.clone().zip(self.tls_key.clone()).map(|(certificate, key)| KeyFiles { certificate, key });
@@ -189,5 +189,5 @@ const SYSTEM: &str = "zookeeper";
 /// The session must outlast a failover of the cluster on the other side.
 const SESSION: Duration = Duration::from_secs(40);
 
-/// The number of znodes whose requests are in flight at once.
+/// The number of znodes whose requests are in flight concurrently.
 const WINDOW: usize = 128;

@@ -1,4 +1,5 @@
-//! The acknowledgements of tasks whose outputs have arrived. Their records give way when the cluster is short of room.
+//! Tells the cluster which tasks' outputs `tenure map` has received. When the cluster is near its quota, it may evict
+//! the records of these *acknowledged* tasks, so a run can have more lines than the quota could hold.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -11,10 +12,10 @@ use api::types::AcknowledgeTasks;
 
 use super::saved::{Saved, sync, sync_tasks};
 
-/// The tasks that the cluster must still be told of.
+/// The tasks whose acknowledgements have not been sent yet.
 pub(super) struct Acknowledgements {
     cluster: Cluster,
-    /// The folder of `--results`.
+    /// The directory of `--results`.
     folder: Option<PathBuf>,
     unsent: AcknowledgementQueue,
     /// The tasks of failed requests. A cluster refuses all of them until its upgrade is complete.
@@ -31,7 +32,7 @@ impl Acknowledgements {
         self.add_saved(task, Vec::new());
     }
 
-    /// Notes that the record of a task may give way once these files are durable.
+    /// Notes that the record of a task may be evicted once these files are durable.
     pub(super) fn add_saved(&self, task: &str, files: Vec<PathBuf>) {
         push(&self.unsent, (!task.is_empty()).then(|| Saved { task: task.to_owned(), files }));
     }
@@ -54,7 +55,8 @@ impl Acknowledgements {
         let _ = tokio::time::timeout(FINISH_TIMEOUT, self.send(&self.unsent)).await;
     }
 
-    /// Sends those of a queue until a request fails. Its tasks then move to the end of the failed ones.
+    /// Sends the acknowledgements in a queue until a request fails. The tasks of that request then move to the end of
+    /// `failed`.
     async fn send(&self, queue: &AcknowledgementQueue) {
         let batches = queue.borrow().len().div_ceil(BATCH_MAX);
         for _ in 0..batches {
@@ -62,7 +64,8 @@ impl Acknowledgements {
             let (count, mut batch) = (saved.len(), AcknowledgeTasks::default());
             batch.tasks = sync_tasks(saved).await;
             if let Some(folder) = &self.folder {
-                // A folder that cannot be listed cannot be synced. That must not fill the cluster with records.
+                // A directory that cannot be listed cannot be synced. The failure is ignored, because the cluster would
+                // otherwise fill up with records.
                 sync(vec![folder.clone()]).await;
             }
             let answer = self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await;
@@ -82,7 +85,7 @@ fn push(queue: &AcknowledgementQueue, tasks: impl IntoIterator<Item = Saved>) {
     queue.borrow_mut().extend(tasks.into_iter().take(room));
 }
 
-/// Pause in which acknowledgements are gathered. Each request is an entry of the log.
+/// Interval at which acknowledgements are sent. They are batched because each request is an entry of the log.
 const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Pause between two tries of the failed acknowledgements.

@@ -1,6 +1,9 @@
-//! The lines that have begun and are not printed: those in flight, and the results that wait for an earlier line.
+//! The *print backlog* of `tenure map`: the lines that were submitted, but are not printed yet.
 //!
-//! The outputs of the lines in flight take room in the cluster that cannot give way. So a run adapts its pace to the quota.
+//! Outputs are printed in the order of the input. If line 1 is slow, it is still *in flight* while the results of lines
+//! 2 and 3 wait here. The backlog decides when the next line may be submitted.
+//!
+//! The cluster cannot evict the outputs of the lines in flight, so a run also adapts its pace to the quota.
 //!
 //! # Invariants
 //!
@@ -9,7 +12,8 @@
 //! * No line begins if the expected outputs of the lines in flight would take more than half of the quota.
 //!   Results with a file on a node count, too, because their records may have to stay until they are printed.
 //! * The first unfinished line never waits for these limits.
-//! * No more lines have a task than `--jobs` allows, even if an ended line returns because its output is missing.
+//! * No more lines have a task than `--jobs` allows, even if an ended line is submitted again because its output is
+//!   missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -39,7 +43,7 @@ struct BacklogLines {
     bytes: usize,
     /// Size of the results with a file on a node, in bytes.
     held: usize,
-    /// Expected size of a result, in bytes. It rises at once with a large result, and falls slowly.
+    /// Expected size of a result, in bytes. It rises immediately with a large result, and falls slowly.
     expected: usize,
 }
 
@@ -63,7 +67,7 @@ impl PrintBacklog {
         self.allows(&lines, lines.in_flight.len())
     }
 
-    /// Asks for the turn of a line in flight to be submitted again, and returns true if it has it. Earlier lines go first.
+    /// Asks for permission to submit a line again, and returns true if it is granted. Earlier lines go first.
     pub(super) fn take_turn(&self, number: u64) -> bool {
         let mut has_turn = false;
         self.lines.send_modify(|lines| {
@@ -120,7 +124,7 @@ impl PrintBacklog {
         self.lines.borrow().results.len()
     }
 
-    /// Returns true if a line may run beside so many others.
+    /// Returns true if a line may run while `others` lines are in flight.
     fn allows(&self, lines: &BacklogLines, others: usize) -> bool {
         let fitting = (self.quota / 2).saturating_sub(lines.held) / lines.expected.max(1);
         others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX
@@ -148,10 +152,10 @@ fn held(result: &EndedLine) -> usize {
 /// Size of the waiting results above which no further line begins: enough for 100,000 lines with short outputs.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The least size for which an output in a file counts. It limits the files that wait for a slow line.
+/// The minimum size that is counted for an output in a file. It limits the number of files that wait for a slow line.
 const FILE_BYTES: usize = 700 * 1024;
 
-/// Memory of a result without its texts.
+/// Memory of a result without its input, its output and its error message.
 const RESULT_BYTES: usize = 512;
 
 /// Default number of tasks in flight: enough for any number of slots, and cheap to wait for.

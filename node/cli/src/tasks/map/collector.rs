@@ -21,7 +21,7 @@ use crate::tasks::outputs::{CopiedPrefix, OutputError};
 /// The results of a run, from the submission of their tasks until they are printed.
 pub(super) struct Collector<'a> {
     pub(super) waiter: &'a ResultWaiter<'a>,
-    /// The backlog limits the tasks in this channel.
+    /// The newly submitted lines. The channel is unbounded because the backlog limits their number.
     pub(super) recorded: mpsc::UnboundedReceiver<SubmittedLine>,
     pub(super) waits: FuturesUnordered<LocalBoxFuture<'a, Result<EndedLine, Diagnostic>>>,
     pub(super) counts: &'a mut LineCounts,
@@ -33,7 +33,8 @@ pub(super) struct Collector<'a> {
 }
 
 impl Collector<'_> {
-    /// Prints the results in the order of the lines, until all are printed. `progress` is that of the first open line.
+    /// Prints the results in the order of the lines, until all are printed. `progress` is the progress that the first
+    /// unfinished line has reported.
     pub(super) async fn print_all(&mut self, progress: &RefCell<Option<String>>) -> Result<(), Diagnostic> {
         let (waiter, backlog) = (self.waiter, &self.waiter.submitter.backlog);
         let (mut looks, mut has_input) = (tokio::time::interval(LOOK), true);
@@ -58,15 +59,15 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Cancels the tasks that have not ended. As JSON, prints all lines that have, because each object names its line.
-    /// After too many failures it prints them in any format, because the failures may be behind a slow line.
-    /// `is_read` is false if the reader of stdout has closed it.
+    /// Cancels the unfinished tasks. With JSON output, it prints all finished lines, even out of order, because each
+    /// object names its line. After too many failures, it prints them in any format, because the failures may be behind
+    /// a slow line. `is_stdout_open` is false if the reader of stdout has closed it.
     pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_read: bool) {
         let is_logged = is_read && self.output.is_json();
         self.waiter.submitter.stopping.cancel();
         self.copied = CopiedPrefix::default();
         if is_logged {
-            // These come first, because the cluster may not answer, and a second signal may follow.
+            // These come first, because the cluster may not respond, and a second signal may follow.
             self.print_arrived().await;
         }
         let is_known = submit.is_terminated() || tokio::time::timeout(ANSWER_TIMEOUT, submit).await.is_ok();
@@ -129,11 +130,11 @@ impl Collector<'_> {
         tasks.len()
     }
 
-    /// Keeps a result until it is printed. If its output is here, its record may give way at once, because an earlier
-    /// line may need the room.
+    /// Keeps a result until it is printed. If its output has arrived, its task is acknowledged immediately, because an
+    /// earlier line may need the quota that its record takes.
     fn receive(&mut self, mut ended: EndedLine) {
         self.failures_left = self.failures_left.map(|left| left.saturating_sub(u64::from(ended.failure.is_some())));
-        // The reader of an id needs the record, too.
+        // With `-o name`, only the id is printed, and its reader will need the record.
         if !self.waiter.printer.needs_record(&ended) && self.output.format() != Format::Name {
             self.waiter.acknowledgements.add_saved(&ended.task.id, self.waiter.printer.files_of(&ended));
             ended.task.line.payload = Vec::new();
@@ -163,8 +164,8 @@ impl Collector<'_> {
     }
 }
 
-/// Pause between two updates of the progress.
+/// Interval between two updates of the progress.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Time that a stopping run waits for the answer to its last submission, and for each further result.
+/// Time that a stopping run waits for the response to its last submission, and for each further result.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -15,7 +15,7 @@ pub(super) struct LineCounts {
     failed: u64,
     lost: u64,
     cancelled: u64,
-    /// True if a line may have failed because it is no JSON.
+    /// True if a line may have failed because it is not JSON.
     may_need_json: bool,
     /// True if a line has failed with the exit code for a missing program.
     lacks_program: bool,
@@ -27,7 +27,7 @@ pub(super) struct LineCounts {
     interrupted: u64,
     /// Number of lines that ran again for neither reason, for example because an output was lost.
     repeated: u64,
-    /// Number of outputs that are cut in a way that only gets a warning.
+    /// Number of outputs whose truncation only causes a warning.
     cut: u64,
     /// Number of outputs that are missing or incomplete.
     lacking: u64,

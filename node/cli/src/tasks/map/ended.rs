@@ -23,14 +23,14 @@ pub(super) struct EndedLine {
     pub(super) was_interrupted: bool,
     /// The output of the command, also if the command failed.
     pub(super) output: CommandOutput,
-    /// True if the output is the result of another kind than `exec`. It gets a line of its own.
+    /// True if the output is the result of a task type other than `exec`. It is printed with a final newline.
     pub(super) is_value: bool,
-    /// True if `--results` has saved the output of this line of a job, maybe in another folder.
+    /// True if `--results` has saved the output of this line of a job, maybe in another directory.
     pub(super) is_delivered: bool,
     /// The warning of the worker about the result.
     pub(super) warning: Option<String>,
     pub(super) failure: Option<String>,
-    /// True if the task has failed, and its input was the line itself, which is no JSON.
+    /// True if the task has failed, and its input was the line itself, which is not JSON.
     pub(super) may_need_json: bool,
     /// True if the command could not start because its node cannot use the working directory.
     pub(super) lacks_directory: bool,
@@ -73,12 +73,12 @@ impl EndedLine {
         }
     }
 
-    /// Returns true if a missing output is worth another run.
+    /// Returns true if the line may run again to recreate ("remake") a missing output.
     pub(super) fn may_be_remade(&self) -> bool {
         self.failure.is_none() && !self.is_delivered && self.remakes < REMAKES_MAX
     }
 
-    /// Notes the result of a transfer of the output. Returns an error that concerns other lines, too.
+    /// Records the result of a transfer of the output. Returns the error if it concerns other lines, too.
     pub(super) fn note(&mut self, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
         match transfer {
             Ok(()) => {}

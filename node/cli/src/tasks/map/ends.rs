@@ -1,8 +1,9 @@
-//! The ends of many tasks, requested over a few connections.
+//! Waits for many tasks to finish, with only a few long-polling requests. Each request names a batch of tasks, and
+//! returns when one of them has finished.
 //!
 //! # Invariants
 //!
-//! * At most [`ASKS_MAX`] requests are in flight, however many tasks are waited for.
+//! * At most [`REQUESTS_MAX`] requests are in flight, however many tasks are waited for.
 //! * A task that is waited for is part of exactly one request, or of the next one.
 
 use std::collections::HashMap;
@@ -17,13 +18,13 @@ use tokio::task::JoinHandle;
 
 use crate::compat;
 
-/// A common wait for the ends of many tasks. If it is dropped, it sends no more requests.
+/// A shared wait for many tasks. If it is dropped, it sends no more requests.
 pub(super) struct EndWatcher {
     waiters: mpsc::UnboundedSender<(String, EndSender)>,
     asks: JoinHandle<()>,
 }
 
-/// A channel for a task that has ended.
+/// The channel through which a waiter receives its finished task.
 type EndSender = oneshot::Sender<Result<Task, Diagnostic>>;
 
 impl EndWatcher {
@@ -90,7 +91,7 @@ async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, EndSend
     }
 }
 
-/// Asks which of these tasks have ended. The node answers shortly after one has.
+/// Asks which of these tasks have ended. The node responds shortly after one has.
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
     let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(LONG_POLL), ..TasksQuery::default() };
     let answer = match cluster.poll(task::ENDED.request((), &query), LONG_POLL).await {
@@ -100,7 +101,7 @@ async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<End
     (tasks, answer)
 }
 
-/// Returns the result of each task in the answer that needs no more waiting.
+/// Returns the result of each task in the response that needs no more waiting.
 fn results(answer: EndedTasks) -> impl Iterator<Item = (String, Result<Task, Diagnostic>)> {
     let ended = answer.tasks.into_iter().map(|task| (task.id.clone(), Ok(task)));
     let missing = answer.missing.into_iter().map(|task| {

@@ -1,11 +1,11 @@
-//! The entries of the input, read one after the other.
+//! Splits the input of `tenure map` into entries: lines, or strings that end with NUL.
 //!
 //! Users have lists in many forms: with the line ends of Windows, with a byte order mark, in UTF-16, with empty
 //! lines, with names that are not UTF-8. An entry that cannot be used is passed on with the reason, and the others
 //! follow.
 //!
-//! Lines end with CR alone if the beginning of the input has CR and no LF. In other lists, a CR within a line belongs to
-//! the name: a split would run the command for two names that the list does not have.
+//! A single CR ends a line only if the beginning of the input has CR and no LF. Otherwise, a CR within a line is part
+//! of the entry, because splitting there would run the command for two names that are not in the list.
 //!
 //! With `--null`, entries are taken unchanged.
 
@@ -172,7 +172,7 @@ impl<R: Read> InputSplitter<R> {
         }
     }
 
-    /// Returns the next entry, and the character that ends it. An entry longer than [`LINE_MAX`] lacks its rest.
+    /// Returns the next entry, and the character that ends it. An entry longer than [`LINE_MAX`] is truncated.
     pub(super) fn entry(&mut self) -> io::Result<Option<(Vec<u8>, Option<u8>)>> {
         let (mut units, mut ending) = (Vec::new(), None);
         while let Some(unit) = self.next_unit()? {

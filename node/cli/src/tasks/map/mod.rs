@@ -9,8 +9,8 @@
 //!
 //! # Invariants
 //!
-//! * A line becomes one task, even if its submission is repeated. The once key of the task names the session of the
-//!   run and the number of the line.
+//! * A line becomes one task, even if its submission is repeated. The idempotency key of the task names the session of
+//!   the run and the number of the line.
 //! * The output of each command is printed unchanged, as a whole and in order, also if the command failed. Failed
 //!   lines are listed on stderr and make the exit code 1.
 //! * A line whose output is lost with its node runs again, unless it runs at most once. An output that stays
@@ -18,8 +18,8 @@
 //! * A line that cannot be run is listed with the failed ones, and the other lines continue.
 //! * The number of tasks in flight has a limit, and so has the memory for results that wait for an earlier line. So
 //!   the input may be endless.
-//! * A task is acknowledged when its output has arrived, or if it has none and another task takes its place. Its record
-//!   then gives way when the cluster is short of room. Only a large output arrives as late as it is printed.
+//! * A task is acknowledged when its output has arrived, or if it has none and another task takes its place. The
+//!   cluster may then evict its record when it nears the quota. A large output is only fetched when it is printed.
 //! * When a run ends, all of its tasks that have not ended are cancelled, even those whose submission was in flight.
 //!   If the run is killed, the nodes cancel them.
 //! * If a node dies, the run takes longer, and nothing else happens. This is also true for the node that the run
@@ -161,7 +161,7 @@ cluster is still full, this program waits.
 If this program exits early, the commands that are still running are stopped. With -o jsonl, it first prints every \
 finished line, including lines that come after an unfinished line.";
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 ///
@@ -196,7 +196,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // Only here is an unreachable cluster an error. Later, the run waits for it.
     let input = match KnownFields::of(&asked).await {
         Err(error) if error.code == Code::Unreachable => return Err(error),
-        // Of a large output, JSON shows only the part in the result.
+        // JSON output shows only the part of a large output that is in the result, so it needs the full-size results.
         Ok(known) if known.short_result && !frame.output.is_json() => input.with_short_results(),
         _ => input,
     };
@@ -218,6 +218,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     };
     let mut read = input.read();
     let (tasks, recorded) = mpsc::unbounded_channel();
+    // Submit the lines and print their results concurrently, until the work is done, a signal arrives or the timeout
+    // expires. Then cancel any unfinished tasks, and send the last acknowledgements.
     let ended = {
         let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
@@ -287,5 +289,5 @@ async fn expiry(timeout: Option<Duration>) {
 /// Time without a quorum after which a run gives up, beyond the outage that its tasks survive.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Time limit for reading the quota. Without an answer, a run assumes the standard one.
+/// Time limit for reading the quota. Without a response, a run assumes the default quota.
 const QUOTA_TIMEOUT: Duration = Duration::from_secs(2);

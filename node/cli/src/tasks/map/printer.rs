@@ -1,6 +1,6 @@
-//! The delivery of ended lines: to stdout, as JSON, or into a folder.
+//! The delivery of ended lines: to stdout, as JSON, or into the directory of `--results`.
 //!
-//! A line takes three steps. [`LinePrinter::fetch`] runs for many lines at once. [`LinePrinter::print`] and
+//! A line takes three steps. [`LinePrinter::fetch`] runs for many lines concurrently. [`LinePrinter::print`] and
 //! [`LinePrinter::report`] follow in the order of the lines. If the output turns out to be missing, a caller can begin
 //! again with another task.
 
@@ -49,7 +49,8 @@ impl LinePrinter {
         })
     }
 
-    /// Fetches the returned files, and saves the output in the folder. Without a folder, loads a small output.
+    /// Fetches the returned files, and saves the output in the results directory. Without that directory, it loads a
+    /// small output into memory.
     pub(super) async fn fetch(&self, ended: &mut EndedLine) -> Result<(), OutputError> {
         let _turn = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
         self.outputs.fetch_returned(&ended.output, ended.task.line.number).await?;
@@ -75,7 +76,7 @@ impl LinePrinter {
         Ok(())
     }
 
-    /// Returns the files that the folder has of a fetched line.
+    /// Returns the files of a fetched line in the results directory.
     pub(super) fn files_of(&self, ended: &EndedLine) -> Vec<PathBuf> {
         let Some(folder) = &self.folder else { return Vec::new() };
         folder.files_of(ended.task.line.number)
@@ -130,7 +131,7 @@ impl LinePrinter {
         }
     }
 
-    /// Names the files of other runs in the folder, when a run that began at `first_line` has ended.
+    /// Warns of the files of other runs in the results directory, when a run that began at `first_line` has ended.
     pub(super) fn warn_of_other_files(&self, first_line: u64) {
         self.folder.iter().flat_map(|folder| folder.warnings(first_line)).for_each(|text| self.output.warning(&text));
     }

@@ -53,8 +53,8 @@ async fn first(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
     cluster.fetch(task::GET.at(&open.oldest()?)).await.ok()
 }
 
-/// Returns the reason why a task cannot start until an operator acts. The run goes on waiting, because the only node
-/// with a label may be restarting. A node of the first release gives no reasons.
+/// Returns the reason why a task cannot start until an operator acts. The run keeps waiting, because the only node with
+/// a label may be restarting. A node of the first release gives no reasons.
 async fn why_blocked(cluster: &Cluster, task: &Task) -> Option<String> {
     if task.state != TaskState::Pending || task.waits_for.is_some() {
         return None;

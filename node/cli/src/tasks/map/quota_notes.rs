@@ -1,4 +1,4 @@
-//! A shortage of room in the cluster: how a run recognises it, and when it tells the user.
+//! How a run of `tenure map` recognises that the cluster's quota is full, and when it tells the user.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -36,12 +36,12 @@ impl QuotaNotes {
     }
 }
 
-/// Returns true if a submission was refused for lack of room.
+/// Returns true if a submission was refused because the cluster is full.
 pub(super) fn is_full(error: &Diagnostic) -> bool {
     error.code == Code::Busy || compat::is_cluster_full(error)
 }
 
-/// A shorter wait gets no note, because received outputs give way within this time.
+/// A shorter wait gets no note, because the cluster evicts acknowledged outputs within this time.
 const QUIET: Duration = Duration::from_secs(1);
 
 const NOTES_EVERY: Duration = Duration::from_secs(60);

@@ -12,7 +12,7 @@ use crate::shell::output::Output;
 
 /// Completes and checks the settings that the user has chosen.
 pub(super) fn settings(mut task: NewTask, output: &Output) -> Result<NewTask, Diagnostic> {
-    // For another kind, these values would override the defaults of its worker.
+    // For another task type, these values would override the defaults of its worker.
     if task.kind == exec::KIND {
         task.retries = task.retries.or(Some(if may_run_twice(&task) { RETRIES } else { 0 }));
         task.backoff_ms.get_or_insert(BACKOFF_MS);
@@ -47,8 +47,9 @@ pub(super) const RETRIES: u32 = 2;
 /// Wait before the first retry of a command, in milliseconds.
 pub(super) const BACKOFF_MS: u64 = 250;
 
-/// Minimum time that records are kept: twice the minute for which a run waits for an answer. With less, a result could
-/// expire before the run has read it. Its once key would expire with it, so a repeated submission would run the line twice.
+/// Minimum time that records are kept: twice the minute for which a run waits for a response. With less, a result could
+/// expire before the run has read it. Its idempotency key would expire with it, so a repeated submission would run the
+/// line twice.
 const KEEP_MIN: Duration = Duration::from_secs(120);
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The command of a run, with placeholders such as `{}`, `{/.}`, `{2}` and `{#}`.
 //!
-//! The placeholders are those of GNU parallel. Braces also belong to shells, `awk` and JSON, so all but `{}` need a
-//! flag. With one, `${1}` still stays as it is, and `{{1}}` becomes `{1}`.
+//! The placeholders are the same as in GNU parallel. Braces are also syntax of shells, `awk` and JSON, so every
+//! placeholder except `{}` must be enabled by a flag, such as `--paths` or `--csv`. Even then, `${1}` stays as it is,
+//! and `{{1}}` becomes `{1}`.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -88,6 +89,8 @@ impl Template {
         Ok(words.into_iter().map(|word| Word(OsString::from_vec(word))).collect())
     }
 
+    /// Splits one word of the command into literal text and placeholders. Braces that `syntax` does not enable stay
+    /// literal, and the first such case becomes the hint.
     fn push(&mut self, word: &[u8], syntax: Syntax, header: &[String]) -> Result<(), Diagnostic> {
         let (mut pieces, mut done) = (Vec::new(), 0);
         for (open, close) in braces(word) {
@@ -223,19 +226,19 @@ fn known_columns(header: &[String]) -> String {
     format!("the first row has `{}`", header.join("`, `"))
 }
 
-/// Returns true if a text is a name, spelt right or wrong. Punctuation that the name lacks may belong to a program.
+/// Returns true if `text` is `name`, perhaps misspelt. Punctuation that the name lacks may belong to a program.
 fn is_spelling_of(text: &str, name: &str) -> bool {
     text.trim() == text && text.chars().all(|c| is_plain(c) || name.contains(c)) && is_similar(text, name)
 }
 
-/// Returns true if a text may be a column as well as a part of a program, such as `row.id` or ` file `.
+/// Returns true if `text` could be either a column or a part of a program, such as `row.id` or ` file `.
 fn may_mean_column(text: &str, header: &[String]) -> bool {
     let bare = |text: &str| text.replace(|c: char| !c.is_alphanumeric(), "");
     let is_dotted = text.split('.').all(|word| word.starts_with(char::is_alphanumeric) && word.chars().all(is_plain));
     is_dotted || header.iter().map(|name| bare(name)).any(|name| !name.is_empty() && is_similar(&bare(text), &name))
 }
 
-/// Returns true if a text differs from a name in case, and in at most a quarter of its characters.
+/// Returns true if `text` differs from `name` in at most a quarter of its characters, ignoring case.
 fn is_similar(text: &str, name: &str) -> bool {
     strsim::osa_distance(&text.to_lowercase(), &name.to_lowercase()) <= name.chars().count() / 4
 }
@@ -266,7 +269,7 @@ fn stem(path: &[u8]) -> &[u8] {
     without_extension(file_name(path))
 }
 
-/// Returns the folder of a path, as `dirname` does.
+/// Returns the directory of a path, as `dirname` does.
 fn parent(path: &[u8]) -> &[u8] {
     let named = without_last_slashes(path);
     match without_last_slashes(&named[..named.len() - file_name(named).len()]) {

@@ -28,13 +28,13 @@ pub(super) struct ResultWaiter<'a> {
     pub(super) acknowledgements: Acknowledgements,
 }
 
-/// The fate of the open tasks of a run that stops.
+/// The result of cancelling the unfinished tasks of a run that stops.
 #[derive(Default)]
 pub(super) struct Cancellation {
     pub(super) cancelled: usize,
-    /// The tasks that had ended by themselves.
+    /// The tasks that had already finished.
     pub(super) ended: BTreeSet<String>,
-    /// Number of tasks without an answer.
+    /// Number of tasks whose cancellation was not confirmed.
     pub(super) left: usize,
 }
 
@@ -67,7 +67,7 @@ impl ResultWaiter<'_> {
         self.fetch(self.result_of(task).await?).await
     }
 
-    /// Does the same for a line whose output went missing after it had ended.
+    /// Runs a line again because its output is missing. Waits for it, and fetches the new output.
     pub(super) async fn remake(&self, ended: EndedLine, why: Diagnostic) -> Result<EndedLine, Diagnostic> {
         self.fetch(self.run_again(ended, &why).await?).await
     }

@@ -1,4 +1,4 @@
-//! The tasks of a run: records one task per line, and waits for room if the cluster is full.
+//! Submits ("records") one task for each line of a run, and waits while the cluster's quota is full.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,8 +46,8 @@ pub(super) struct SubmittedLine {
 }
 
 impl LineSubmitter {
-    /// Records a task for every line, in batches, as the backlog has room. When the run stops, it returns as soon as the
-    /// last submission has an answer.
+    /// Records a task for every line, in batches, whenever the backlog has capacity. When the run stops, it returns as
+    /// soon as the last submission has a response.
     pub(super) async fn submit_all(
         &self,
         lines: &mut mpsc::Receiver<Result<InputItem, Diagnostic>>,
@@ -163,7 +163,7 @@ impl LineSubmitter {
         if batch.tasks.is_empty() {
             return Ok(Vec::new());
         }
-        // The once keys make it safe to repeat.
+        // The idempotency keys make the request safe to repeat.
         let recorded = self.cluster.fetch(task::SUBMIT_BATCH.request((), batch).repeatable()).await?;
         let ids: Vec<String> = recorded.tasks.into_iter().map(|task| task.id).collect();
         if ids.len() != batch.tasks.len() {

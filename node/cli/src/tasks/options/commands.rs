@@ -39,7 +39,8 @@ pub(crate) struct CommandOptions {
 }
 
 impl CommandOptions {
-    /// Returns a command with these options. Only a named folder, or one with the program, is needed on every node.
+    /// Returns the payload of a command with these options. The directory is required on the node only if the user has
+    /// named it, or if the program is a relative path in it. Otherwise it is only preferred.
     pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
         let is_in_folder = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
@@ -65,7 +66,7 @@ impl CommandOptions {
         Ok(Word(folder(self.folder.as_deref())?.into()))
     }
 
-    /// Returns the folder if the user has named one.
+    /// Returns the directory if the user has named one.
     pub(crate) fn named_directory(&self) -> Result<Option<Word>, Diagnostic> {
         self.folder.is_some().then(|| self.folder()).transpose()
     }
@@ -88,8 +89,8 @@ pub(crate) fn command_task(command: &impl serde::Serialize, settings: &NewTask) 
     NewTask { kind, payload, ..settings.clone() }
 }
 
-/// Returns the folder that the user means, as an absolute path. For the current folder it uses the path that the
-/// shell shows, which may contain a symbolic link. Other machines may have that link, but not the folder to which it
+/// Returns the directory that the user means, as an absolute path. For the current directory it uses the path that the
+/// shell shows, which may contain a symbolic link. Other machines may have that link, but not the directory to which it
 /// leads here.
 pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
     let given = given.unwrap_or(Path::new(""));
@@ -103,7 +104,7 @@ pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
         named.is_absolute() && ids(named).is_some() && ids(named) == ids(&current)
     };
     let named = std::env::var_os("PWD").map(PathBuf::from).filter(is_current);
-    // After a symbolic link, `..` means another folder for the system than for the shell.
+    // After a symbolic link, `..` means a different directory for the system than for the shell.
     let goes_up = given.components().any(|part| part == Component::ParentDir);
     let base = named.filter(|_| !goes_up).unwrap_or(current);
     Ok(base.join(given).components().collect())

@@ -6,7 +6,7 @@ use std::ffi::OsString;
 use sdk::handler::allocation::THREADS;
 use sdk::handler::word::Word;
 
-/// Returns those of these variables that are valid on another machine, for a task that requests these resources.
+/// Returns the variables that are valid on another machine, for a task that requests these resources.
 pub(super) fn portable(
     variables: impl Iterator<Item = (OsString, OsString)>,
     resources: &BTreeMap<String, u64>,
@@ -25,7 +25,8 @@ fn overrides(name: &str, resources: &BTreeMap<String, u64>) -> bool {
         || (resources.contains_key("memory") && name == "GOMEMLIMIT")
 }
 
-/// The variables that describe this machine, its login session or this process. Those of Tenure also hold the token.
+/// The variables that describe this machine, its login session or this process. Tenure's own variables also hold the
+/// token.
 const LOCAL: &str = "TENURE_* TMPDIR TMP TEMP TEMPDIR HOSTNAME HOST PWD OLDPWD SHLVL _ \
     DISPLAY WAYLAND_DISPLAY XAUTHORITY DBUS_SESSION_BUS_ADDRESS XDG_RUNTIME_DIR XDG_SESSION_* \
     SSH_AUTH_SOCK SSH_AGENT_PID SSH_CLIENT SSH_CONNECTION SSH_TTY \

@@ -1,4 +1,5 @@
-//! The waits for nodes whose files cannot be read.
+//! Tracks how long to wait for a node whose output files cannot be read. The node may only be restarting, so its
+//! outputs count as missing only after [`ABSENCE_MAX`].
 //!
 //! Each member gets its own time to restart. Nodes that the cluster does not know, as after a restore, share one wait:
 //! any of them could have joined during it.

@@ -1,4 +1,4 @@
-//! The output of an ended command, as far as its result has it.
+//! The output of a finished command: the part that is in the task's result, and references to the files with the rest.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, TaskState};
@@ -19,10 +19,10 @@ pub(crate) struct CommandOutput {
 }
 
 impl CommandOutput {
-    /// Returns the output of a task of any kind.
+    /// Returns the output of a task of any type.
     pub(crate) fn of(task: &Task) -> Self {
         let result = task.output().unwrap_or_default();
-        // `tenure worker exec` reports a failure in the same form, for any kind.
+        // `tenure worker exec` reports a failure in the same form, for any task type.
         let may_be_report = task.kind == exec::KIND || task.state == TaskState::Failed;
         may_be_report.then(|| Self::parse(&task.id, &result)).flatten().unwrap_or_else(|| Self::plain(result))
     }
@@ -34,7 +34,7 @@ impl CommandOutput {
         Some(Self { task: task.to_owned(), report, cut, files: OutputFiles::parse(result) })
     }
 
-    /// Takes the result of another kind of task as stdout.
+    /// Treats the result of another task type as stdout.
     pub(crate) fn plain(stdout: Vec<u8>) -> Self {
         Self { report: Report { stdout, ..Report::default() }, ..Self::default() }
     }

@@ -1,4 +1,7 @@
-//! The part of an output that its receiver has. If the rest is lost, the output of a second run can continue it.
+//! The part of an output that has already been printed or saved.
+//!
+//! Suppose that half of an output was printed when its node was lost. The line runs again, and printing continues after
+//! that half, provided that the new output begins with the same bytes.
 
 use sha2::{Digest as _, Sha256};
 
@@ -7,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 pub(crate) struct CopiedPrefix {
     pub(crate) bytes: u64,
     pub(super) hash: Sha256,
-    /// True if the last line has no end.
+    /// True if the last line has no newline yet.
     pub(crate) is_in_line: bool,
 }
 

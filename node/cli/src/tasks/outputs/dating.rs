@@ -1,8 +1,8 @@
-//! The modification time of returned files, by which make decides whether they are up to date.
+//! Chooses the modification time of returned files, by which `make` decides whether they are up to date.
 //!
 //! A result is dated at its arrival, so it is newer than its sources, and newer than anything that was made from its
-//! previous version. But if a sent file has changed in the meantime, the result is dated just before that change, as if
-//! the command had run locally before it.
+//! previous version. But suppose that the user edits `main.c` while the cluster compiles it. If a sent file has changed
+//! in the meantime, the result is dated just before that change, as if the command had run locally before it.
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use sdk::handler::tarball::Staging;
 #[derive(Default)]
 pub(super) struct Dating(HashMap<(PathBuf, u64), Search>);
 
-/// The time for the last write of a command.
+/// The modification time for the file that a command wrote last.
 pub(super) struct Date {
     pub(super) time_ns: u64,
     /// The changed file that the results must be older than.
@@ -31,7 +31,7 @@ struct Search {
 
 impl Dating {
     /// Returns the date for the files of an archive. `is_result` is true for the files that earlier archives have
-    /// written. These are no edits, and neither are the files of this archive.
+    /// written. Neither those nor the files of this archive count as edits.
     pub(super) fn of(&mut self, staging: &Staging, root: &Path, is_result: impl Fn(&Path) -> bool) -> Date {
         let now = Instant::now();
         self.0.retain(|_, search| search.expires > now);

@@ -1,4 +1,8 @@
-//! The directory that gets the returned files: it decides which are written, and tells the user what they replace.
+//! The local directory that receives returned files. This module decides which files are written, and tells the user
+//! what they replace.
+//!
+//! For example, a user attaches to a job, edits a returned file, and attaches again. A *receipt* (see `receipts`) shows
+//! that the file's archive was unpacked before, so the edit is kept.
 //!
 //! # Invariants
 //!
@@ -6,7 +10,7 @@
 //!   arrive.
 //! * A file of an archive that has a receipt is written again only if it is missing, or if another job has replaced
 //!   it. So no edit is reverted. A file that stays although it differs is counted in a warning.
-//! * A file that has changed since it was sent or fetched is replaced only after it has got a backup.
+//! * A file that has changed since it was sent or fetched is replaced only after a backup of it was made.
 //! * Each file whose content is replaced is counted in a message, which is printed when this is dropped.
 
 use std::cell::OnceCell;
@@ -54,7 +58,7 @@ pub(super) struct Destination {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileAction {
     Write,
-    /// The directory has this file, or that of a later line.
+    /// The directory already has this file, or the version from a later line.
     Skip,
     /// The local file has changed since it was fetched.
     KeepEdit,
@@ -64,7 +68,7 @@ enum FileAction {
 #[derive(Clone)]
 pub(super) struct FileOrigin {
     pub(super) line: u64,
-    /// A text that tells the archive from all others of its job.
+    /// A string that distinguishes the archive from all others of its job.
     pub(super) archive: String,
 }
 
@@ -75,7 +79,7 @@ struct DestinationWriter {
     content: u64,
 }
 
-/// The distinct names for a message.
+/// The distinct file names for a message: their number, and the first few of them.
 #[derive(Default)]
 struct ListedNames {
     hashes: HashSet<u64>,
@@ -152,7 +156,8 @@ impl Destination {
         Ok(())
     }
 
-    /// Writes files, and notes what they replace. Each comes with true if another line has returned another version.
+    /// Writes files, and notes what they replace. The flag of each file is true if another line has returned a
+    /// different version of it.
     fn write(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<()> {
         let is_result = |name: &Path| self.writers.contains_key(&self.hasher.hash_one(name));
         let date = self.dating.of(staging, &self.root, is_result);
@@ -178,7 +183,7 @@ impl Destination {
         Ok(())
     }
 
-    /// Returns true if the local version of a file came after the sending or after a fetch, and not from a job.
+    /// Returns true if the local file was changed after it was sent or fetched, and no job has written that version.
     fn has_local_change(&self, staging: &Staging, file: &StagedFile) -> bool {
         let (name, path) = (file.name.as_path(), self.root.join(&file.name));
         let Some(local) = path.metadata().ok().filter(|found| found.is_file()) else { return false };

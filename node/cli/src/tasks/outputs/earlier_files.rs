@@ -1,4 +1,5 @@
-//! The files that a folder of results had before a run. A reader of `*.out` would take them for results of the run.
+//! The files that the directory of `--results` contained before a run. The user is warned of them, because a script
+//! that reads `*.out` would mistake them for results of this run.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,7 +12,7 @@ use sdk::handler::outputs::Stream;
 #[derive(Debug, Default)]
 pub(super) struct EarlierFiles {
     left: BTreeSet<ResultFileName>,
-    /// The files `N.out` that have got another content.
+    /// The files `N.out` that this run has replaced with different content.
     replaced: BTreeSet<ResultFileName>,
 }
 

@@ -1,4 +1,5 @@
-//! `tenure task erase` and `tenure job erase`: remove ended tasks with all that stems from them.
+//! `tenure task erase` and `tenure job erase`: erase finished tasks, with their files and related tasks (children,
+//! hooks and undo tasks).
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -38,7 +39,7 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Dia
     erasure.finish(KEPT_TASK).await
 }
 
-/// Removes a job, and erases its tasks and those of all earlier jobs with this name.
+/// Removes a job, and erases its tasks and the tasks of all earlier jobs with this name.
 pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
     // If the role or the cluster version allows no erasure, the job must stay.
@@ -110,7 +111,7 @@ impl<'a> EraseCommand<'a> {
         Ok(members)
     }
 
-    /// Erases the tasks of a removed job, which keeps them until all have stopped.
+    /// Erases the tasks of a removed job. The job keeps them until all have stopped, so this retries until the timeout.
     async fn erase_when_free(&mut self, tasks: &BTreeSet<TaskId>) -> Result<(), Diagnostic> {
         let (mut kept, begin) = (self.erase(tasks).await?, Instant::now());
         while !kept.is_empty() && begin.elapsed() < self.timeout {
@@ -246,7 +247,7 @@ const KEPT_RELATED: &str = "they are unfinished, or a replay or another task nee
 
 const UNKNOWN: &str = "check the ids; a token with a prefix finds only tasks that have a record or are in the history";
 
-/// Maximum number of tasks in a request or an answer.
+/// Maximum number of tasks in a request or a response.
 const PAGE: u32 = 1_000;
 
 /// Maximum number of kept tasks that a message names.

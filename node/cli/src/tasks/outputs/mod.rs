@@ -1,4 +1,4 @@
-//! The whole outputs of commands, fetched piece by piece from the nodes that have them.
+//! Fetches the complete outputs of commands. A large output is a file on a node, and is read piece by piece.
 //!
 //! # Invariants
 //!
@@ -43,7 +43,7 @@ use crate::shell::retry::{PAUSE, reconnecting};
 pub(crate) struct OutputFetcher {
     cluster: RefCell<Cluster>,
     output: Output,
-    /// Time limit for a cluster that does not answer.
+    /// Time limit for a cluster that does not respond.
     outage_max: Option<Duration>,
     absent: RefCell<Absences>,
     destination: Arc<Mutex<Destination>>,
@@ -86,7 +86,7 @@ impl OutputFetcher {
         self.copy(it, Stream::Stdout, copied, sink).await
     }
 
-    /// Passes the stderr of a command on to that of this process.
+    /// Prints the stderr of a command to the stderr of this process.
     pub(crate) async fn print_stderr(&self, it: &CommandOutput) -> Result<(), OutputError> {
         let sink: Sink<'_> = &mut |bytes| {
             self.output.complaints(bytes);
@@ -95,11 +95,11 @@ impl OutputFetcher {
         self.copy_stderr(it, sink).await
     }
 
-    /// Moves the content of small files into the report. Many calls can run at once, ahead of the printing.
+    /// Moves the content of small files into the report. Many calls can run concurrently, ahead of the printing.
     pub(crate) async fn load(&self, it: &mut CommandOutput) -> Result<(), OutputError> {
         for stream in [Stream::Stdout, Stream::Stderr] {
             let Some(file) = it.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
-            // The asked node checks the hash of a file that is one piece.
+            // The contacted node checks the hash of a file that fits into one piece.
             let whole = self.piece(file, request(it, stream, 0, LOAD_MAX)).await;
             match whole {
                 Err(OutputError::Missing(_)) if stream == Stream::Stderr => {}
@@ -127,7 +127,7 @@ impl OutputFetcher {
         sink(&it.report.stderr).map_err(OutputError::Other)
     }
 
-    /// Passes on a stream after the part that is `copied`, which may be that of an earlier run.
+    /// Passes on a stream after the part that is `copied`, which may stem from an earlier run of the command.
     async fn copy(
         &self,
         it: &CommandOutput,
@@ -177,13 +177,14 @@ impl OutputFetcher {
                 Err(error) => return Err(OutputError::of_request(error)),
             }
             tokio::time::sleep(PAUSE).await;
-            // The asked node may be too old for the route, or the only one that is cut off from the file.
+            // The contacted node may be too old for the route, or may be the only node that cannot reach the file. So
+            // try another.
             tries += 1;
             cluster = cluster.beginning_at(tries);
         }
     }
 
-    /// Notes that a file cannot be read. Returns true if its node is still awaited.
+    /// Notes that a file cannot be read. Returns true if it is still worth waiting for its node.
     async fn may_return(&self, cluster: &Cluster, file: &OutputFile, why: &Diagnostic) -> bool {
         if let Some(since) = self.absent.borrow().since(&file.node) {
             return since.elapsed() < ABSENCE_MAX;
@@ -234,7 +235,7 @@ const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beg
 /// Maximum size of a file that is loaded into memory, in bytes. A result may be as large.
 const LOAD_MAX: u64 = 768 << 10;
 
-/// Time for which the asked node waits for the one with the file.
+/// Time for which the contacted node waits for the node with the file.
 const RELAY_WAIT: Duration = Duration::from_secs(5);
 
 /// Time limit for one piece, unless its transfer makes progress.

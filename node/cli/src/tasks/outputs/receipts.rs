@@ -1,7 +1,9 @@
-//! The receipts of a job in a directory: the files that each archive of returned files has brought there.
+//! A *receipt* records which files one archive of returned files has written into a local directory. When the user
+//! attaches to a job again, the receipts show which archives need not be fetched again.
 //!
-//! They are in the user's state directory, so that nothing but results lies among the results. Each job has a file for
-//! each directory, with a line of JSON for each receipt. Without its receipt, an archive is only written again.
+//! Receipts are stored in the user's state directory, so that they do not clutter the results. There is one file for
+//! each job and directory, with a line of JSON for each receipt. A lost receipt only means that its archive is written
+//! again.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File};
@@ -26,7 +28,7 @@ pub(super) struct Receipts {
     /// The position of the last receipt of each line.
     lines: HashMap<u64, Range<u64>>,
     hasher: RandomState,
-    /// Its stem stands for the directory, and its extension for the job.
+    /// The path of the file. Its stem identifies the directory, and its extension the job.
     path: PathBuf,
 }
 
@@ -69,7 +71,7 @@ impl Receipts {
     /// Opens or creates a file, and passes its receipts to `visit`.
     pub(super) fn open(path: &Path, mut visit: impl FnMut(&Receipt)) -> io::Result<Self> {
         let file = File::options().read(true).append(true).create(true).open(path).map_err(unwritable(path))?;
-        // This only delays the removal.
+        // The new time only delays the removal of unused receipts, so an error is ignored.
         let _ = file.set_modified(SystemTime::now());
         let (mut positions, mut lines, hasher, mut start) = (HashMap::new(), HashMap::new(), RandomState::new(), 0);
         for text in BufReader::new(&file).split(b'\n') {

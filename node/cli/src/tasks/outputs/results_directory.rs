@@ -1,10 +1,10 @@
-//! The folder of `--results`, with the output of each line in a file.
+//! The directory of `--results`. The output of input line N is saved there as `N.out` (or `N.failed`) and `N.err`.
 //!
 //! # Invariants
 //!
 //! * A file gets its name only when it is complete. `N.out` is the whole stdout of a command that has succeeded.
 //! * Only another success replaces `N.out`. `N.failed` and `N.err` belong to the latest run of the line.
-//! * A file that has the right content is neither fetched nor written again.
+//! * A file that already has the expected content is neither fetched nor written again.
 
 use std::cell::{Cell, RefCell};
 use std::fs::{self, File, Permissions};
@@ -21,7 +21,7 @@ use tokio::task::coop::consume_budget;
 use super::earlier_files::{EarlierFiles, Ending, ResultFileName};
 use super::{CommandOutput, CopiedPrefix, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
 
-/// A folder for outputs.
+/// A directory for outputs.
 #[derive(Debug)]
 pub(crate) struct ResultsDirectory {
     pub(crate) path: PathBuf,
@@ -31,16 +31,16 @@ pub(crate) struct ResultsDirectory {
 }
 
 impl ResultsDirectory {
-    /// Creates the folder if it is missing, and checks that it takes files.
+    /// Creates the directory if it is missing, and checks that it is writable.
     pub(crate) fn create(path: &Path) -> Result<Self, Diagnostic> {
         match fs::create_dir_all(path).and_then(|()| tempfile::tempfile_in(path)) {
-            // A folder may take files without letting its users list them.
+            // A directory may be writable without being listable.
             Ok(_) => Ok(Self::new(path, EarlierFiles::list(path).unwrap_or_default())),
             Err(error) => Err(Diagnostic { code: Code::Usage, ..unwritable(path, &error) }),
         }
     }
 
-    /// Opens an existing folder.
+    /// Opens an existing directory.
     pub(crate) fn open(path: &Path) -> Result<Self, Diagnostic> {
         EarlierFiles::list(path).map(|earlier| Self::new(path, earlier)).map_err(|error| {
             Diagnostic::new(Code::Usage, format!("cannot read the results in `{}`: {error}", path.display()))
@@ -91,7 +91,7 @@ impl ResultsDirectory {
         is_whole.then(|| names_of(line, is_done, it).into_iter().map(|name| self.path_of(name)).collect())
     }
 
-    /// Moves the content of small saved files into the report, as [`OutputFetcher::load`] does with those of a node.
+    /// Moves the content of small saved files into the report, as [`OutputFetcher::load`] does with files on a node.
     pub(crate) fn load(&self, line: u64, is_done: bool, it: &mut CommandOutput) {
         for name in names_of(line, is_done, it) {
             if let Some(file) = it.files.of(name.stream()).filter(|file| file.bytes <= LOAD_MAX)
@@ -121,7 +121,7 @@ impl ResultsDirectory {
         }
     }
 
-    /// Copies a stream into a draft.
+    /// Copies a stream into a temporary file (a draft).
     async fn fetch(
         &self,
         outputs: &OutputFetcher,
@@ -180,7 +180,7 @@ impl Drop for ResultsDirectory {
     }
 }
 
-/// Returns the files for the output of a line, with that of stdout first.
+/// Returns the files for the output of a line, with the file for stdout first.
 fn names_of(line: u64, is_done: bool, it: &CommandOutput) -> Vec<ResultFileName> {
     let stdout = if is_done && it.check_whole().is_ok() { Ending::Out } else { Ending::Failed };
     let stderr = (!it.report.stderr.is_empty()).then_some(Ending::Err);
@@ -194,7 +194,7 @@ async fn hash_of(path: &Path) -> io::Result<Sha256> {
             0 => return Ok(hash),
             length => hash.update(&buffer[..length]),
         }
-        // A file may have gigabytes. Meanwhile, other lines go on, and signals are noticed.
+        // A file may have gigabytes. Meanwhile, other lines make progress, and signals are noticed.
         consume_budget().await;
     }
 }

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * No file is replaced before the whole archive has arrived and its hash was checked.
-//! * The files are durable when the fetch returns, so the cluster may then give up its copies.
+//! * The files are durable when the fetch returns, so the cluster may then evict its copies.
 //! * A fetch that is dropped, as after Ctrl-C, has either written all its files or none, and leaves no draft.
 
 use std::fs::File;
@@ -32,11 +32,11 @@ struct Unpacking {
 /// A guard that stops the unpacking, and waits until its staging directory is removed. The process may end right after.
 struct StopOnDrop(Arc<Unpacking>);
 
-/// An archive that cannot be read any further when its fetch has stopped.
+/// A reader of an archive that fails once the fetch has been stopped.
 struct Stoppable<'a>(File, &'a AtomicBool);
 
 impl OutputFetcher {
-    /// Lets later runs for a job know which files this one has written. `job` tells the job from all others.
+    /// Lets later runs for a job know which files this one has written. `job` is a string that identifies the job.
     pub(crate) fn keep_receipts(&self, job: String) {
         self.destination.lock().keep_receipts(job);
     }

@@ -13,7 +13,7 @@ use crate::shell::exit::Exit;
 use crate::shell::output::{Output, or_dash};
 use crate::tasks::outputs::CommandOutput;
 
-/// Returns the exit code. Prints the reason for a failure, unless the command has ended by itself.
+/// Returns the exit code. Prints the reason for a failure, unless the command has exited on its own.
 pub(super) fn report(PrintedTask { task, flaw }: &PrintedTask, output: &Output) -> Exit {
     flaw.iter().for_each(|flaw| output.error(flaw));
     let (code, exit) = match (&task.state, failure_of_command(task)) {
@@ -24,12 +24,12 @@ pub(super) fn report(PrintedTask { task, flaw }: &PrintedTask, output: &Output) 
         _ => (Code::TaskFailed, status(task)),
     };
     let Task { id, state, message, .. } = task;
-    // The long form would name the exit code of the error instead of that of the command.
+    // The long form would name the exit code of the error instead of the command's exit code.
     output.error_in_one_line(&Diagnostic::new(code, format!("{id} {state}: {}", or_dash(message.as_ref()))));
     exit
 }
 
-/// Returns true unless the command has ended by itself.
+/// Returns true unless the command has exited on its own.
 pub(super) fn was_interrupted(task: &Task) -> bool {
     task.state != TaskState::Done && failure_of_command(task) != Some(FailureCause::Exited)
 }

@@ -1,4 +1,4 @@
-//! The stdin of this process, as a part of a command's order.
+//! The stdin of this process, as a part of a command's payload.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * The task ends with this program, unless it has a once key. It is submitted once.
+//! * The task ends with this program, unless it has an idempotency key. It is submitted once.
 //! * Signals and `--timeout` take effect even while a slow reader blocks the output.
 
 mod exit;
@@ -77,7 +77,7 @@ impl Args {
 
 /// Runs a command, and returns its exit code.
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    // `--timeout` limits the whole run, and no single request.
+    // `--timeout` limits the whole run, and not each request.
     let mut expiry = pin!(expired(frame.timeout));
     let frame = &Frame { timeout: None, ..frame.clone() };
     let (cluster, output) = (frame.cluster()?, &frame.output);
@@ -105,7 +105,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         biased;
         printed = &mut printing => match printed.unwrap_or(Err(Exit::FAILED)) {
             Ok(ended) => {
-                // The build tool decides about the target of a command that has failed by itself. It may ignore that.
+                // If the command has failed on its own, the build tool decides what happens to the target, because it
+                // may ignore the failure.
                 if exit::was_interrupted(&ended.task) { remove_targets() } else { targets.refresh() }
                 presence.end().await;
                 let exit = exit::report(&ended, output);
@@ -138,7 +139,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     result
 }
 
-/// Submits the task. Returns its id, and true unless the once key has led to an earlier task.
+/// Submits the task. Returns its id, and true unless the idempotency key has led to an earlier task.
 async fn record(
     task: NewTask,
     key: Option<String>,
@@ -168,7 +169,7 @@ async fn stop(id: TaskId, printing: Printing, cluster: Cluster, output: &Output)
         _ => return,
     };
     let stopped = async {
-        // A log ends with its command. No output is sent from beyond its end.
+        // A log ends when its command does. Reading beyond its end waits for that without transferring any output.
         let reader = LogReader::quiet(cluster, id);
         let mut log = reader.log(attempts, u64::MAX).until_end();
         while let Ok(Some(_)) = log.next().await {}

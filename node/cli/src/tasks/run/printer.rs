@@ -37,13 +37,14 @@ pub(super) struct TaskPrinter {
     pub(super) frame: Frame,
 }
 
-/// The result of a printer. An exit code stands for an error that is reported, after which the task may still run.
+/// The result of a printer. An `Err` has the exit code of an error that was already printed. The task may then still be
+/// running.
 pub(super) type Printing = oneshot::Receiver<Result<PrintedTask, Exit>>;
 
 /// A task that has ended, and whose output is printed.
 pub(super) struct PrintedTask {
     pub(super) task: Task,
-    /// The reason why stdout is not exactly that of the command, or why its files have not arrived.
+    /// The reason why stdout differs from the command's stdout, or why its files have not arrived.
     pub(super) flaw: Option<Diagnostic>,
 }
 
@@ -58,7 +59,7 @@ struct PrintPosition {
 }
 
 impl TaskPrinter {
-    /// Prints on a thread of its own, because a write blocks for as long as the reader likes.
+    /// Prints on a thread of its own, because a write blocks for as long as the reader is slow.
     pub(super) fn start(self) -> Printing {
         let (done, printing) = oneshot::channel();
         std::thread::spawn(move || {
@@ -156,7 +157,7 @@ impl TaskPrinter {
         *position = end;
     }
 
-    /// Prints the output that only the result has. Returns an error unless stdout is then exactly that of the command.
+    /// Prints the output that only the result has. Returns an error unless stdout then equals the command's stdout.
     async fn print_rest(&self, task: &Task, mut progress: PrintPosition, cluster: Cluster) -> Result<(), Diagnostic> {
         if task.output.as_ref().is_none_or(String::is_empty) {
             return Ok(());

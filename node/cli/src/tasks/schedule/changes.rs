@@ -34,7 +34,8 @@ impl Display for FlagChange {
     }
 }
 
-/// Returns the schedule that a job has from an earlier import. With other needs, that schedule has another name.
+/// Returns the schedule that a job has from an earlier import. If `--needs` has changed, that schedule has a different
+/// name.
 pub(super) fn earlier<'a>(
     job: &Planned,
     new: &NewSchedule,
@@ -66,7 +67,7 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
     all.into_iter().flatten().collect()
 }
 
-/// Returns all differences that the answers of a node show.
+/// Returns all differences that the responses of a node show.
 pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
     let work = [
         FlagChange::of("dates", dates(old), dates(new)),

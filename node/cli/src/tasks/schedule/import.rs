@@ -60,6 +60,8 @@ pub struct Args {
     choices: Choices,
 }
 
+/// Adds or replaces a schedule for each job. Then removes the schedules that earlier releases created for the same jobs
+/// under other names and, with `--prune`, the schedules whose jobs are no longer in the crontab.
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
@@ -127,7 +129,7 @@ impl Args {
         Ok(jobs::plan(&all, &json!([self.name, self.choices.options.task()?.needs])))
     }
 
-    /// Says how a job differs from its earlier schedule, because the user may have forgotten a flag.
+    /// Tells the user how a job differs from its earlier schedule, because the user may have forgotten a flag.
     fn note_changes(&self, job: &Planned, earlier: &Schedule, changes: &[FlagChange], output: &Output) {
         let (name, verb) = (&job.name, if self.dry_run { "would change" } else { "changes" });
         if !changes.is_empty() {
@@ -159,7 +161,8 @@ impl Args {
         Ok(())
     }
 
-    /// Returns the schedule of a job. Its defaults are those of cron: one run at each date, and none later.
+    /// Returns the schedule of a job. The defaults match cron: one run at each scheduled time, without retries, and
+    /// missed runs are skipped.
     fn schedule(&self, job: &Planned, is_old: bool) -> Result<NewSchedule, Diagnostic> {
         let settings = self.choices.options.task()?;
         let retries = settings.retries.unwrap_or(0);
@@ -182,7 +185,7 @@ impl Args {
             Some(name) => vec![name.clone()],
             None => self.files.iter().map(|file| sources::name_of(file)).filter(|name| !name.is_empty()).collect(),
         };
-        // A folder also stands for the files that it no longer has.
+        // A directory also matches the crontabs that have been deleted from it.
         let folder_of =
             |crontab: &'a str| crontab.rsplit_once('/').filter(|_| self.name.is_none()).map(|(folder, _)| folder);
         let is_ours = |crontab: &'a str| names.iter().any(|name| name == crontab || folder_of(crontab) == Some(name));
@@ -215,7 +218,7 @@ async fn add(
     Ok(())
 }
 
-/// Shows a schedule that a dry run leaves out.
+/// Prints the schedule that a dry run would add or replace.
 fn foretell(job: &Planned, schedule: &NewSchedule, changes: &[FlagChange], is_present: bool, output: &Output) {
     let (name, verb) = (&job.name, if is_present { "replace" } else { "add" });
     if output.is_json() {

@@ -1,4 +1,4 @@
-//! The schedule for a job of a crontab: its name, its command, and what it cannot keep.
+//! Converts a job of a crontab into a schedule: its name, its command, and notes on where it differs from cron.
 //!
 //! # Invariants
 //!
@@ -23,7 +23,7 @@ use super::sources::FoundCrontab;
 
 /// A job that is ready to become a schedule.
 pub(super) struct Planned {
-    /// Its file and its line, in words.
+    /// Its file and line number, for messages.
     pub(super) place: String,
     pub(super) name: String,
     /// The name that releases up to 0.4.0 gave to its schedule.
@@ -51,7 +51,8 @@ pub(super) fn mail_note(all: &[FoundCrontab]) -> Option<String> {
     ))
 }
 
-/// Numbers the names of equal jobs. A job keeps the schedule that an earlier import of its crontab has made.
+/// Appends numbers to the names of identical jobs. A job keeps the schedule that an earlier import of its crontab has
+/// made.
 pub(super) fn number(jobs: &mut [Planned], present: &BTreeMap<String, Schedule>) {
     let (mut taken, mut new) = (BTreeSet::new(), Vec::new());
     for job in jobs {
@@ -95,7 +96,7 @@ impl Planned {
     }
 }
 
-/// Returns the home folder of a user, or that of the caller.
+/// Returns the home directory of a user, or of the caller if there is no user.
 fn home_of(user: Option<&String>) -> Option<OsString> {
     match user {
         Some(user) => User::from_name(user).ok().flatten().map(|user| user.dir.into()),

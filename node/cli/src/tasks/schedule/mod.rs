@@ -1,4 +1,4 @@
-//! `tenure schedule`: tasks that the cluster submits again and again.
+//! `tenure schedule`: tasks that the cluster submits repeatedly, like cron jobs.
 
 mod changes;
 mod crontab;
@@ -159,7 +159,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Add(add) => {
-            // Wrong flags are reported also if no node answers.
+            // Invalid flags are reported even if no node responds.
             add.choices.options.task()?;
             add.choices.hook.task()?;
             note_short_keep(add.choices.options.keep, output);

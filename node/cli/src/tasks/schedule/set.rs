@@ -82,7 +82,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
         let (name, dropped) = (&args.name, listed(&dropped));
         frame.output.warning(&format!("{name} no longer sends {dropped}; repeat --send for each path that it needs"));
     }
-    // The answer has no values of these, which may be secrets.
+    // The response does not show the values of these flags, because they may be secrets. So they are confirmed
+    // separately.
     let has_headers = request.set.options.is_some_and(|options| !options.headers.is_empty());
     let has_env = !args.command_options.env().is_empty();
     let given = [
@@ -101,7 +102,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
 }
 
 impl Args {
-    /// Returns the named settings. A schedule that gets its first expression or command gets them as from `add`.
+    /// Returns the settings that the user has given. If a schedule gets its first cron expression or command, the
+    /// defaults of `schedule add` apply.
     fn settings(&self, old: &Schedule, files: CommandFiles) -> Result<ScheduleSettings, Diagnostic> {
         let needs_zone = self.tz.is_some() || (self.cron.is_some() && old.cron.is_none());
         let mut set = ScheduleSettings {

@@ -1,4 +1,4 @@
-//! The crontabs that an import reads: stdin, files, and folders such as `/etc/cron.d`.
+//! The crontabs that an import reads: stdin, files, and directories such as `/etc/cron.d`.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -18,7 +18,7 @@ pub(super) struct FoundCrontab {
     shown: String,
     /// The name under which its schedules are listed. Empty for stdin, which may come from anywhere.
     pub(super) name: String,
-    /// The user who owns it, if it is in cron's spool folder.
+    /// The user who owns it, if it is in cron's spool directory.
     pub(super) owner: Option<String>,
     pub(super) crontab: Crontab,
 }
@@ -30,13 +30,15 @@ impl FoundCrontab {
     }
 }
 
-/// Reads the crontabs at a path. `is_system` tells if they have users, wherever they are.
+/// Reads the crontabs at a path. `is_system` says whether their lines name a user. Without it, the location of each
+/// file decides.
 pub(super) fn read(path: &Path, is_system: Option<bool>, output: &Output) -> Result<Vec<FoundCrontab>, Diagnostic> {
     let files = if path.is_dir() { files_in(path, output)? } else { vec![path.to_owned()] };
     files.iter().map(|file| read_file(file, is_system)).collect()
 }
 
-/// Returns the name of a crontab or of a folder of them: the machine and the whole path. Empty for stdin and pipes.
+/// Returns the name of a crontab or of a directory of crontabs: the host name and the absolute path. Empty for stdin
+/// and pipes.
 pub(super) fn name_of(path: &Path) -> String {
     let is_stream = path == Path::new("-") || !(path.is_file() || path.is_dir()) || path.starts_with("/dev");
     match std::path::absolute(path) {
@@ -48,7 +50,7 @@ pub(super) fn name_of(path: &Path) -> String {
     }
 }
 
-/// Returns the files of a folder that cron reads. It ignores others, such as `job.dpkg-old` and `job~`.
+/// Returns the files of a directory that cron reads. It ignores others, such as `job.dpkg-old` and `job~`.
 fn files_in(folder: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnostic> {
     let entries = std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut files: Vec<PathBuf> =
@@ -91,7 +93,7 @@ fn is_in_spool(file: &Path) -> bool {
     file.parent().is_some_and(|folder| folder.ends_with("cron/crontabs") || folder.ends_with("spool/cron"))
 }
 
-/// Returns true if the first of several words is a user of this machine, and no program. `sync` and `mail` are both.
+/// Returns true if the first of several words is a user of this machine, and not a program. `sync` and `mail` are both.
 fn begins_with_user(job: &CronJob) -> bool {
     let mut words = job.command.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let (None, Some(Ok(first)), Some(_)) = (&job.user, words.next().map(str::from_utf8), words.next()) else {

@@ -1,4 +1,4 @@
-//! Schedules as people read them: in a list, in one line, and with all details.
+//! Displays schedules: in a list, in one line, and with all details.
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
@@ -140,7 +140,7 @@ fn last_hook(schedule: &Schedule) -> Option<String> {
     Some(parts.join(", "))
 }
 
-/// Returns the number of skipped dates with their reasons, such as `3 (2 overlap, 1 missed)`.
+/// Returns the number of skipped runs with their reasons, such as `3 (2 overlap, 1 missed)`.
 fn skipped(schedule: &Schedule) -> String {
     let by = schedule.skipped_by.unwrap_or_default();
     let counts = [(by.overlap, "overlap"), (by.missed, "missed"), (by.draining, "draining")];

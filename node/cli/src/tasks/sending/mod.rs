@@ -141,7 +141,7 @@ pub(crate) fn without_times(input: &[u8], sent: &[SentPath]) -> Vec<u8> {
     Value::Object(command).to_string().into_bytes()
 }
 
-/// Returns a path for `--return`, or the reason why it is none.
+/// Checks a path for `--return`. The error is the reason why it is invalid.
 pub(crate) fn returned_path(path: OsString) -> Result<Word, String> {
     if path.is_empty() || tarball::inner_name(Path::new(&path)).is_none() {
         return Err(format!("cannot return `{}`: the path must be relative, and must not contain `..`", shown(&path)));
@@ -152,7 +152,8 @@ pub(crate) fn returned_path(path: OsString) -> Result<Word, String> {
     Ok(Word(path))
 }
 
-/// Returns true if the files of a path could not be written. The user shall learn that before the command runs.
+/// Returns true if a symbolic link leads the path outside the current directory, where returned files cannot be
+/// written. The user should be told before the command runs.
 fn leads_outside(path: &Path) -> bool {
     let Some(existing) = path.ancestors().find(|above| above.is_dir()) else { return false };
     existing.canonicalize().ok().zip(std::env::current_dir().ok()).is_some_and(|(real, here)| !real.starts_with(here))

@@ -1,7 +1,7 @@
-//! The archives of the paths that are read only once, in an unnamed temporary file. Later writes to these paths, such
-//! as results and returned files, cannot disturb their upload.
+//! A temporary file with the archives of the sent paths, so that each path is read only once. Later writes to these
+//! paths, such as results and returned files, then cannot disturb their upload.
 //!
-//! An archive that the file cannot take is packed again when it is uploaded, like the files of single lines.
+//! If an archive cannot be written to the file, it is packed again when it is uploaded, like the files of single lines.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -21,7 +21,7 @@ pub(crate) struct Packed {
     end: u64,
 }
 
-/// A writer that gives up its file at the first error, and never fails.
+/// A writer that never fails. After the first error, it drops its file and discards further bytes.
 struct Optional<'a>(Option<BufWriter<&'a File>>);
 
 impl Packed {

@@ -37,7 +37,8 @@ pub(crate) struct SentPath {
     times: Times,
 }
 
-/// The place of the modification times. A single file keeps its hash when it is only touched or copied.
+/// Where the modification times are stored. For a single file, the time is outside the archive, so the file keeps its
+/// hash when it is only touched or copied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 enum Times {
     /// The time of a single file, for the input of the command.
@@ -68,7 +69,7 @@ impl Source {
         Path::new(&self.path.0)
     }
 
-    /// Returns the name under which the path arrives. That of `.` is empty.
+    /// Returns the name under which the path arrives. The name of `.` is empty.
     pub(crate) fn name(&self) -> PathBuf {
         tarball::inner_name(Path::new(&self.other_name.as_ref().unwrap_or(&self.path).0)).unwrap_or_default()
     }
@@ -131,7 +132,7 @@ impl Source {
 }
 
 impl SentPath {
-    /// Returns the text by which a command names the archive.
+    /// Returns the hash by which a command names the archive.
     pub(crate) fn hash(&self) -> String {
         hex(&self.sha256)
     }

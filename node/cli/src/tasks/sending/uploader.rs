@@ -1,4 +1,7 @@
-//! The transfer of archives to the cluster.
+//! Uploads archives to the cluster.
+//!
+//! The client first *announces* the hashes of its archives. The cluster responds with the hashes that it lacks, and
+//! keeps each announced archive for a *lease*, during which the client can submit the tasks that need it.
 //!
 //! # Invariants
 //!
@@ -108,12 +111,13 @@ impl Uploader {
     async fn renew_regularly(&self, paths: &[&SentPath]) -> Infallible {
         loop {
             sleep(RENEW_EVERY).await;
-            // If the cluster does not answer, the transfers report that.
+            // If the cluster does not respond, the transfers report that.
             let _ = self.announce(paths).await;
         }
     }
 
-    /// Transfers an archive. Begins again after a failover or a long pause, and at another node if one has no room.
+    /// Transfers an archive. Begins again after a failover or a long pause, and at another node if one has no disk
+    /// space.
     async fn send(&self, path: &SentPath) -> Result<(), Diagnostic> {
         let (mut cluster, mut restarts, mut refusals) = (self.cluster(), 0, 0);
         let progress = loop {
@@ -194,7 +198,7 @@ async fn put(cluster: &Cluster, path: &SentPath, place: (u64, u64), part: Bytes)
     cluster.call(SEND, path.hash().as_str(), &(query, part)).await
 }
 
-/// Returns true if a time is at least so long ago, or if the clock has been set back since.
+/// Returns true if a time is at least `age` ago, or if the clock has been set back since.
 fn is_older(time: SystemTime, age: Duration) -> bool {
     !time.elapsed().is_ok_and(|elapsed| elapsed < age)
 }
@@ -253,7 +257,7 @@ const RESTARTS_MAX: u32 = 5;
 /// Time after which a lease is renewed: a quarter of [`Upload::LEASE`].
 const RENEW_EVERY: Duration = Duration::from_secs(Upload::LEASE.as_secs() / 4);
 
-/// Time for which a node may wait for its disk and for the copy before it answers.
+/// Time for which a node may wait for its disk and for the copy before it responds.
 const COPY_WAIT: Duration = Duration::from_secs(10);
 
 const BAR_WIDTH: usize = 20;

@@ -1,4 +1,7 @@
-//! The steps of which the operator of `tenure task replay` must know.
+//! Warnings about steps for `tenure task replay`.
+//!
+//! Suppose that a dead workflow has finished the step `charge`, which was not undone. If the replay would run that step
+//! again, the customer could be charged twice, so the operator is told and asked first.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -112,7 +115,8 @@ async fn agrees() -> bool {
     matches!(tokio::task::spawn_blocking(|| question::ask("Run these steps again?")).await, Ok(Ok(true)))
 }
 
-/// Tells of the failures that a new replay keeps, and of work that it repeats although that was not undone.
+/// Tells the user of the failures that a new replay keeps, and of work that it repeats although that work was not
+/// undone.
 pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: &ReplayedTask, output: &Output) {
     let before = timeline::read_without_values(cluster, id).await.unwrap_or_default();
     if let Some(step) = before.iter().find(|step| step.has_failed_undo) {

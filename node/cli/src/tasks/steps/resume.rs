@@ -1,4 +1,4 @@
-//! `tenure task resume`: the ways out of a pause.
+//! `tenure task resume`: lets a paused workflow continue.
 
 use std::ffi::OsString;
 
@@ -56,7 +56,7 @@ impl Args {
     }
 }
 
-/// Resumes the tasks one by one. A task that is not paused is an error, but holds up none of the others.
+/// Resumes the tasks one by one. A task that is not paused is an error, but the others are still resumed.
 pub(crate) async fn run(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
     let (request, cluster, mut misses) = (args.request()?, frame.cluster()?, Misses::default());
     let fact = if args.result.is_some() { "is done" } else { "is resumed" };

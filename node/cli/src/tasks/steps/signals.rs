@@ -1,4 +1,4 @@
-//! `tenure task signal` and `tenure task skip`: the verbs that end the wait of a step.
+//! `tenure task signal` and `tenure task skip`: the subcommands that end the wait of a step.
 
 use std::ffi::{OsStr, OsString};
 
@@ -70,7 +70,8 @@ pub struct SkipArgs {
 }
 
 impl NamedTask {
-    /// Returns the id of the task. Scripts rely on these commands to take any other text for a key as it stands.
+    /// Returns the id of the task. Any argument that is not an id is first tried literally as an idempotency key, even
+    /// if it begins with `key:`, because scripts rely on that.
     pub(super) async fn id(&self, cluster: &Cluster) -> Result<String, Diagnostic> {
         let literal = TaskName::Key(self.task.clone());
         let id = match self.task.parse::<TaskName>().ok().filter(|name| !self.key && *name != literal) {
@@ -192,7 +193,8 @@ pub(super) fn read_value(word: Option<&OsStr>, short: ShortForms, limit: usize) 
 
 /// Returns a value as handlers read it: JSON stays, and other text becomes a JSON string without its last line end.
 ///
-/// The task may act on it at once, so text that begins like JSON must be JSON. Bytes that are not text stay as they are.
+/// The task may act on it immediately, so text that begins like JSON must be JSON. Bytes that are not text stay as they
+/// are.
 fn as_json(bytes: &[u8]) -> Result<Vec<u8>, Diagnostic> {
     let converted = parse::text_of_file(bytes);
     let Ok(text) = std::str::from_utf8(&converted) else { return Ok(bytes.to_vec()) };

@@ -1,4 +1,4 @@
-//! The words for a task that has no attempt because of its steps: it sleeps, pauses or is closing.
+//! Describes why an unfinished workflow has no running attempt: it sleeps, is paused or is closing.
 
 use api::text::{listed, quoted};
 use api::types::{Step, StepKind, StepPause, Task};
@@ -17,7 +17,7 @@ pub(crate) fn summary(task: &Task) -> Option<String> {
         .or_else(closing)
 }
 
-/// Returns the same with the event that ends it.
+/// Returns the [`summary`], followed by what will end this condition.
 pub(crate) fn description(task: &Task) -> Option<String> {
     let more = match task.waits_for.as_deref() {
         Some(step) if !step.of.is_empty() => {

@@ -106,10 +106,10 @@ async fn read_pages(cluster: &Cluster, task: &str, values: Option<bool>) -> Resu
     Ok(all)
 }
 
-/// Returns the place of a step on the timeline: the time at which its task has passed it.
+/// Returns the sort key of a step on the timeline: the time at which its task has passed it.
 ///
-/// The number would not do, because an early signal has a lower one than the steps before its wait. The beginning alone
-/// would not do either, because it is computed from the end and is too early after a failover.
+/// The step's number is unsuitable, because an early signal has a lower number than the steps before its wait. The
+/// start time alone is also unsuitable, because it is computed from the end time and is too early after a failover.
 fn place(step: &Step) -> (bool, Option<Timestamp>, u32) {
     let dates = step.began_at.iter().chain(&step.ended_at).filter_map(|date| date.parse::<Timestamp>().ok());
     (!step.is_reached, dates.max(), step.number)

@@ -1,4 +1,4 @@
-//! The task whose log a user means.
+//! Finds the task whose log a user means: by its name, or through its job or schedule.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * The output is printed unchanged and once, even if the node that answers is lost meanwhile.
+//! * The output is printed unchanged and once, even if the contacted node is lost meanwhile.
 //! * With `--follow`, the next attempt follows if one starts. Without it, the command prints one attempt and ends.
 
 mod log_subject;

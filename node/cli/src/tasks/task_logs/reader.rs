@@ -1,4 +1,4 @@
-//! The logs of a task's attempts, read part by part. Each part is a request of its own, which any node can answer.
+//! The logs of a task's attempts, read part by part. Each part is a request of its own, which any node can serve.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ pub(crate) struct LogReader {
     pub(super) task: TaskId,
     /// True if a log that is out of reach is awaited for as long as its attempt runs.
     pub(super) is_following: bool,
-    /// The time without an answer after which a follower gives up.
+    /// The time without a response after which a follower gives up.
     pub(super) timeout: Option<Duration>,
 }
 
@@ -149,16 +149,16 @@ impl LogCursor<'_> {
     }
 }
 
-/// Time for which the asked node waits for the one with the log.
+/// Time for which the contacted node waits for the node with the log.
 const RELAY_WAIT: Duration = Duration::from_secs(5);
 
-/// Time limit for an answer, in addition to [`LONG_POLL`] and [`RELAY_WAIT`].
+/// Time limit for a response, in addition to [`LONG_POLL`] and [`RELAY_WAIT`].
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Pause before the next request for a log that is out of reach.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// The first interval between two looks at a task that has no further attempt yet.
+/// The first interval between two checks of a task that has no further attempt yet.
 const LOOK_MIN: Duration = Duration::from_millis(50);
 
 /// The longest such interval. A task may wait for a year.

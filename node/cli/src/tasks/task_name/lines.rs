@@ -49,7 +49,8 @@ pub(crate) fn one_from(number: u64) -> JobTasksQuery {
 /// The hint for a line without a task.
 pub(crate) const COUNTING: &str = "count the lines of its input from 1, including empty ones and a header";
 
-/// Searches by halves. Each task takes at least one line, so the first probe is near if few lines were skipped.
+/// A binary search for the first task at or after `line`. Each task takes at least one line, so the first probe is
+/// close if few lines were skipped.
 async fn search<F>(line: u64, line_at: impl Fn(u64) -> F) -> Result<u64, Diagnostic>
 where
     F: Future<Output = Result<Option<u64>, Diagnostic>>,

@@ -1,4 +1,4 @@
-//! A task as users name it: by its id, or by the once key of its work.
+//! A task as users name it: by its id, or by its idempotency key.
 
 pub(super) mod lines;
 pub(super) mod misses;
@@ -24,7 +24,7 @@ use crate::compat;
 pub enum TaskName {
     /// An id, such as `t42`.
     Id(TaskId),
-    /// A once key. It means the newest task that was submitted with it, or the last replay of that task.
+    /// An idempotency key. It means the newest task that was submitted with it, or the last replay of that task.
     Key(String),
 }
 
@@ -82,13 +82,13 @@ impl FromStr for TaskName {
     }
 }
 
-/// Returns true for slips such as `42`, `T42`, `t42#1` and `t1,t2`. As keys, they could lead to the wrong task.
+/// Returns true for mistyped ids such as `42`, `T42`, `t42#1` and `t1,t2`. As keys, they could lead to the wrong task.
 fn resembles_id(text: &str) -> bool {
     text.bytes().any(|byte| byte.is_ascii_digit())
         && text.bytes().all(|byte| byte.is_ascii_digit() || byte.is_ascii_whitespace() || b"tT#,".contains(&byte))
 }
 
-/// Parses the id of a task in the answer of a node.
+/// Parses the id of a task in the response of a node.
 pub(super) fn answered_id(text: &str) -> Result<TaskId, Diagnostic> {
     parse::task(text).map_err(|why| Diagnostic::new(Code::Internal, why))
 }

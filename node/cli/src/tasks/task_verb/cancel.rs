@@ -68,7 +68,7 @@ pub(super) async fn run(args: Args, frame: &Frame) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-/// Cancels the tasks one by one. A task that has ended is an error, but spares none of the others.
+/// Cancels the tasks one by one. A task that has ended is an error, but the others are still cancelled.
 async fn cancel_named(
     tasks: &[TaskName],
     request: &CancelTask,
@@ -127,7 +127,7 @@ async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<CancelTa
     Ok((targets, spared))
 }
 
-/// Cancels those of the tasks that have not ended meanwhile, and returns their number.
+/// Cancels the tasks that have not ended meanwhile, and returns their number.
 async fn cancel_found(
     mut targets: &[CancelTarget],
     request: &CancelTask,
@@ -156,7 +156,7 @@ async fn cancel_found(
     Ok(count)
 }
 
-/// Returns the number of first tasks whose requests may overtake each other.
+/// Returns how many of the first tasks can be cancelled concurrently, because none of them waits for a later one.
 fn batch_len(targets: &[CancelTarget]) -> usize {
     let max = targets.len().min(BATCH_MAX);
     (1..max).find(|&end| targets[..end].iter().any(|earlier| earlier.may_wait_for(&targets[end]))).unwrap_or(max)

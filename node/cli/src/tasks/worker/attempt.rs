@@ -27,6 +27,10 @@ use crate::shell::retry::PAUSE;
 use crate::tasks::cut;
 
 /// Runs the program for one attempt and reports the result.
+///
+/// It waits until the attempt's GPUs are free, and creates its files. While the program runs, its output, progress and
+/// checkpoint are sent to the node. Afterwards, the last checkpoint and output are sent, and then the result. An
+/// attempt that was stopped reports no failure, and one that keeps the worker from exiting is handed back.
 pub(super) async fn run(
     link: &WorkerLink,
     program: &Arc<Program>,
@@ -34,7 +38,8 @@ pub(super) async fn run(
     running: &RunningAttempts,
     stop: &CancellationToken,
 ) -> Result<(), Diagnostic> {
-    // After a move, the node may not know the attempts that were given up. Their programs may be slow to end.
+    // After the worker has moved to another node, that node may not know the attempts that were given up. Their
+    // programs may still use these GPUs.
     while running.is_any_taken(&task.gpu_ids, task.fence) {
         if stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none() {
             confirm_stop(link, task).await;
@@ -159,12 +164,12 @@ async fn release(link: &WorkerLink, fence: u64, why: &str) -> Result<(), Diagnos
     link.ask(workers::RELEASE, &release).await.map(drop)
 }
 
-/// Returns the time for which an attempt goes on without a lease.
+/// Returns the time for which an attempt keeps running without a lease (`--survive-outage`).
 pub(super) fn survival(task: &PolledTask) -> Duration {
     Duration::from_millis(task.survive_outage_ms.unwrap_or_default())
 }
 
-/// Returns when a program keeps its worker from ending, because it waits for a task that does not start.
+/// Returns when a program keeps its worker from exiting, because it waits for a task that does not start.
 async fn stalled(link: &WorkerLink, running: &RunningAttempts, reports: &ProgramReports) {
     let mut earlier = None;
     loop {
@@ -193,7 +198,7 @@ async fn send_output(link: &WorkerLink, task: &PolledTask, reports: &ProgramRepo
         let (offset, bytes, is_last) = reports.output(position).await;
         if !bytes.is_empty() {
             if !survival(task).is_zero() {
-                // The old node may take the output as the outage ends, but the log is read at the new one.
+                // The old node may accept the output as the outage ends, but the log is read at the new node.
                 link.settled().await;
             }
             let (output, output_encoding) = encoded(&bytes);
@@ -258,13 +263,13 @@ const LAST_CHECKPOINT: Duration = Duration::from_secs(2);
 /// Time for telling the node that a stopped program has ended.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Interval between two looks at the checkpoint of a program.
+/// Interval between two reads of the checkpoint of a program.
 const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
 
 /// Pause after a request with little output of a program.
 const OUTPUT_EVERY: Duration = Duration::from_millis(100);
 
-/// Number of bytes of output from which on there is no such pause.
+/// Size of a piece of output, in bytes, from which on the next request follows without that pause.
 const OUTPUT_MIN: usize = 64 * 1024;
 
 /// Time for sending the rest of the output of a program that has ended.
@@ -273,5 +278,5 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum size of a checkpoint, in bytes.
 const CHECKPOINT_MAX: u64 = 256 * 1024;
 
-/// Time after its limit at which a survivor is stopped without an order of the node.
+/// Time after its timeout at which an attempt that survives outages is stopped, even without an order from the node.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);

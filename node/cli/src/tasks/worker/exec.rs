@@ -1,13 +1,14 @@
-//! `tenure worker exec`: any program runs the tasks of a kind.
+//! `tenure worker exec`: runs any program as the handler of a task type.
 //!
-//! The process registers as an HTTP worker, and starts the program once per attempt. If its node is lost, it goes on at
-//! another one. If it loses its lease, it stops its attempts, which run again elsewhere, and registers anew.
-//! Attempts that survive outages go on for their time, in which the process tries to resume its registration.
+//! The process registers as an external worker, and starts the program once per attempt. If its node is lost, it
+//! continues at another node. If it loses its lease, it stops its attempts, which run again elsewhere, and registers
+//! anew. Attempts that survive outages keep running for their configured time, while the process tries to resume its
+//! registration.
 //!
 //! # Invariants
 //!
-//! * The program starts once for a fence, even if a node of an older release sends the attempt again.
-//! * No two programs have one GPU. The process registers anew only when all its programs have ended.
+//! * The program starts once for each fencing token, even if a node of an older release sends the attempt again.
+//! * No two programs share a GPU. The process registers anew only when all its programs have ended.
 //! * If a report does not get through, a short failure with the reason takes its place.
 //! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run elsewhere.
 
@@ -111,7 +112,8 @@ struct ExecWorker {
     program: Arc<Program>,
     running: RunningAttempts,
     attempts: JoinSet<()>,
-    /// The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
+    /// The number of responses to polls that were read. As the idempotency key of a poll, it tells the node if a
+    /// response was lost.
     answers: u64,
 }
 
@@ -121,7 +123,7 @@ impl ExecWorker {
     async fn serve(&mut self, slots: usize, interrupts: &mut Interrupts) -> Option<Exit> {
         let (link, running) = (self.link.clone(), self.running.clone());
         let mut lease = pin!(link.keep(&running).fuse());
-        // A poll is never given up for another event, because its answer may be in flight with attempts.
+        // A poll is never cancelled for another event, because a response with attempts may be in flight.
         let mut polling = pin!(Fuse::terminated());
         let (mut is_ending, mut is_leaving, mut has_told_of_parents) = (false, false, false);
         let (mut pause, mut failing_since) = (Duration::ZERO, None);
@@ -185,7 +187,7 @@ impl ExecWorker {
         is_ending.then_some(Exit::OK)
     }
 
-    /// Starts the attempts of an answer. Returns true if this process should end its registration.
+    /// Starts the attempts of a response. Returns true if this process should end its registration.
     async fn accept(&mut self, polled: PolledTasks) -> bool {
         self.answers += 1;
         let mut is_stuck = false;

@@ -1,9 +1,12 @@
-//! The registration of `tenure worker exec`: its requests, its lease, and its moves from node to node.
+//! The registration of `tenure worker exec` at a node: its requests, its lease, and its moves from node to node.
+//!
+//! The worker renews its lease with heartbeats. If its node stops responding, the worker *moves*: it resumes the same
+//! registration at another node, and names the attempts that it holds, so that they keep running.
 //!
 //! # Invariants
 //!
-//! * [`WorkerLink::keep`] lets no program run beyond the lease, except those of tasks that survive outages.
-//! * The answer to a poll counts only if no move has begun since it was sent.
+//! * [`WorkerLink::keep`] lets no program run beyond the lease, except for tasks that survive outages.
+//! * The response to a poll counts only if no move has begun since it was sent.
 
 use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
@@ -73,7 +76,7 @@ impl WorkerLink {
         let waiting = cluster.clone().timeout(wait).awaiting_start().noting(move |note| notes.note(note));
         let anywhere = waiting.beginning_at(RandomState::new().hash_one(()) as usize);
         let has_resources = !new.resources.is_empty() || !new.gpu_ids.is_empty();
-        // If the answer is lost, the node removes the silent worker after its time to live.
+        // If the response is lost, the node removes the silent worker after its time to live.
         let reply = match anywhere.send(workers::REGISTER.request((), new)).await {
             Err(error) if compat::is_unknown_field(&error) && has_resources => {
                 return Err(Diagnostic::new(Code::Invalid, "the node runs an earlier release, which lacks resources")
@@ -112,12 +115,12 @@ impl WorkerLink {
         self.can_move.load(Ordering::Relaxed)
     }
 
-    /// Returns true if the present node tells parents from their children.
+    /// Returns true if the present node distinguishes parent tasks from their children.
     pub(super) fn knows_parents(&self) -> bool {
         self.knows_parents.load(Ordering::Relaxed)
     }
 
-    /// Returns the time that a program has to end after it was told to.
+    /// Returns the grace period of a program that is told to stop.
     pub(super) fn last_words(&self) -> Duration {
         let has_time = self.can_move() && !self.has_lapsed.load(Ordering::Relaxed);
         if has_time { LAST_WORDS } else { self.last_words_without_lease() }
@@ -137,7 +140,7 @@ impl WorkerLink {
         drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
     }
 
-    /// Asks for attempts. `key` changes whenever an answer was read.
+    /// Asks for attempts. `key` changes whenever a response was read.
     pub(super) async fn poll(
         &self,
         running: &RunningAttempts,
@@ -155,7 +158,8 @@ impl WorkerLink {
         }
     }
 
-    /// Tells the node when the waiting attempts differ from those that it was `told`, so that it lends their processors.
+    /// Tells the node when the set of waiting attempts differs from `reported`, so that the node lends their CPUs to
+    /// other tasks.
     ///
     /// The report is a second poll. It takes no attempts and has no `held`, so the open poll stays valid. The node
     /// believes the request that arrives last, which may be a delayed one. So loans are repeated while they last.
@@ -241,7 +245,7 @@ impl WorkerLink {
         }
         loop {
             let asked = Instant::now();
-            // A slow move leaves little of the lease that it begins.
+            // After a slow move, little of the new lease is left.
             let wait = (self.ttl / 10).min(lease_end.saturating_duration_since(asked) / 4);
             let body = WorkerHeartbeat {
                 held: running.unstopped(),
@@ -318,7 +322,7 @@ impl WorkerLink {
         LAST_WORDS.min(self.ttl / 6)
     }
 
-    /// Sends a request whose good answer may take as long as `wait`. A move ends it with an error that may pass.
+    /// Sends a request whose response may take as long as `wait`. A move ends it with a retryable error.
     async fn send<A: DeserializeOwned>(&self, request: Request<A>, wait: Duration) -> Result<A, Diagnostic> {
         let mut place = self.place.subscribe();
         let (node, cluster) = (place.borrow().node.clone(), self.cluster.waiting(wait));
@@ -335,10 +339,10 @@ impl WorkerLink {
         }
     }
 
-    /// Sends a report again until it has an answer, at most for a lease and the `outage` that its attempt survives.
+    /// Sends a report again until it has a response, at most for a lease and the `outage` that its attempt survives.
     async fn deliver(&self, report: Request<RecordedAttempt>, outage: Duration) -> Result<(), Diagnostic> {
         let send = || retrying(self.ttl + outage, || self.send(report.clone(), Duration::ZERO));
-        // An answer of a proxy has this code. It may pass, as 502 does.
+        // A proxy's response has this code. The error may be transient, like a 502.
         let backoff = Backoff::new(PAUSE, Duration::MAX);
         for retry in 0..PROXY_RETRIES {
             match send().await {
@@ -383,19 +387,19 @@ impl WorkerLink {
     }
 }
 
-/// Interval between two looks at the waiting attempts during a poll. It also keeps a report from overtaking that poll.
+/// Interval between two checks of the waiting attempts during a poll. It also keeps a report from overtaking that poll.
 const LOAN_CHECK: Duration = Duration::from_millis(250);
 
 /// Interval at which unchanged loans are reported again during a poll.
 const LOAN_REPEAT: Duration = Duration::from_secs(2);
 
-/// Number of times that a report is repeated whose answer does not come from a node.
+/// Number of times that a report is repeated if its response does not come from a node.
 const PROXY_RETRIES: u32 = 3;
 
 /// Maximum length of the failure that replaces a report, in characters.
 const MESSAGE_MAX: usize = 256;
 
-/// Time that a program has to end after it was told to. The node waits a little longer.
+/// The grace period of a program that is told to stop. The node waits a little longer.
 const LAST_WORDS: Duration = Duration::from_millis(1_500);
 
 #[cfg(test)]

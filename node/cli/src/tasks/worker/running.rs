@@ -1,4 +1,4 @@
-//! The attempts that `tenure worker exec` has.
+//! The table of the attempts that `tenure worker exec` holds, by their fencing tokens.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ pub(super) struct RunningAttempts {
 #[derive(Default)]
 struct RunningAttemptTable {
     running: BTreeMap<u64, RunningAttempt>,
-    /// The fences of the last [`ENDED_MAX`] attempts that have ended.
+    /// The fencing tokens of the last [`ENDED_MAX`] attempts that have ended.
     ended: VecDeque<u64>,
     last_fence: u64,
 }
@@ -32,7 +32,7 @@ struct RunningAttempt {
     progress: Option<TaskProgress>,
     /// True while it waits for other tasks. It takes no slot meanwhile.
     is_waiting: bool,
-    /// The time for which it goes on without a lease. `None` after it was stopped for the lack of one.
+    /// The time for which it keeps running without a lease. `None` after it was stopped because the lease had expired.
     survives: Option<Duration>,
     /// True if its task asks for resources, until its program has ended.
     has_resources: bool,
@@ -90,7 +90,7 @@ impl RunningAttempts {
         self.attempts.lock().running.values().any(|one| one.has_resources)
     }
 
-    /// Returns true if the program of an attempt before this fence still has one of these GPUs.
+    /// Returns true if the program of an attempt with a lower fencing token still has one of these GPUs.
     pub(super) fn is_any_taken(&self, gpu_ids: &[String], fence: u64) -> bool {
         let attempts = self.attempts.lock();
         let holders = || attempts.running.range(..fence).filter(|(_, one)| one.since.is_some());
@@ -132,7 +132,8 @@ impl RunningAttempts {
         self.attempts.lock().running.keys().copied().collect()
     }
 
-    /// Returns the attempts that a move names, and the highest fence that there ever was.
+    /// Returns the attempts that the worker reports when it moves to another node, and the highest fencing token so
+    /// far.
     pub(super) fn held(&self) -> (Vec<HeldAttempt>, u64) {
         let attempts = self.attempts.lock();
         let held = |(&fence, attempt): (&u64, &RunningAttempt)| HeldAttempt {
@@ -183,7 +184,7 @@ impl RunningAttempts {
     }
 }
 
-/// Number of ended attempts that are remembered. A worker has no more slots.
+/// Number of ended attempts that are remembered. No worker has more slots than this.
 const ENDED_MAX: usize = 4096;
 
 #[cfg(test)]

@@ -18,7 +18,8 @@ pub(super) async fn on_disk<T: Send + 'static>(
     }
 }
 
-/// Waits until files can be created. A worker that took tasks meanwhile would fail them, although others can run them.
+/// Waits until files can be created. If the worker accepted tasks meanwhile, they would fail here, although other
+/// workers could run them.
 pub(super) async fn await_usable(output: &Output) {
     let mut has_failed = false;
     let mut report = |why: &dyn std::fmt::Display| {

@@ -2,8 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * A sent file that the command has not changed is not returned. It would replace a newer version on the client.
-//! * A cache is returned only if a returned path names it, or a file in it.
+//! * A sent file that the command has not changed is not returned, because it could replace a newer version on the
+//!   client.
+//! * A cache directory, such as `__pycache__`, is returned only if a returned path names it, or a file in it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ffi::{OsStr, OsString};
@@ -29,14 +30,14 @@ pub(super) struct DirectoryContents {
     returned: Vec<PathBuf>,
     /// The sent files below these paths.
     sent: HashMap<PathBuf, SentFile>,
-    /// The names in the directory itself.
+    /// The names at the top level of the directory.
     top: BTreeSet<OsString>,
-    /// The state of each name in a link group.
+    /// The state of each name that is linked to another name on the client (see [`Unpacked::link_groups`]).
     linked: HashMap<PathBuf, Option<ContentStamp>>,
     pub(super) unpacked: Arc<Unpacked>,
 }
 
-/// An upload, with its name if the command has one for it.
+/// The archive of an upload, and the name under which it arrives, if the task specifies one.
 pub(super) type NamedUpload = (File, Option<SentName>);
 
 /// The state of a sent file at the start of the command.
@@ -91,7 +92,8 @@ impl DirectoryContents {
         Ok(listing)
     }
 
-    /// Returns a name that the command has changed, and one that it has not, although a link joins them on the client.
+    /// Finds two names that are links to the same file on the client, of which the command has changed only one.
+    /// Returns the changed name and the unchanged name. They can diverge because links are sent as separate copies.
     pub(super) fn first_split_link(&self) -> Option<(&Path, &Path)> {
         let is_changed = |name: &Path| self.linked[name] != stamp_at(&self.root.join(name));
         self.unpacked.link_groups.iter().find_map(|group| {
@@ -114,8 +116,9 @@ impl SentFile {
         Ok(Self { stamp: stamp_of(&found), change: change_of(&found), sha256 })
     }
 
-    /// A new hard link or a `chmod` to the same mode changes only the inode. So does a write that restores the time,
-    /// and only the content tells them apart.
+    /// Returns true if the command has not changed this file. If only the inode's change time differs, the cause may be
+    /// harmless (a new hard link, or a `chmod` to the same mode), or it may be a write that restored the modification
+    /// time. The hash of the content decides in that case.
     fn is_unchanged(&self, path: &Path, found: &Metadata) -> bool {
         let has_same_content = || tarball::sha256_of(path) == Some(self.sha256);
         self.stamp == stamp_of(found) && (self.change == change_of(found) || has_same_content())
@@ -154,12 +157,12 @@ fn names_in(directory: &Path) -> impl Iterator<Item = OsString> + use<> {
     fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name())
 }
 
-/// Returns true for the names that programs leave behind unasked.
+/// Returns true for hidden files and caches, which programs create as a side effect.
 fn is_litter(name: &OsStr) -> bool {
     name.as_bytes().starts_with(b".") || is_cache(name)
 }
 
-/// Returns true for the directories that tools fill again whenever they are missing.
+/// Returns true for the cache directories that tools recreate whenever they are missing.
 fn is_cache(name: &OsStr) -> bool {
     ["__pycache__", ".pytest_cache", ".mypy_cache", ".ruff_cache"].iter().any(|cache| name == *cache)
 }

@@ -1,5 +1,8 @@
-//! The processes of a command that runs: their input, their output and their end. The invariants are in the comment of
-//! the module `exec`.
+//! The supervision of a running command's processes: writing their input, reading their output, and stopping them.
+//!
+//! For example, the script `server & work | tee log` leaves `server` running when the shell exits. [`Background`]
+//! decides what happens to such processes. `tee` is a *filter*: it reads from a pipe, and may still have output to
+//! write, so it gets more time to finish. The invariants are in the documentation of the module `exec`.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -25,17 +28,17 @@ use crate::handler::outputs::Stream;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
-/// A child and all processes that it started.
+/// A command's own process (the child), and all processes that it has started.
 pub(super) struct ProcessGroup {
     pub(super) leader: GroupLeader,
     pub(super) background: Background,
-    /// Its temporary directory lasts as long as the group.
+    /// The working directory. If it is temporary, it exists as long as the group.
     pub(super) place: WorkingDirectory,
     /// See [`ExecPayload::split_log`](super::ExecPayload::split_log).
     pub(super) is_split: bool,
 }
 
-/// The treatment of the other processes when the child has ended by itself.
+/// The treatment of the remaining processes after the child has exited on its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Background {
     /// They get a short time to finish, and are killed.
@@ -52,17 +55,20 @@ pub(super) struct Io {
     pub(super) written: Written,
     pub(super) log: AttemptLog,
     pub(super) meter: PeakUsage,
-    /// True if the task has asked for any amount.
+    /// True if the task has requested any resources.
     pub(super) has_resources: bool,
-    /// True if a command whose preferred directory is missing is left to other nodes.
+    /// True if this node may decline the command so that another node tries it, when its preferred directory is
+    /// missing.
     pub(super) may_pass_on: bool,
-    /// A guard that is kept until all processes have ended, even if the handler is dropped before.
+    /// A guard that keeps the attempt's resources reserved until all processes have ended, even if the handler is
+    /// dropped earlier.
     pub(super) hold: Option<DropGuard>,
 }
 
 impl ProcessGroup {
-    /// Waits until the child has ended, and kills or keeps the rest of its group. Its output goes to `log` as it comes.
-    /// The report contains what it has printed, whatever ended it. `dropped` kills all processes at once.
+    /// Waits until the child has ended, and then kills or keeps the rest of its group. The output is written to `log`
+    /// as it arrives. The result contains what the command has printed, however it ended. Cancelling `dropped` kills
+    /// all processes immediately.
     pub(super) async fn work(
         mut self,
         (stdin, mut outputs): (PipeWriter, OutputPipes),
@@ -77,13 +83,13 @@ impl ProcessGroup {
         }
         let is_lost = written.stdout.is_lost.clone();
         let stop = async {
-            // The attempt cannot succeed without its stdout, and the command may print for ever.
+            // The attempt cannot succeed if its stdout cannot be stored, and the command might keep printing forever.
             is_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
         };
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(Stream::Stdout), log_of(Stream::Stderr));
-        // A client that reads only the streams must learn of a missing directory, too.
+        // A client that reads only stdout and stderr must also see the note about a missing directory.
         let note = self.place.note.as_deref().filter(|_| self.is_split).unwrap_or_default();
         let stdout = written.stdout.read(&mut outputs.stdout, &stdout_log, &self.leader);
         let stderr = written.stderr.read(note.as_bytes().chain(&mut outputs.stderr), &stderr_log, &self.leader);
@@ -94,7 +100,7 @@ impl ProcessGroup {
         let mut end = tokio::select! {
             Err(error) = read => return Err(error.into()),
             end = self.supervise(stdin, &input, &open, &log, stop) => end,
-            // Processes that exceed their memory get no grace, in which they would grow.
+            // Processes that exceed their memory limit get no grace period, because they would keep growing.
             never = self.kill_after(meter.watch(self.leader.id(), self.leader.mark(), &log)) => match never {},
             never = self.kill_after(dropped.cancelled()) => match never {},
         };
@@ -134,7 +140,7 @@ impl ProcessGroup {
     }
 
     /// Writes the input of the child, and waits for its end or stops it. Then ends the other processes, unless they are
-    /// kept. The result has no report yet.
+    /// kept. The caller fills in the field `printed` of the result.
     async fn supervise(
         &self,
         stdin: Option<pipe::Sender>,
@@ -171,7 +177,7 @@ impl ProcessGroup {
         end
     }
 
-    /// Waits until the child has ended, and the other processes if they are awaited.
+    /// Waits until the child has ended. With [`Background::Awaited`], also waits for the other processes.
     async fn ended(&self, log: &AttemptLog) {
         self.leader.ended().await;
         if self.background == Background::Awaited && self.leader.runs() {
@@ -182,7 +188,8 @@ impl ProcessGroup {
         }
     }
 
-    /// Gives the rest of an ended child's processes time to finish their output. Then kills all, unless they are kept.
+    /// Gives the processes that remain after the child's exit time to finish their output. Then kills them, unless they
+    /// are kept.
     async fn linger(&self, open: &OpenStreams, stop: impl Future<Output = StopRequest>) -> GroupEnd {
         let is_finished = tokio::select! {
             biased;
@@ -210,8 +217,8 @@ impl ProcessGroup {
         true
     }
 
-    /// Waits until the output is read, and no process is left. A filter cannot always be recognised: it may have
-    /// closed its input, or read from a socket.
+    /// Waits until the output is read, and no process is left. The second condition is needed because a filter cannot
+    /// always be recognised: it may have closed its input, or read from a socket.
     async fn finished(&self, open: &OpenStreams) {
         closed(open).await;
         while self.has_leftovers() {
@@ -229,7 +236,7 @@ impl ProcessGroup {
         self.background != Background::Kept && self.leader.has_filter()
     }
 
-    /// Asks all processes to end, and waits until they have ended or the grace has passed.
+    /// Sends SIGTERM to the processes, and waits until they have ended or the grace period has passed.
     async fn terminate(&self, grace: Duration) {
         let ended = async {
             self.leader.terminate();
@@ -253,8 +260,9 @@ impl ProcessGroup {
         let _ = timeout(KILL_MAX, ended).await;
     }
 
-    /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory,
-    /// and a process of another user cannot be killed. With a time limit, a GPU could get a second holder.
+    /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory, and
+    /// a process of another user cannot be killed. There is no time limit, because a GPU could otherwise be assigned to
+    /// a second task while it is still in use.
     async fn await_holders(&self, log: &AttemptLog) {
         let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
         let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
@@ -265,8 +273,8 @@ impl ProcessGroup {
         }
     }
 
-    /// Waits until the rest of the group has ended. Its output is read and dropped, because a write to a closed pipe
-    /// would end it.
+    /// Waits until the kept background processes have ended. Their output is read and discarded, because a write to a
+    /// closed pipe would kill them.
     async fn keep(self, OutputPipes { mut stdout, mut stderr }: OutputPipes) {
         let listen = async {
             let (mut sink, mut other_sink) = (tokio::io::sink(), tokio::io::sink());
@@ -292,7 +300,7 @@ impl ProcessGroup {
     }
 }
 
-/// The streams that are not read to their end yet, as the cut that a result would have at this time.
+/// The streams that have not been read to their end yet, expressed as the [`Cut`] that a result would have now.
 type OpenStreams = watch::Sender<Cut>;
 
 /// Waits until both streams are read to their end.
@@ -300,49 +308,49 @@ async fn closed(open: &OpenStreams) {
     let _ = open.subscribe().wait_for(Cut::is_empty).await;
 }
 
-/// The end of a command.
+/// The outcome of a command.
 #[derive(Debug, Default)]
 pub(super) struct GroupEnd {
     pub(super) cause: Cause,
     pub(super) printed: CapturedOutput,
     pub(super) cut: Cut,
-    /// True if other processes had to be killed after the command had ended by itself.
+    /// True if other processes had to be killed after the command had ended on its own.
     pub(super) has_killed: bool,
 }
 
 /// The reason why a command ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Cause {
-    /// The command ended by itself.
+    /// The command exited on its own.
     #[default]
     Itself,
-    /// The right of the attempt has ended.
+    /// The attempt was told to stop, or its stdout could not be stored.
     Stopped,
     /// The command ran for longer than `timeout_ms`.
     TimedOut(Duration),
-    /// The command used more memory than its task has asked for.
+    /// The command used more memory than its task requested.
     OutOfMemory(MemoryExcess),
 }
 
-/// A request to end a command: SIGTERM now, and SIGKILL after this long.
+/// A request to stop a command, with its cause and its grace period: the time between SIGTERM and SIGKILL.
 pub(super) type StopRequest = (Cause, Duration);
 
-/// Waits until a command must end: when its time is up, or when `stopped` gives it a grace.
+/// Waits until a command must stop: when its timeout expires, or when `stopped` delivers a grace period.
 pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>) -> StopRequest {
     tokio::select! {
-        // If the sender was dropped, there is no grace.
+        // If the sender was dropped, there is no grace period.
         grace = stopped => (Cause::Stopped, grace.unwrap_or_default()),
         () = tokio::time::sleep(timeout) => (Cause::TimedOut(timeout), LAST_WORDS / 2),
     }
 }
 
-/// Pause between two checks of a group that was told to end.
+/// Interval between two checks of a group that was told to stop.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// Pause between two checks of a group that continues after its command.
+/// Interval between two checks of background processes that outlive their attempt.
 const LOOK_AT_KEPT: Duration = Duration::from_secs(5);
 
-/// Pause between two checks of the processes for which an attempt keeps its resources.
+/// Interval between two checks of the processes for which an attempt keeps its resources.
 const LOOK_AT_HOLDERS: Duration = Duration::from_millis(500);
 
 /// Time limit for killed processes to end, and for the rest of their output to be read.

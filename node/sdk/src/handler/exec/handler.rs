@@ -41,23 +41,24 @@ use crate::handler::task_error::TaskError;
 #[doc(hidden)]
 pub struct ExecHandler {
     pub(super) runner: Arc<CommandRunner>,
-    /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command asks the node
-    /// that runs the command.
+    /// The address at which this node serves HTTP, or its Unix socket. By default, `tenure` in a command connects to
+    /// the node that runs the command.
     http: Option<OsString>,
-    /// The data directory of the node, which also has the [`ReportFiles`] of commands. `None` if the node keeps no
+    /// The data directory of the node, which also contains the [`ReportFiles`] of commands. `None` if the node keeps no
     /// data; the files are then in the system's directory for temporary files.
     data: Option<PathBuf>,
-    /// The store for outputs that no result can hold. Without one, they are cut.
+    /// The store for outputs that are too large for a result. Without a store, they are truncated.
     store: Option<Arc<OutputStore>>,
     workspaces: Workspaces,
 }
 
-/// The files into which a command writes what it reports.
+/// The files through which a command reports its effects, its progress and its waits for other tasks.
 pub(super) struct ReportFiles {
     effects: PathBuf,
     progress: PathBuf,
     waiting: PathBuf,
-    /// Removed when this is dropped, also with the files that the command has put beside these.
+    /// The directory of these files. It is removed when this is dropped, with any other files that the command has put
+    /// there.
     folder: ScratchDirectory,
 }
 
@@ -104,7 +105,8 @@ impl ExecHandler {
         let (program, args) =
             exec.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
         let mut command = Command::new(&program.0, args.iter().map(|word| &word.0));
-        // The service manager of the node takes reports only from the node. The others describe another attempt.
+        // Remove inherited variables. Only the node may send notifications to its service manager, and the last two
+        // variables describe another attempt.
         for name in ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", STEP_KEY, WORKER_NODES] {
             command.variables.remove(OsStr::new(name));
         }
@@ -126,7 +128,8 @@ impl ExecHandler {
         error.with_message(message)
     }
 
-    /// Runs the command of a task, unless this node declines it.
+    /// Runs the command of a task, unless this node declines it. If `may_pass_on` is true, the node also declines for
+    /// problems that another node may not have, such as a missing preferred directory.
     async fn attempt(&self, cx: &TaskCx, payload: &Bytes, may_pass_on: bool) -> Result<Bytes, TaskError> {
         let exec: ExecPayload = crate::handler::task::decode(payload).map_err(|error| {
             TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
@@ -191,6 +194,8 @@ impl RawHandler for ExecHandler {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
             let result = self.attempt(cx, &payload, cx.may_pass_on).await;
+            // A cluster that does not support declines yet needs a fallback: if the decline was optional, run the
+            // command here after all, and otherwise fail the attempt.
             match result.as_ref().err().and_then(TaskError::decline) {
                 Some(_) if Box::pin(compat::declines::are_known(cx.client())).await => result,
                 Some(true) => Box::pin(self.attempt(cx, &payload, false)).await,
@@ -221,7 +226,7 @@ impl ReportFiles {
         let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
         File::create(&effects)?;
         File::create(&progress)?;
-        // No command writes to this file, so it can also carry the locks.
+        // No command writes to this file, so it can also carry the locks of waiting processes (see `waiting`).
         let waiting = folder.path().join(spare::INTACT);
         File::create(&waiting)?;
         Ok(Self { effects, progress, waiting, folder: folder.into() })
@@ -265,13 +270,13 @@ impl ReportFiles {
     }
 }
 
-/// Leaves a command to another worker if this node has failed to prepare it, for example because its disk is full. The
+/// Declines the attempt if this node has failed to prepare the command, for example because its disk is full. The
 /// command has not started, so the fault of one node need not cost a retry.
 fn pass_on(error: TaskError, may_pass_on: bool) -> TaskError {
     if may_pass_on && error.is_retryable() && error.decline().is_none() { error.declining(true) } else { error }
 }
 
-/// Waits for the end of a command, and passes on its progress meanwhile.
+/// Waits for the end of a command, and forwards its progress reports meanwhile.
 async fn reporting<T>(work: impl Future<Output = T> + Send, files: &ReportFiles, cx: &TaskCx) -> T {
     let mut work = pin!(work);
     let mut known = None;
@@ -314,7 +319,7 @@ fn gather(path: &Path, effects: &Effects) -> Result<(), TaskError> {
     Ok(())
 }
 
-/// Reads the file that is at this path now. Refuses one that is too long, of which a part would be no result.
+/// Reads the file that is at this path now. Returns an error if it is too long, because a part of it would be useless.
 pub(super) fn written(path: &Path) -> io::Result<String> {
     let file = open(path)?;
     let mut bytes = Vec::new();
@@ -351,7 +356,7 @@ pub struct EffectLine {
 }
 
 impl EffectLine {
-    /// Adds the effect to those of an attempt.
+    /// Adds this effect to the effects of an attempt.
     pub fn add_to(self, effects: &Effects) -> Result<(), String> {
         let taken = match self {
             Self { put: Some(key), value: Some(value), value_encoding, delete: None, add: None, by: None } => {
@@ -369,13 +374,13 @@ impl EffectLine {
     }
 }
 
-/// Maximum size of the file with the effects, in bytes. JSON needs more room than the effects in it.
+/// Maximum size of the file with the effects, in bytes. The JSON is larger than the effects that it encodes.
 const EFFECTS_MAX: u64 = spare::REPORT_MAX;
 
 /// Number of bytes at the end of the file with the progress that are read.
 const PROGRESS_MAX: u64 = 4 * 1024;
 
-/// Interval between two looks at the progress of a command.
+/// Interval between two reads of a command's progress file.
 const PROGRESS_EVERY: Duration = Duration::from_secs(1);
 
 /// Interval between two checks whether a command waits for other tasks.

@@ -1,11 +1,14 @@
-//! The process of a command, which leads the command's session.
+//! The process of a command, which is the leader of the command's Unix session.
+//!
+//! Some descendants leave that session by calling `setsid`, as daemons do. Their sessions are called *inner sessions*.
+//! They are found with the help of a *mark* ([`ProcessMark`]), which the command's processes inherit. The *janitor* is
+//! a helper process that kills the sessions of all commands if the node is killed.
 //!
 //! # Invariants
 //!
-//! * The session gets signals only while its leader is not collected. Until then, its number cannot belong to another
-//!   one.
-//! * The janitor knows the session for the same time.
-//! * When a [`GroupLeader`] is dropped, its session is killed, and the process is collected.
+//! * The session gets signals only until its leader is reaped. Until then, its id cannot be reused by another session.
+//! * The janitor knows of the session for the same period.
+//! * When a [`GroupLeader`] is dropped, its session is killed, and the process is reaped.
 //! * If the command holds resources, it has a mark, and its inner sessions get all signals, too.
 
 use std::collections::BTreeSet;
@@ -24,10 +27,10 @@ use crate::handler::janitor::{Janitor, NotedMark};
 use crate::os::open_files;
 use crate::os::process_watch::WatchedProcess;
 
-/// A child that is not collected yet.
+/// A command's own process, which has not been reaped yet.
 pub(super) struct GroupLeader {
     id: Pid,
-    /// The kernel's handle for the child. It reports the end of the child without collecting it.
+    /// The kernel's handle for the child. It reports the end of the child without reaping it.
     process: Arc<WatchedProcess>,
     janitor: Option<Arc<Janitor>>,
     /// The inode of the pipe that is its stdin.
@@ -46,8 +49,8 @@ pub(super) struct OutputPipes {
 }
 
 impl GroupLeader {
-    /// Starts a command, and returns it with its pipes. On Linux, it is killed when the calling thread ends.
-    /// If it has resources, its inner sessions end with it, because they would keep using them.
+    /// Starts a command, and returns it with its pipes. On Linux, the command is killed when the calling thread ends.
+    /// If it holds resources, its inner sessions end with it, because they would keep using those resources.
     pub(super) fn start(
         command: Command,
         has_resources: bool,
@@ -124,7 +127,7 @@ impl GroupLeader {
         self.sessions().any(ProcessSession::runs)
     }
 
-    /// Returns such a process, if one is known to run.
+    /// Returns one process that [`Self::kill`] would end, if any is known to run.
     pub(super) fn member(&self) -> Option<Pid> {
         self.sessions().find_map(|session| session.members().into_iter().min())
     }
@@ -140,7 +143,7 @@ impl GroupLeader {
         let mut sessions = vec![self.session()];
         if let Some(mark) = self.mark() {
             let mut inner = self.inner.lock();
-            // The number of an empty session can be given out again.
+            // The id of an empty session can be reused.
             inner.retain(|inner| inner.session().is_some_and(ProcessSession::runs));
             inner.extend(self.session().inner(mark));
             sessions.extend(inner.iter().filter_map(|inner| inner.session()));
@@ -148,7 +151,7 @@ impl GroupLeader {
         sessions
     }
 
-    /// Collects a child that has ended.
+    /// Reaps a child that has ended.
     pub(super) fn collect(mut self) {
         collect(self.id, self.janitor.as_deref());
         self.is_collected = true;
@@ -181,16 +184,17 @@ fn until_stable(mut list: impl FnMut() -> Vec<ProcessSession>) -> impl Iterator<
     listings.take(LISTINGS_MAX).flatten()
 }
 
-/// Registers a pipe with the runtime. Its type makes the system calls of tokio's checks needless.
+/// Registers a pipe with the runtime. The type guarantees that it is a pipe, so tokio's checks and their system calls
+/// are skipped.
 fn receiver(pipe: PipeReader) -> io::Result<Receiver> {
     rustix::io::ioctl_fionbio(&pipe, true)?;
     Receiver::from_owned_fd_unchecked(pipe.into())
 }
 
-/// Collects a child that has ended or was killed. After that, its number may belong to another process.
+/// Reaps a child that has ended or was killed. After that, its id may belong to another process.
 fn collect(id: Pid, janitor: Option<&Janitor>) {
     janitor.iter().for_each(|janitor| janitor.note(id, false));
-    // This fails only if the application has collected the child.
+    // This fails only if the application has already reaped the child.
     let _ = waitpid(id, None);
 }
 

@@ -138,7 +138,7 @@ pub fn wrapped_by(parent: u32) -> Vec<String> {
     [WRAPPER.to_owned(), parent.to_string()].into_iter().chain(files).chain(["--".to_owned()]).collect()
 }
 
-/// The verb of the binary that lets a command end with the process that starts it.
+/// The subcommand of the binary that runs a command and makes it end with the process that started it.
 #[doc(hidden)]
 pub const WRAPPER: &str = "with-parent";
 

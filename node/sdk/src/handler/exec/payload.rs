@@ -9,16 +9,17 @@ use serde::{Deserialize, Serialize};
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
-/// An [`Exec`](super::Exec) whose words may be any bytes, with the fields that schedules need.
+/// An [`Exec`](super::Exec) whose arguments may be any bytes, with further fields for schedules and files.
 ///
-/// A node refuses fields that it does not know. Those from `preferred_folder` on need cluster version 5.
+/// A node refuses fields that it does not know. The fields from `preferred_folder` on need at least cluster version 5.
+/// In the names of fields, `folder` means directory.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExecPayload {
     /// The program and its arguments.
     pub command: Vec<Word>,
-    /// The input of the program, as text.
+    /// The input of the program, as a string.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,
     /// The input of the program, as base64.
@@ -33,7 +34,7 @@ pub struct ExecPayload {
     /// Time limit in milliseconds, or zero.
     #[serde(default)]
     pub timeout_ms: u64,
-    /// The directory in which the program runs on the nodes that have it.
+    /// The directory in which the program runs if the node has it. Unlike `folder`, it may be missing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub preferred_folder: Option<Word>,
     /// The value of `HOME` on the nodes that have this directory. The program runs there, unless another directory is
@@ -90,7 +91,7 @@ pub struct SentName {
 }
 
 impl SentName {
-    /// Joins the name, the time and the source.
+    /// Creates the value from its fields.
     #[must_use]
     pub fn new(name: Word, modified_ns: Option<u64>, source: Option<Word>) -> Self {
         Self { name, modified_ns, source }
@@ -110,7 +111,7 @@ impl ExecPayload {
         !self.send.is_empty() || !self.returned.is_empty()
     }
 
-    /// Returns the names of the sent files, for people. An upload without a name is shown by the start of its hash.
+    /// Returns the names of the sent files, for display. An upload without a name is shown by the start of its hash.
     #[must_use]
     pub fn shown_sent(&self) -> Vec<String> {
         let shown = |(index, hash): (usize, &String)| match self.send_names.get(index) {
@@ -120,7 +121,7 @@ impl ExecPayload {
         self.send.iter().enumerate().map(shown).collect()
     }
 
-    /// Returns the returned paths, for people.
+    /// Returns the returned paths, for display.
     #[must_use]
     pub fn shown_returned(&self) -> Vec<String> {
         self.returned.iter().map(|path| path.0.to_string_lossy().into_owned()).collect()

@@ -1,10 +1,11 @@
-//! The measurement of a running command, and the limit of its memory.
+//! The sampling of a running command's CPU time and memory, and the enforcement of its memory limit.
 //!
 //! # Invariants
 //!
-//! * A command is killed only for its own pages, and those that its processes share count once.
+//! * A command is killed only for its own memory pages. Pages that its processes share are counted once.
 //! * Samples are taken on threads for blocking work. A sample that hangs delays the others only once, and briefly.
-//! * A pause in proportion to its cost follows each sample. So with many commands, each one is sampled less often.
+//! * Each sample is followed by a pause in proportion to its cost. So with many commands, each one is sampled less
+//!   often.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -22,19 +23,19 @@ use crate::handler::task_logs::AttemptLog;
 /// The highest values that the samples of a command have shown.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PeakUsage {
-    /// The memory that the task has asked for, in bytes.
+    /// The memory that the task requested, in bytes.
     limit: Option<u64>,
     /// `None` before the first sample.
     cpu_time: Option<Duration>,
     peak_memory: u64,
     /// A time just before the start of the command.
     begun: SystemTime,
-    /// True if a sample has missed a hidden process.
+    /// True if a sample has missed a process that `/proc` hides.
     has_hidden: bool,
 }
 
 impl PeakUsage {
-    /// Creates the meter for a task that has asked for these amounts.
+    /// Creates the meter for a task that requested these resources.
     pub(super) fn new(asked: &Resources) -> Self {
         let limit = (asked.memory > 0).then_some(asked.memory);
         Self { limit, cpu_time: None, peak_memory: 0, begun: SystemTime::now(), has_hidden: false }
@@ -64,12 +65,12 @@ impl PeakUsage {
         }
     }
 
-    /// Returns both amounts if the command has exceeded its limit.
+    /// Returns the peak and the limit if the command has exceeded its limit.
     pub(super) fn excess(&self) -> Option<MemoryExcess> {
         self.limit.filter(|limit| self.peak_memory > *limit).map(|limit| MemoryExcess { used: self.peak_memory, limit })
     }
 
-    /// Returns the usage of a command whose leader has ended and is not collected yet.
+    /// Returns the usage of a command whose leader has ended and has not been reaped yet.
     pub(super) fn usage(&self, leader: Pid) -> Usage {
         // Only the samples know the time of children that were killed together with their parent.
         let cpu_time = system().final_processor_time(leader).max(self.cpu_time);
@@ -86,7 +87,7 @@ impl PeakUsage {
         self.cpu_time = self.cpu_time.max(Some(sample.cpu_time));
         self.has_hidden |= sample.has_hidden;
         let limit = self.limit.unwrap_or(u64::MAX);
-        // The counter is good enough for the peak, but not for a kill.
+        // The kernel's cheap counter is accurate enough to report a peak, but not to justify a kill.
         if sample.memory_of_largest <= limit {
             self.peak_memory = self.peak_memory.max(sample.memory_of_largest);
         }
@@ -154,11 +155,11 @@ static LIMITED: Pacer = Pacer { next: Mutex::const_new(None), interval: Duration
 /// The queue of the other commands, whose samples are not urgent.
 static UNLIMITED: Pacer = Pacer { next: Mutex::const_new(None), interval: Duration::from_secs(1), rest: 100 };
 
-/// Time before the first sample. A shorter command costs none.
+/// Time before the first sample. A command that ends sooner is never sampled.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 
-/// Time after which a sample lets the next one begin.
+/// Time after which a slow sample stops blocking the queue.
 const SLOW_SAMPLE: Duration = Duration::from_millis(100);
 
-/// The memory by which a peak may be too low, in bytes. It is enough for a shell around the main program.
+/// The amount by which a reported peak may be too low, in bytes. It covers a shell around the main program.
 const NEGLIGIBLE: u64 = 2 << 20;

@@ -1,4 +1,4 @@
-//! A program that runs the attempts of an HTTP worker, for `tenure worker exec`.
+//! A program that runs the attempts of an external worker, for `tenure worker exec`.
 //!
 //! It runs like the command of an `exec` task. But its input is the payload of the task, and its output is what it
 //! writes to stdout.
@@ -30,7 +30,7 @@ pub struct Program {
     handler: ExecHandler,
     /// The output that the node does not have yet.
     logs: TaskLogs,
-    /// The file with the authority of the nodes.
+    /// The file with the CA certificate of the nodes.
     authority: Option<PathBuf>,
     /// The addresses of all nodes of the worker, separated by commas.
     nodes: String,
@@ -67,7 +67,7 @@ impl ProgramReports {
         self.files.awaited()
     }
 
-    /// Waits for output after this position. Returns its position, the output, and true if nothing follows.
+    /// Waits for output after this position. Returns its position, the output, and true if it is the last part.
     ///
     /// If the output is not taken in time, its beginning is dropped.
     #[doc(hidden)]
@@ -78,18 +78,18 @@ impl ProgramReports {
 }
 
 impl Program {
-    /// Prepares to run this command. Only the binary may do this.
+    /// Prepares to run this command. Only the `tenure` binary may call this.
     ///
     /// # Errors
     ///
-    /// If the system refuses a thread.
+    /// If the system cannot start a thread.
     #[doc(hidden)]
     pub fn new(command: Vec<OsString>) -> io::Result<Self> {
         let logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default())?;
         Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None, nodes: String::new() })
     }
 
-    /// Gives the program the file with the authority of the nodes, so that it can reach its node over HTTPS.
+    /// Gives the program the file with the CA certificate of the nodes, so that it can reach its node over HTTPS.
     #[doc(hidden)]
     #[must_use]
     pub fn trusting(self, authority: Option<PathBuf>) -> Self {
@@ -107,10 +107,10 @@ impl Program {
     ///
     /// # Errors
     ///
-    /// If the system refuses a file.
+    /// If a file cannot be created.
     #[doc(hidden)]
     pub fn reports(&self, task: &PolledTask) -> io::Result<ProgramReports> {
-        // Only this process uses this name, so the fence is enough.
+        // This id only identifies the log within this process, so the fencing token is unique enough.
         let attempt = Attempt { task: TaskId(task.fence), number: 1 };
         let (files, logs) = (self.handler.files()?, self.logs.clone());
         Ok(ProgramReports { files, log: logs.begin(attempt), logs, attempt })
@@ -118,7 +118,7 @@ impl Program {
 
     /// Runs an attempt that `node` has given to this worker, and returns the report for the node.
     ///
-    /// `stop` resolves when the program must end, with the time that it has for that.
+    /// `stop` resolves to a grace period when the program must stop.
     ///
     /// # Errors
     ///

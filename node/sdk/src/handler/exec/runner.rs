@@ -2,8 +2,10 @@
 //!
 //! # Invariants
 //!
-//! * One thread supervises all commands. It starts none, because a start may wait for a file server without end.
-//! * A thread that has started a command lives as long as the process. The kernel kills the command when it ends.
+//! * One thread supervises all commands. Other threads start them, because a start may block indefinitely on a file
+//!   server.
+//! * A thread that has started a command lives as long as the process. This is necessary because the kernel kills a
+//!   command when the thread that started it ends.
 //! * A start that is abandoned is aborted, so its program does not run later.
 
 use std::io;
@@ -31,18 +33,19 @@ use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 use crate::os::child_signal;
 
-/// The threads and the janitor that the commands of a node or worker share.
+/// The threads that the commands of a node or worker share, and the janitor: a helper process that kills these commands
+/// if this process is killed.
 pub(super) struct CommandRunner {
     /// The runtime that supervises the commands. Its threads for blocking work start them.
     runtime: Handle,
     starts: Semaphore,
-    /// True if this process is the binary, which has a janitor, and reports a missing program as a shell does.
+    /// True if this process is the `tenure` binary, which has a janitor, and reports a missing program as a shell does.
     is_binary: bool,
     /// The data directory of the node.
     data: Option<PathBuf>,
     /// The name of the node, for messages.
     pub(super) node: OnceLock<String>,
-    /// Found with the first command, because the data directory exists by then.
+    /// Initialised when the first command starts, because the data directory exists by then.
     grounds: OnceLock<Grounds>,
     /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
     janitor: Mutex<Option<Arc<Janitor>>>,
@@ -70,9 +73,8 @@ impl CommandRunner {
         Ok(Self { runtime, starts, is_binary, data, node, grounds, janitor: Mutex::default() })
     }
 
-    /// Runs a command and returns its end if it has succeeded. Otherwise, the error has the report as its output.
-    /// `stop` resolves when the command must end, with the time that it has
-    /// for that. If the future is dropped, the command is killed.
+    /// Runs a command, and returns its outcome if it has succeeded. Otherwise, the error has the report as its output.
+    /// `stop` resolves to a grace period when the command must stop. If the future is dropped, the command is killed.
     pub(super) async fn execute(
         self: &Arc<Self>,
         exec: ExecPayload,
@@ -91,12 +93,12 @@ impl CommandRunner {
             ended = &mut work => ended,
             grace = stop => {
                 let _ = stopping.send(grace);
-                // If the command ended well before that, the cluster decides if its result counts.
+                // If the command still succeeds, the cluster decides whether its result counts.
                 work.await
             }
         };
         let end = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
-        // Many programs exit with 0 when they were asked to end.
+        // Many programs exit with 0 after SIGTERM, so the exit code alone does not prove success.
         let has_succeeded = end.cause == Cause::Itself && end.printed.report.exit_code == Some(0);
         if has_succeeded && end.printed.loss.is_none() { Ok(end) } else { Err(failure(end)) }
     }
@@ -260,10 +262,10 @@ impl<F: Fn()> Drop for OnDrop<F> {
     }
 }
 
-/// Number of commands that start at the same time, without the slow ones. It keeps the number of threads small.
+/// Number of commands that start concurrently, not counting slow starts. It keeps the number of threads small.
 const STARTS_AT_ONCE: usize = 4;
 
-/// Time after which a start lets the next one begin.
+/// Time after which a start counts as slow, and no longer delays the next one.
 const SLOW_START: Duration = Duration::from_millis(50);
 
 /// Maximum number of threads that start commands. If so many starts hang, further ones wait.

@@ -10,7 +10,7 @@ use platform::Command;
 
 use crate::handler::{allocation, gpus};
 
-/// Adds the settings that follow from the variables of an allocation.
+/// Adds the settings that follow from an attempt's allocated resources, which are given as environment variables.
 pub(super) fn tell(command: &mut Command, allocation: &BTreeMap<String, String>) {
     let memory = allocation.get(allocation::MEMORY).and_then(|bytes| bytes.parse().ok());
     if let Some(bytes) = memory {
@@ -23,15 +23,16 @@ pub(super) fn tell(command: &mut Command, allocation: &BTreeMap<String, String>)
     }
 }
 
-/// Returns the bytes that a program is told. It fills that amount, and a command has other processes, too.
+/// Returns the memory limit that is passed to a runtime. It is below the task's limit, because the runtime may use all
+/// of it, and a command has other processes, too.
 fn usable(memory: u64) -> u64 {
     memory / 8 * 7
 }
 
-/// Puts options in front of those that the command has, because the last one counts.
+/// Adds memory and CPU options for Java in front of the command's own options, which then take precedence.
 ///
-/// If the variable exists, Java prints it before anything else, which breaks launchers that read its version. So an
-/// empty value removes the variable, and CPUs alone do not create it.
+/// If `JAVA_TOOL_OPTIONS` is set, Java prints it before anything else, which breaks launchers that parse Java's
+/// version. So an empty value removes the variable, and a request for CPUs alone does not create it.
 fn tell_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>) {
     let given = command.variables.remove(OsStr::new(JAVA_OPTIONS));
     if given.as_ref().map_or(memory.is_none(), |given| given.is_empty()) {
@@ -47,7 +48,8 @@ fn tell_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>) {
 }
 
 fn tell_gpus(command: &mut Command, ids: &str, has_inherited_ids: bool) {
-    // CUDA counts from the fastest card, and `nvidia-smi` by the bus. Inherited numbers must keep their meaning.
+    // By default, CUDA numbers GPUs from the fastest card, whereas `nvidia-smi` uses the order of the PCI bus.
+    // Inherited ids must keep their meaning, so the order is only changed without them.
     if !has_inherited_ids {
         set_default(command, "CUDA_DEVICE_ORDER", "PCI_BUS_ID");
     }

@@ -1,7 +1,8 @@
-//! The files of one run of `tenure step`: the marker of its name, and the effects of its command.
+//! The files of one run of `tenure step`: a marker that its name is in use, and the effects of its command.
 //!
-//! The cluster does not learn that an attempt has read a stored step. So only a marker in the directory of the attempt
-//! shows that a later attempt uses a name twice. The marker is locked while the step runs, and has a length once it has
+//! Suppose that a script calls `tenure step build` twice by mistake. If an earlier attempt has stored that step, both
+//! calls just read it, and the cluster does not record reads. So a marker file in the attempt's directory detects the
+//! second use of a name. The marker is locked while the step runs, and gets a nonzero length once the step has
 //! finished. A step that fails or is killed leaves its name free.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -16,7 +17,7 @@ use tempfile::TempDir;
 use super::handler::written;
 use super::waiting;
 
-/// The variable with the text that the keys of all steps of the task begin with.
+/// The environment variable with the prefix of the keys of all steps of the task.
 #[doc(hidden)]
 pub const STEP_PREFIX: &str = "TENURE_STEP_PREFIX";
 
@@ -24,7 +25,7 @@ pub const STEP_PREFIX: &str = "TENURE_STEP_PREFIX";
 #[doc(hidden)]
 pub const STEP_KEY: &str = "TENURE_STEP_KEY";
 
-/// The variable with all nodes of an external worker. Its attempts outlive the node that they began at.
+/// The environment variable with all nodes of an external worker, whose attempts outlive the node at which they began.
 #[doc(hidden)]
 pub const WORKER_NODES: &str = "TENURE_WORKER_NODES";
 
@@ -33,7 +34,7 @@ pub const WORKER_NODES: &str = "TENURE_WORKER_NODES";
 pub struct StepFiles {
     marker: File,
     folder: TempDir,
-    /// The file that is missing once the node has emptied the other files of the attempt.
+    /// A file that the node removes when it empties the attempt's other files to free disk space.
     intact: Option<PathBuf>,
 }
 
@@ -42,7 +43,7 @@ impl StepFiles {
     ///
     /// # Errors
     ///
-    /// If the system refuses a file.
+    /// If a file cannot be created.
     #[doc(hidden)]
     pub fn claim(name: &str) -> io::Result<Option<Self>> {
         // A process in a container, or one of another user, does not reach the directory of the attempt.
@@ -89,7 +90,8 @@ impl StepFiles {
     /// Keeps the name in use for the rest of the attempt.
     #[doc(hidden)]
     pub fn finish(&self) {
-        // The length takes no room on the disk. If it is refused, only a mistake of the script may go unnoticed.
+        // Setting the length needs no disk space. If it fails, a repeated name may go unnoticed, which is the only
+        // harm.
         let _ = self.marker.set_len(1);
     }
 }

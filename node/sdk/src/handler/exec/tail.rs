@@ -1,4 +1,5 @@
-//! One stream of a command while it is read: its end in memory, and the bytes before that in a file or nowhere.
+//! One output stream of a command while it is being read. Its end is kept in memory. Earlier bytes are written to a
+//! file (the *spool*), or are discarded if the stream has none.
 
 use std::io;
 
@@ -15,7 +16,7 @@ use crate::handler::task_logs::AttemptLog;
 #[derive(Default)]
 pub(super) struct Tail {
     bytes: Vec<u8>,
-    /// Number of bytes that came before these.
+    /// Number of bytes of the stream that came before `bytes`.
     earlier: u64,
     /// The receiver of the earlier bytes. Without one, they are dropped.
     spool: Option<OutputSpool>,
@@ -28,7 +29,7 @@ impl Tail {
         Self { spool, ..Self::default() }
     }
 
-    /// Reads a whole stream, and also passes it to `log`. If the future is dropped, no byte is lost that was read.
+    /// Reads a whole stream, and also passes it to `log`. If the future is dropped, no byte that was read is lost.
     pub(super) async fn read(
         &mut self,
         mut from: impl AsyncRead + Unpin,
@@ -43,7 +44,8 @@ impl Tail {
             }
             log.write(&self.bytes[known..]).await;
             if self.bytes.len() > 2 * OUTPUT_MAX {
-                // The pipe of an ended command is read only for a short time, which a slow disk must not use up.
+                // After the command has ended, its pipe is read only for a short time. So the buffer then grows instead
+                // of waiting for a slow disk.
                 let may_grow = self.bytes.len() < BUFFER_MAX;
                 tokio::select! {
                     biased;
@@ -54,7 +56,7 @@ impl Tail {
         }
     }
 
-    /// Appends a line of the node to a stream that is read.
+    /// Appends a line from the node to a stream that has been read.
     pub(super) fn add_line(&mut self, line: &str) {
         if self.bytes.last().is_some_and(|last| *last != b'\n') {
             self.bytes.push(b'\n');
@@ -62,7 +64,7 @@ impl Tail {
         self.bytes.extend_from_slice(line.as_bytes());
     }
 
-    /// Passes on the bytes that no result can hold. Cancellation safe.
+    /// Moves the bytes that do not fit into a result to the spool, or discards them. Cancellation safe.
     async fn shorten(&mut self) {
         if let Some(spool) = &mut self.spool {
             spool.settle().await;
@@ -76,8 +78,8 @@ impl Tail {
         self.earlier += surplus as u64;
     }
 
-    /// Returns the end of the stream that fits into `room`, and the number of bytes before it. If there are any, the
-    /// first line says so.
+    /// Returns the end of the stream that fits into `size_max` bytes, and the number of bytes before it. If any are
+    /// missing, the first line says so.
     pub(super) fn within(&self, room: usize, stream: Stream) -> (Vec<u8>, u64) {
         if self.earlier == 0 && self.bytes.len() <= room {
             return (self.bytes.clone(), 0);
@@ -102,7 +104,7 @@ impl Tail {
 /// Maximum for both streams together in a result, in bytes. Written as base64, they fit into the largest value.
 pub(super) const OUTPUT_MAX: usize = MAX_VALUE / 4 * 3 - 4 * 1024;
 
-/// Room for the line that says how much of a stream is missing.
+/// Bytes that are reserved for the line that says how much of a stream is missing.
 pub(super) const NOTE_MAX: usize = 128;
 
 /// Maximum length of a partial line that is removed, in bytes.

@@ -30,7 +30,7 @@ impl TargetFiles {
         }
     }
 
-    /// Removes the regular files that were created or changed. Returns a sentence for the user about each of them.
+    /// Removes the regular files that were created or changed. Returns a message about each of them.
     pub fn remove_changed(&self) -> Vec<String> {
         let changed = self.0.iter().filter(|(path, before)| fresh_stamp(path).is_some_and(|now| Some(now) != *before));
         let remove = |(path, _): &(PathBuf, _)| {
@@ -44,13 +44,13 @@ impl TargetFiles {
     }
 }
 
-/// The targets of a command on its node. If this is dropped before it is settled, the command was killed or its start
-/// was abandoned, so the changed targets are removed.
+/// The targets of a command on its node. If this is dropped before [`Self::settle`] was called, the command was killed
+/// or its start was abandoned, so the changed targets are removed.
 #[derive(Debug, Default)]
 pub(super) struct OpenTargets(pub(super) TargetFiles);
 
 impl OpenTargets {
-    /// Removes the changed targets if the command was interrupted. Returns a sentence about each of them.
+    /// Removes the changed targets if the command was interrupted. Returns a message about each of them.
     pub(super) async fn settle(&mut self, is_interrupted: bool) -> Vec<String> {
         let targets = std::mem::take(&mut self.0);
         if targets.0.is_empty() || !is_interrupted {
@@ -70,7 +70,7 @@ impl Drop for OpenTargets {
     }
 }
 
-/// Returns the state of a regular file as its server has it.
+/// Returns the state of a regular file on its file server, bypassing the client's cache.
 ///
 /// An NFS client caches attributes and missing names, but asks the server whenever a file or directory is opened
 /// (close-to-open consistency in nfs(5)). The directories come first, from the top, because each may be new.

@@ -65,7 +65,8 @@ impl Variables {
         runtimes::tell(command, &self.allocation);
     }
 
-    /// Returns the other names and values. A missing fact is empty, so that the command inherits no other value.
+    /// Returns the variables that do not describe resources. A missing fact is an empty string, so that the command
+    /// does not inherit another value.
     pub(super) fn into_pairs(self) -> Vec<(&'static str, String)> {
         let (end, error) =
             self.previous.map(|previous| (previous.end.to_string(), previous.message)).unwrap_or_default();

@@ -1,8 +1,11 @@
-//! How a command tells its worker that it waits for other tasks, so that it lends its slot.
+//! How a command tells its worker that it is waiting for other tasks.
+//!
+//! Suppose that a script runs as a task, submits a child task and waits for it. If the script occupied the worker's
+//! only slot, the child could never start. So the worker lends the slot to other tasks during such a wait.
 //!
 //! Each process that waits holds a shared lock on a file of the attempt. The system frees the lock when the process
-//! ends, so a process that is killed leaves no wait behind. It names the awaited task by a locked file in a directory
-//! beside that one.
+//! ends, so a process that is killed leaves no wait behind. To say which task it waits for, the process also locks a
+//! marker file in a neighbouring directory.
 
 use std::fs::{self, File, TryLockError};
 use std::path::Path;
@@ -12,7 +15,7 @@ use tempfile::NamedTempFile;
 
 use super::handler::open;
 
-/// The variable with the path of the file.
+/// The environment variable with the path of the file that waiting processes lock.
 pub(super) const VARIABLE: &str = "TENURE_WAITING";
 
 /// A wait of this process for other tasks. It ends when this is dropped.
@@ -71,5 +74,5 @@ pub(super) fn is_locked(path: &Path) -> bool {
 /// The directory with a file for each wait.
 const MARKERS: &str = ".waits";
 
-/// The number of files in that directory that one look reads.
+/// Maximum number of files in that directory that one check reads.
 const MARKERS_MAX: usize = 1_024;

@@ -1,4 +1,4 @@
-//! The place of a command: the directory in which it starts, and its home directory.
+//! The choice of a command's working directory and home directory.
 //!
 //! # Invariants
 //!
@@ -20,7 +20,7 @@ use crate::handler::outputs::ScratchDirectory;
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
-/// The directories of a node that its commands must keep out of.
+/// The facts about a node's own directories that are needed to keep commands out of its data directory.
 #[derive(Debug, Default)]
 pub(super) struct Grounds {
     /// The data directory, without symbolic links.
@@ -33,7 +33,7 @@ pub(super) struct Grounds {
     node: Option<String>,
 }
 
-/// The place of one command.
+/// The working directory and the home directory of one command.
 #[derive(Debug, Default)]
 pub(super) struct WorkingDirectory {
     /// The working directory, or `None` for the node's working directory.
@@ -50,7 +50,7 @@ pub(super) struct WorkingDirectory {
 }
 
 impl Grounds {
-    /// Returns the grounds of this process. The data directory must exist.
+    /// Examines the directories of this process. The data directory must exist.
     pub(super) fn around(data: Option<&Path>) -> Self {
         let grounds = Self { data: data.and_then(|data| data.canonicalize().ok()), ..Self::default() };
         let lives_in_data = std::env::home_dir().is_some_and(|home| grounds.is_data(&home));
@@ -62,7 +62,7 @@ impl Grounds {
         Self { node, ..self }
     }
 
-    /// Chooses the place of a command.
+    /// Chooses the directories of a command. Declines the attempt if a required directory or path is unusable.
     pub(super) fn place(&self, exec: &ExecPayload) -> Result<WorkingDirectory, TaskError> {
         let mut place = WorkingDirectory::default();
         place.home = match &exec.home {
@@ -94,7 +94,8 @@ impl Grounds {
         Ok(place)
     }
 
-    /// Returns the error that leaves a command to other nodes. The user sees its message if none of them is left.
+    /// Returns the error that declines a command. The user sees its message if no other node can run the command
+    /// either.
     fn decline(&self, what: &str, path: &Path, why: &str) -> TaskError {
         let (path, node) = (path.display(), self.node.as_deref().unwrap_or("this node"));
         TaskError::retry(format!(
@@ -143,10 +144,10 @@ impl Grounds {
 }
 
 impl WorkingDirectory {
-    /// Lets a command start here.
+    /// Sets the working directory and `HOME` of a command.
     pub(super) fn apply(&self, command: &mut Command) {
         if let Some(folder) = &self.folder {
-            // Shells and other programs take the name of their directory from `PWD`, if it is one of its names.
+            // Shells and other programs take the name of their directory from `PWD`, if that path leads to it.
             command.set([("PWD", folder)]).folder = Some(folder.clone());
         }
         command.set(self.home.iter().map(|home| ("HOME", home)));

@@ -1,11 +1,14 @@
-//! The private working directory of a command that receives or returns files.
+//! The *workspace*: the private working directory of a command that receives or returns files.
+//!
+//! For `tenure run --send src --return out -- make`, the node creates an empty directory, unpacks `src` into it, runs
+//! the command there, stores `out` as an archive, and removes the directory.
 //!
 //! # Invariants
 //!
 //! * Each attempt has its own copy of the files, so a command that changes them affects no other attempt.
 //! * An attempt succeeds only if all returned files are stored. Its result names them, so a client gets only the files
 //!   of the attempt whose result the cluster has accepted.
-//! * A node that has no room for the files declines the attempt.
+//! * A node that has no disk space for the files declines the attempt.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
@@ -31,7 +34,8 @@ use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 use crate::handler::word::Word;
 
-/// The parent of a node's workspaces, which exists while there are any. After a crash, the next start removes it.
+/// The parent directory of a node's workspaces. It exists only while there is a workspace. After a crash, the next
+/// start removes it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Workspaces(Arc<Mutex<Weak<TemporaryDirectory>>>);
 
@@ -154,7 +158,7 @@ fn shown(name: impl AsRef<OsStr>) -> String {
     escaping::line(&name.as_ref().to_string_lossy()).to_string()
 }
 
-/// Returns the error of an attempt whose working directory cannot be filled. Reports a lack of room to the store.
+/// Returns the error of an attempt whose working directory cannot be filled. Reports a lack of disk space to the store.
 fn failure(error: &io::Error, store: Option<&OutputStore>) -> TaskError {
     let failure = TaskError::unstored("cannot put the command's files into its working directory", error);
     if let Some(store) = store.filter(|_| failure.decline().is_some()) {

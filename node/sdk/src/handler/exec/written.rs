@@ -1,4 +1,7 @@
-//! The output of a command, divided between its result and the files of its node.
+//! The output of a command, divided between the task's result and files on the node.
+//!
+//! A result has a limited size. If a command prints more, the result keeps the end of the stream, and the node stores
+//! the whole stdout in a file that the result names. The result of a job's member is especially small.
 
 use std::sync::Arc;
 
@@ -13,7 +16,7 @@ use crate::handler::outputs::{OutputFile, OutputFiles, OutputSpool, OutputStore,
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
-/// The output of a command so far. By default, it has no files, and loses what its result cannot hold.
+/// The output of a command so far. The default value writes no files, and discards what does not fit into the result.
 #[derive(Default)]
 pub(super) struct Written {
     pub(super) stdout: Tail,
@@ -22,7 +25,7 @@ pub(super) struct Written {
     is_member: bool,
     /// See [`ExecPayload::short_result`].
     has_short_result: bool,
-    /// True if the result needs room for the name of the returned files.
+    /// True if the result needs space for the name of the returned files.
     returns_files: bool,
 }
 
@@ -34,13 +37,13 @@ pub(super) struct CapturedOutput {
     pub(super) result: Bytes,
     /// The message of the failure, if the exit code is not 0.
     pub(super) failure: String,
-    /// The reason why stdout needs a file and has none.
+    /// The error, if stdout had to be stored in a file and that failed.
     pub(super) loss: Option<TaskError>,
 }
 
 impl Written {
-    /// Prepares the output of an attempt on a node. Only a member of a job has so little room for stderr that it needs
-    /// a file.
+    /// Prepares the output of an attempt on a node. Stderr gets a file only for a member of a job, whose result is too
+    /// small for it.
     pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx, exec: &ExecPayload) -> Self {
         let spool = |stream| OutputSpool::of_attempt(store, cx, stream);
         Self {
@@ -65,7 +68,7 @@ impl Written {
         }
         let limit = self.result_max();
         let stdout = if cut.stdout_bytes > 0 { self.stdout.store().await } else { Ok(None) };
-        // Without its file, stderr is cut. That is no reason to repeat the work.
+        // If its file cannot be stored, stderr is truncated. That is no reason to repeat the work.
         let stderr_file = if cut.stderr_bytes > 0 { self.stderr.store().await.unwrap_or_default() } else { None };
         let files = OutputFiles { stdout_file: stdout.clone().unwrap_or_default(), stderr_file, returned_file: None };
         let result = report.to_output(*cut, usage, &files, limit);
@@ -92,7 +95,7 @@ impl Written {
         self.report(status, (NOTE_MAX, NOTE_MAX + NOTE_MAX / 2), cut)
     }
 
-    /// Returns a report with at most so many bytes of each stream.
+    /// Returns a report with at most `stdout_max` and `stderr_max` bytes of the two streams.
     fn report(
         &self,
         (exit_code, signal): CodeOrSignal,
@@ -133,7 +136,7 @@ const SHORT_END_MAX: usize = 4 * 1024;
 /// Maximum size of the result of a member of a job, in bytes, encoded. A job keeps the results of all its members.
 const MEMBER_RESULT_MAX: usize = 1024;
 
-/// Maximum length of the message of its failure, in bytes.
+/// Maximum length of the message of a member's failure, in bytes.
 const MEMBER_MESSAGE_MAX: usize = 256;
 
 /// Maximum size of a field that names a file, in bytes, encoded.

@@ -1,4 +1,4 @@
-//! The entries of an archive that may come from anywhere. Their names, types and sizes are checked here.
+//! Reads the entries of an untrusted archive, and checks their names, types and sizes.
 
 use std::cell::Cell;
 use std::io::{self, BufReader, ErrorKind, Read};
@@ -11,7 +11,7 @@ use super::{ENTRIES_MAX, MODE_BITS, about, inner_name};
 
 /// An entry of an archive. Its name is relative, and has no `..`.
 pub(super) enum TarEntry<'a> {
-    /// The archive replaces everything under this name.
+    /// An instruction to remove everything under this name before the following entries are unpacked.
     Replacement(PathBuf),
     Directory {
         name: PathBuf,
@@ -95,7 +95,8 @@ fn invalid(why: &str) -> io::Error {
     io::Error::new(ErrorKind::InvalidData, why)
 }
 
-/// A reader that fails beyond an allowance. The crate `tar` reads a name of any length into memory.
+/// A reader that fails after a given number of bytes. Without it, the crate `tar` would read a name of any length into
+/// memory.
 struct LimitedReader<'a, R> {
     inner: R,
     left: &'a Cell<u64>,

@@ -7,9 +7,9 @@
 //!
 //! * An archive has only regular files and directories. Symbolic links are followed when it is packed, and refused when
 //!   it is unpacked.
-//! * The same names, modes and content always give the same **plain** archive, so its hash identifies them. Times are
-//!   only in the notes of the other archives (`note`).
-//! * Unpacking writes nothing outside its directory, whatever names and links it meets.
+//! * A **plain** archive has no modification times. The same names, modes and content always give the same plain
+//!   archive, so its hash identifies them. Other archives keep the times in notes (see `note`).
+//! * Unpacking writes nothing outside its directory, whatever names and links the archive or the directory contains.
 
 mod entries;
 mod hashing;
@@ -65,12 +65,14 @@ fn set_modified(path: &Path, time_ns: u64) -> io::Result<()> {
     Ok(rustix::fs::utimensat(CWD, path, &times, AtFlags::empty())?)
 }
 
-/// Returns a difference between two times that a file system keeps, in nanoseconds, judging by one of its times.
+/// Returns a time difference that a file system can represent, in nanoseconds. It is estimated from one of its
+/// timestamps: whole seconds indicate a coarse resolution.
 fn resolution_ns(sample_ns: u64) -> u64 {
     if sample_ns.is_multiple_of(SECOND_NS) { 2 * SECOND_NS } else { 1000 }
 }
 
-/// Returns true if a mode gives the group or other users less than a umask that allows these permissions would.
+/// Returns true if `mode` withholds a permission from the group or from other users that the umask would grant.
+/// `allowed` has the bits that the umask permits.
 fn is_restricted(mode: u32, allowed: u32) -> bool {
     let usual = if mode & EXECUTE_BITS == 0 { allowed & !EXECUTE_BITS } else { allowed };
     usual & SHARED_BITS & !mode != 0

@@ -1,9 +1,10 @@
-//! Notes: the facts in an archive for which tar has no field.
+//! *Notes* are metadata in an archive for which tar has no field, such as "the command has written this file".
 //!
-//! The note of a file is the text in its header's field for the target of a link, which readers ignore in a regular
-//! file or a directory. A pax header would add 1 KiB to each file. The name that an archive replaces is a comment in a
-//! global pax header, which nodes before release 0.11.0 refuse. So they never merge an archive that was meant to
-//! replace.
+//! The note of an entry is a string such as `tenure-mtime=1700000000000000000 new`. It is stored in the header's field
+//! for a link target, which readers ignore in a regular file or a directory. A pax header would add 1 KiB to each file.
+//!
+//! An archive can also replace an earlier version of a name. That name is stored as a comment in a global pax header.
+//! Nodes before release 0.11.0 refuse such a header, so they never merge an archive that was meant to replace.
 
 use std::ffi::OsString;
 use std::io;
@@ -57,7 +58,7 @@ pub(super) fn replacement(name: &Path) -> String {
     format!("{}{record}", record.len() + digits)
 }
 
-/// Returns the name that a global header says to replace, if it is one of [`replacement`].
+/// Returns the name in a global header that [`replacement`] has written, or `None` for any other header.
 pub(super) fn replaced_name(content: &[u8]) -> Option<PathBuf> {
     let (_, name) = str::from_utf8(content).ok()?.split_once(REPLACES)?;
     Some(OsString::from_vec(from_hex(name.trim_end())?).into())

@@ -1,4 +1,5 @@
-//! Packing: a listing of files comes first, so that too many or too large ones are refused before any is read.
+//! Packs files into an archive. All files are listed first, so that too many or too large files are refused before any
+//! is read.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -30,7 +31,7 @@ pub struct PackList {
     replaced: Option<PathBuf>,
 }
 
-/// The notes that the files of an archive get.
+/// The kind of notes that the entries get: none, the notes of sent files, or the notes of returned files.
 #[derive(Debug)]
 enum EntryNotes {
     None,
@@ -59,7 +60,7 @@ struct Both<'a>(&'a mut dyn Write, &'a mut dyn Write);
 type PathFilter<'a> = &'a dyn Fn(&Path, &fs::Metadata) -> bool;
 
 impl PackList {
-    /// Returns an empty listing whose files may have so many bytes in total.
+    /// Returns an empty list whose files may have at most `bytes_max` bytes in total.
     #[must_use]
     pub fn new(bytes_max: u64) -> Self {
         Self { entries: Vec::new(), bytes: 0, bytes_max, notes: EntryNotes::None, replaced: None }
@@ -77,7 +78,8 @@ impl PackList {
         Self { replaced: Some(name.to_owned()), ..self }
     }
 
-    /// Lets the archive tell a client what was sent to this directory, which files are new, and which are private.
+    /// Marks the archive as returned by a command that ran in `directory`. The archive then tells the client what was
+    /// sent there, which files are new, and which are private.
     pub(crate) fn returned_from(self, directory: Arc<Unpacked>) -> Self {
         Self { notes: EntryNotes::Returned(directory), ..self }
     }
@@ -163,7 +165,8 @@ impl PackList {
         Both(out, plain).flush()
     }
 
-    /// Returns a number for each identity that several entries share: the position of the first of them.
+    /// Finds the entries that links make the same file or directory. Maps each shared device and inode to the position
+    /// of its first entry.
     fn link_groups(&self) -> HashMap<(u64, u64), u64> {
         let (mut firsts, mut groups) = (HashMap::new(), HashMap::new());
         for (position, entry) in (0_u64..).zip(&self.entries) {
@@ -173,7 +176,8 @@ impl PackList {
         groups
     }
 
-    /// `ancestors` has the device and the inode of each directory above, because a link may lead back to one of them.
+    /// Adds a file, or a directory recursively. `ancestors` has the device and the inode of each directory above,
+    /// because a link may lead back to one of them.
     fn visit(
         &mut self,
         source: &Path,
@@ -308,8 +312,8 @@ impl Write for Both<'_> {
     }
 }
 
-/// Returns the sorted names in a directory, without staging directories and backups. The listing refuses a
-/// directory that has too many.
+/// Returns the sorted names in a directory, without staging directories and backups. It reads at most one name more
+/// than the limit, which is enough for [`PackList::push`] to refuse the directory.
 fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let names = fs::read_dir(directory)?.take(ENTRIES_MAX + 1).map(|entry| Ok(entry?.file_name().into()));
     let mut names = names.collect::<io::Result<Vec<PathBuf>>>()?;

@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * No file gets its name before all files of the archive are whole and durable.
-//! * A file gets the permissions that it would have if the command had run on this machine. The times of the files
-//!   have the order of the command's writes.
+//! * No file is moved to its destination before all files of the archive are complete and durable.
+//! * A file gets the permissions that it would have if the command had run on this machine. The modification times of
+//!   the files are in the order in which the command wrote them, as build tools expect.
 //! * A staging directory is locked while it is in use, so another process can tell an abandoned one and remove it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,12 +37,13 @@ pub struct Staging {
     trees: Vec<SentTree>,
     /// The time at which the last file was written, by the clock of the file system.
     arrival_ns: u64,
-    /// It is closed first, because NFS cannot remove an open file.
+    /// The lock file. It is declared before `directory` so that it is closed first, because NFS cannot remove an open
+    /// file.
     _lock: File,
     directory: TempDir,
 }
 
-/// A file in a staging directory.
+/// A file in a staging directory. Its *draft* is its temporary path there.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StagedFile {
@@ -65,7 +66,8 @@ struct StagedDirectory {
     note: Option<EntryNote>,
 }
 
-/// The local time for each time at which the command has written something, in nanoseconds since 1970.
+/// A map from each time at which the command wrote something (by the node's clock) to the modification time that it
+/// gets on this machine, in nanoseconds since 1970.
 struct NewTimes(BTreeMap<u64, u64>);
 
 impl Staging {
@@ -75,7 +77,8 @@ impl Staging {
     ///
     /// If the archive is invalid, or cannot be written.
     pub fn fill(archive: impl Read, root: &Path) -> io::Result<Self> {
-        // A draft may belong in a directory that is closed to other users.
+        // The destination of a file may be a directory that other users cannot read, so the staging directory is
+        // private.
         let closed = Permissions::from_mode(OWNER_BITS);
         let directory = tempfile::Builder::new().prefix(STAGING_PREFIX).permissions(closed).tempdir_in(root)?;
         let lock = File::create(directory.path().join(LOCK))?;
@@ -134,7 +137,7 @@ impl Staging {
         trees.map(|tree| tree.newest_ns).max().is_some_and(|newest_ns| modified_ns > newest_ns)
     }
 
-    /// Returns the latest time that the file system keeps apart from a later one.
+    /// Returns the latest time that the file system can distinguish as earlier than `time_ns`.
     #[must_use]
     pub fn just_before(&self, time_ns: u64) -> u64 {
         time_ns.saturating_sub(resolution_ns(self.arrival_ns))
@@ -264,7 +267,8 @@ impl StagedFile {
         self.note?.sent
     }
 
-    /// Gives the draft the permissions of the file that it replaces, and the group that its directory hands down.
+    /// Gives the draft the permissions of the file that it replaces, and the group of its destination directory if that
+    /// has the setgid bit.
     fn adapt_to(&self, destination: &Path) -> io::Result<()> {
         if let Some(Ok(parent)) = destination.parent().map(fs::metadata)
             && parent.mode() & SETGID != 0
@@ -312,7 +316,7 @@ fn wanted_mode(mode: u32, note: Option<EntryNote>) -> u32 {
 
 /// Returns the most permissions that a returned file or directory may get.
 fn mode_limit(mode: u32, note: Option<EntryNote>) -> u32 {
-    // Without a note, the umask of the node is unknown, so a closed file may be meant to stay closed.
+    // Without a note, the umask of the node is unknown, so restrictive permissions may be intended.
     let is_private = note.map_or(is_restricted(mode, COMMONLY_ALLOWED), |note| note.is_private);
     if is_private { mode | OWNER_BITS } else { MODE_BITS }
 }

@@ -28,7 +28,8 @@ pub(crate) struct Unpacker<'a> {
     /// The names at or below which files are hashed.
     hashed: &'a [PathBuf],
     unpacked: Unpacked,
-    /// The names at the top that were sent by themselves. They stay when `.` is replaced by a version without them.
+    /// The top-level names that were sent separately, and not as a part of `.`. They stay when `.` is replaced by a
+    /// version without them.
     own_names: BTreeSet<OsString>,
     /// The directories that were sent with a modification time.
     directories: BTreeMap<PathBuf, u64>,
@@ -36,7 +37,7 @@ pub(crate) struct Unpacker<'a> {
     trees: BTreeMap<PathBuf, SentTree>,
 }
 
-/// The facts that a command has about one of its archives.
+/// The information that a task's payload has about one of its archives.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Label<'a> {
     /// The name under which the sent path arrives.
@@ -47,7 +48,7 @@ pub(crate) struct Label<'a> {
     pub(crate) modified_ns: Option<u64>,
 }
 
-/// The facts about a directory that is filled.
+/// The description of a directory after all archives have been unpacked into it.
 #[derive(Debug, Default)]
 pub(crate) struct Unpacked {
     pub(crate) files: BTreeMap<PathBuf, UnpackedFile>,
@@ -66,7 +67,7 @@ pub(crate) struct Unpacked {
 #[derive(Debug)]
 pub(crate) struct UnpackedFile {
     modified_ns: u64,
-    /// The hash of its content, if that was asked for.
+    /// The hash of its content, if the file is at or below one of the names to be hashed.
     pub(crate) sha256: Option<[u8; 32]>,
 }
 
@@ -87,7 +88,8 @@ impl<'a> Unpacker<'a> {
         })
     }
 
-    /// Adds the files of an archive.
+    /// Unpacks one archive. If it replaces a name, the earlier version of that name is removed first. Also records
+    /// which names are links to each other, and the newest modification time of the sent path.
     pub(crate) fn add(&mut self, archive: impl Read, label: Label<'_>) -> io::Result<()> {
         let (mut replaced, mut tops) = (None::<PathBuf>, BTreeSet::new());
         let (mut newest_ns, mut link_groups) = (None, BTreeMap::<u64, Vec<PathBuf>>::new());
@@ -129,7 +131,8 @@ impl<'a> Unpacker<'a> {
         Ok(())
     }
 
-    /// Gives the files and directories their times.
+    /// Sets the modification times of the files and directories. Times that are not before the creation of the
+    /// directory are moved back, in a way that keeps their order.
     pub(crate) fn finish(self) -> io::Result<Unpacked> {
         let Unpacked { files, created_ns, .. } = &self.unpacked;
         let (step, mut later) = (resolution_ns(*created_ns), *created_ns);
@@ -218,6 +221,6 @@ impl<'a> Unpacker<'a> {
     }
 }
 
-/// Maximum time by which a client's clock is taken to be ahead, in nanoseconds. A file that is dated later does not tell
-/// when it was sent, and would hide the edits to all others.
+/// Maximum time by which a client's clock is taken to be ahead, in nanoseconds. A later date is ignored when the newest
+/// time of a sent path is computed, because it would hide later edits to all other files.
 const SKEW_MAX_NS: u64 = 3600 * SECOND_NS;

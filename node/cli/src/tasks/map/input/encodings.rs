@@ -1,8 +1,9 @@
-//! The names of encodings. `encoding_rs` knows those of the web, and users also know those of Python, `iconv` and Windows.
+//! The names of text encodings. `encoding_rs` knows the labels of the web, but users also type the names from Python,
+//! `iconv` and Windows.
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 
-/// Finds UTF-16, or an encoding in which the bytes of CR and LF always end a line.
+/// Finds an encoding by its name. It must be UTF-16, or an encoding in which the bytes of CR and LF always end a line.
 pub(super) fn find(name: &str) -> Result<&'static Encoding, &'static str> {
     let bare = name.to_ascii_lowercase().replace(['-', '_', ' '], "");
     let page = ["cp", "windows", "win", "ms"].iter().find_map(|prefix| bare.strip_prefix(prefix)).unwrap_or(&bare);
@@ -13,7 +14,7 @@ pub(super) fn find(name: &str) -> Result<&'static Encoding, &'static str> {
         .ok_or("use for example windows-1252, macintosh, shift_jis or gbk, or convert the table to UTF-8 with `iconv`")
 }
 
-/// Returns the label of the web for the number of a code page, or for a name without punctuation.
+/// Returns the web's label for the number of a code page, or for a name without punctuation.
 fn label_of(name: &str) -> &str {
     match name {
         "65001" | "utf8sig" | "utf8bom" | "utf8mb4" => "utf-8",

@@ -1,4 +1,5 @@
-//! The files of the lines of a run. A path with a placeholder names a file of each line, and any other is shared.
+//! The files that the lines of a run send and return. A path with a placeholder, as in `--send {}`, names a different
+//! file for each line. All lines share any other path.
 
 use std::cell::RefCell;
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! The rows at which a further file begins, in a table that was joined with `cat *.csv`.
+//! Detects the rows at which another file begins, in a table that was concatenated with `cat *.csv`.
 //!
 //! A repeated header must not run as a row. But data may equal a header such as `word` or `x,y`. So a row counts as a
 //! header only after a byte order mark, or if at least two names are words.
@@ -10,7 +10,7 @@ use api::diagnostic::Diagnostic;
 use super::table::{InputRow, ONE_BY_ONE, invalid};
 use crate::tasks::map::lines::UTF8_MARK;
 
-/// The search for joins in the rows of one table.
+/// The detector for the rows of one table.
 pub(super) struct JoinedFileDetector {
     header: Vec<String>,
     /// The names of the header that have several letters.

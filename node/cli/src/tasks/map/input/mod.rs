@@ -42,7 +42,7 @@ use crate::tasks::sending::{Packed, SentPath};
 pub(crate) struct Input {
     args: InputArgs,
     source: Box<dyn Read + Send>,
-    /// The fields that all commands share. Tasks of another kind have none.
+    /// The fields that all commands share. Tasks of another type have none.
     order: Option<ExecPayload>,
     /// The files that all commands receive.
     shared: SharedFiles,
@@ -103,18 +103,19 @@ impl Input {
         self.shared.packed.clone()
     }
 
-    /// Returns the kind of all tasks.
+    /// Returns the task type of all tasks.
     pub(crate) fn kind(&self) -> &str {
         self.args.kind.as_deref().unwrap_or(exec::KIND)
     }
 
-    /// Returns the beginning of the command, or the kind.
+    /// Returns the beginning of the command, or the task type.
     pub(crate) fn description(&self) -> String {
         let text = self.args.kind.clone().unwrap_or_else(|| Schedule::command_line(self.args.command.iter()));
         truncated(&text, DESCRIPTION_MAX - "...".len())
     }
 
-    /// Returns a hash of all that turns cells into a task. The name and the dialect of the file are not part of it.
+    /// Returns a hash of everything that determines how cells become a task. The name and the dialect of the file are
+    /// not part of it.
     pub(crate) fn signature(&self) -> String {
         let mut hash = Sha256::new().chain_update([self.args.syntax() as u8]).chain_update(self.kind());
         for word in self.order.iter().flat_map(|order| &order.folder).map(|folder| &folder.0).chain(&self.args.command)
@@ -141,7 +142,8 @@ impl Input {
         receiver
     }
 
-    /// Passes item after item to `take`, as long as it returns true.
+    /// Passes each item to `take`, as long as it returns true. For a table, it skips repeated headers, and warns once
+    /// of each kind of suspicious row.
     fn for_each(self, mut take: impl FnMut(InputItem) -> bool) -> Result<(), Diagnostic> {
         let Self { args, source, order, shared, output } = self;
         let Some(dialect) = args.dialect() else {
@@ -194,7 +196,7 @@ impl InputItem {
         }
     }
 
-    /// Returns the task of this item. The settings name its kind.
+    /// Returns the task of this item. The settings name its task type.
     pub(crate) fn task(&self, settings: &NewTask) -> NewTask {
         payload_task(&self.payload, settings.clone())
     }

@@ -12,7 +12,7 @@ use crate::tasks::sending::SentPath;
 
 /// The way in which cells become the input of a task.
 pub(super) enum PayloadFormat {
-    /// A command for the kind `exec`. `order` has the fields that all lines share.
+    /// A command for the task type `exec`. `exec` has the fields that all lines share.
     Command { template: Template, order: Box<ExecPayload>, files: Box<LineFiles> },
     /// The unchanged line.
     Line,
@@ -23,16 +23,17 @@ pub(super) enum PayloadFormat {
 }
 
 impl PayloadFormat {
-    /// Returns the objects for a header. The number of a column stands for a missing name.
+    /// Returns the format `Object` for this header. A column without a name is named by its number.
     pub(super) fn objects(header: &[String]) -> Result<Self, Diagnostic> {
         let name = |(number, name): (usize, &String)| if name.is_empty() { number.to_string() } else { name.clone() };
         let names: Vec<String> = (1..).zip(header).map(name).collect();
-        // Of two columns with one name, an object would lose one.
+        // If two columns had the same name, the object would lose one of them.
         names.iter().try_for_each(|name| index(name, &names).map(drop))?;
         Ok(Self::Object(names))
     }
 
-    /// Returns the input for the cells in a line with the files that it names, or the reason why they have none.
+    /// Returns the task input for the cells of a line, and the files that the line sends. The error is the reason why
+    /// the line cannot run.
     pub(super) fn of(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<SentPath>), String> {
         let (json, sent) = match self {
             Self::Command { template, order, files } => {

@@ -1,6 +1,6 @@
 //! The rows of a CSV or TSV file, as spreadsheets save it.
 //!
-//! The parser of `csv_core` accepts every text: it drops misplaced quotes, and an open quote takes all later rows into
+//! The parser of `csv_core` accepts any input: it drops misplaced quotes, and an open quote takes all later rows into
 //! its cell. So it gets one line at a time, and each row is compared with its text.
 //!
 //! # Invariants
@@ -118,7 +118,7 @@ impl<R: Read> InputTable<R> {
 
     /// Returns a part of a row without the blanks around its cells. `is_quoted` is true if it begins within quotes.
     fn without_padding(&self, text: &[u8], mut is_quoted: bool) -> Vec<u8> {
-        // The bytes from `filled` on are blanks that go if their cell ends.
+        // The bytes from `filled` on are blanks, which are removed if the cell ends after them.
         let (mut kept, mut filled) = (Vec::with_capacity(text.len()), 0);
         let (mut is_at_start, mut may_open) = (!is_quoted, !is_quoted);
         for &byte in text {
@@ -326,7 +326,7 @@ fn misquoted(row: &InputRow) -> Option<usize> {
 }
 
 fn in_quotes(cell: &[u8]) -> Vec<u8> {
-    // The quotes around two neighbouring parts make the doubled one between them.
+    // Each part between quotes is enclosed in quotes, so two neighbouring parts get a doubled quote between them.
     cell.split(|byte| *byte == b'"').flat_map(|part| [&b"\""[..], part, &b"\""[..]].concat()).collect()
 }
 

@@ -1,6 +1,7 @@
 //! The outputs of a job, printed in the order of its lines while it runs.
 //!
-//! The position is the number of the next task, so any node can continue. One page of results is in memory.
+//! This is `tenure job attach`. The reader only remembers the number of the next task, so it can continue at any node.
+//! One page of results is in memory.
 
 use std::cell::RefCell;
 
@@ -90,8 +91,8 @@ impl<'a> Attachment<'a> {
         Ok(if job.is_closed { exit } else { Exit::FAILED })
     }
 
-    /// Prints page after page, and returns the job. Keeps the task that it waits for in `awaited`, and shows the progress
-    /// that it has `reported`.
+    /// Prints page after page, and returns the job. Stores the task that it waits for in `awaited`, and shows that
+    /// task's progress from `reported`.
     async fn print_all(
         &mut self,
         deliveries: &PendingAcknowledgements<'_>,
@@ -118,7 +119,8 @@ impl<'a> Attachment<'a> {
         }
     }
 
-    /// Saves a line before its turn. A fault of only this line shows again in its turn, and is handled then.
+    /// Saves the output of a line before the earlier lines have finished. An error that concerns only this line is
+    /// ignored, because it recurs and is handled when the line is printed.
     async fn save_early(&self, task: types::Task, deliveries: &PendingAcknowledgements<'_>) -> Result<(), Diagnostic> {
         if numbering::line_of(&task).number < self.from || check_visible(&task).is_err() {
             return Ok(());
@@ -150,7 +152,8 @@ impl<'a> Attachment<'a> {
                 self.counts.add_unstarted();
             } else if let Some(why) = self.print(&mut ended, fetched, may_remake).await? {
                 printer.note_remake(&ended, &why);
-                // A node takes many outputs with it, and their lines shall run side by side.
+                // A lost node usually held many outputs. Retry all missing lines of the page together, so that they run
+                // in parallel.
                 let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
                 let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 missing.push(task);
@@ -203,7 +206,7 @@ async fn fetch(
     (ended, fetched)
 }
 
-/// Refuses a task whose output the cluster has left out, because it would pass for an empty one.
+/// Refuses a task whose output the cluster has left out, because it would be mistaken for an empty output.
 fn check_visible(task: &types::Task) -> Result<(), Diagnostic> {
     if task.kind != HIDDEN {
         return Ok(());

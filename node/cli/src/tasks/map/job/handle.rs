@@ -17,7 +17,7 @@ use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
 use crate::tasks::map::work::OpenTasks;
 
-/// A job in a cluster that has answered.
+/// A job that was found in the cluster, with the client for further requests.
 pub(super) struct JobHandle {
     pub(super) name: String,
     pub(super) id: u64,
@@ -44,12 +44,12 @@ impl JobHandle {
         Self::new(&first_answer(&frame.output, || cluster.fetch(jobs::GET.at(name))).await?, frame)
     }
 
-    /// Returns a text that tells this job from all others, except from the same work in another cluster.
+    /// Returns a string that distinguishes this job from all others, except from the same work in another cluster.
     pub(super) fn identity(&self) -> String {
         format!("{} {} {}", self.id, self.signature, self.name)
     }
 
-    /// Repeats a request until the cluster answers.
+    /// Repeats a request until the cluster responds.
     pub(super) async fn answer<T, F>(&self, request: impl Fn() -> F) -> Result<T, Diagnostic>
     where
         F: Future<Output = Result<T, Diagnostic>>,
@@ -60,7 +60,7 @@ impl JobHandle {
     /// Shows the progress until the job has ended, and returns the job. Keeps the task that it waits for in `awaited`.
     pub(super) async fn ended(&self, awaited: &OpenTasks) -> Result<Job, Diagnostic> {
         let (mut waiting, mut progress) = (WaitGuard::begin(), ProgressLine::default());
-        // The first answer comes at once, so that a short wait names its task, too.
+        // The first request does not wait, so that the awaited task is reported even during a short wait.
         let mut wait = None;
         loop {
             let query = JobQuery { id: Some(self.id), wait: wait.replace(LONG_POLL) };
@@ -85,7 +85,7 @@ impl JobHandle {
         self.cluster.call(jobs::TASKS, &self.name, &self.query(from, limit)).await
     }
 
-    /// Runs the wanted tasks again. Each portion is a request.
+    /// Runs the wanted tasks again. The cluster retries one portion of them per request.
     pub(super) async fn retry(&self, wanted: RetryJob) -> Result<RetriedJob, Diagnostic> {
         let mut request = RetryJob { id: Some(self.id), after: Some(0), ..wanted };
         let (mut retried, mut progress) = (0_u64, ProgressLine::default());
@@ -113,7 +113,7 @@ impl JobHandle {
     }
 }
 
-/// Repeats the first request of a command until the cluster answers, unless no node is reached at all.
+/// Repeats the first request of a command until the cluster responds, unless no node is reached at all.
 pub(super) async fn first_answer<T, F>(output: &Output, request: impl Fn() -> F) -> Result<T, Diagnostic>
 where
     F: Future<Output = Result<T, Diagnostic>>,
@@ -126,7 +126,7 @@ where
     }
 }
 
-/// Maximum number of tasks in a request or an answer.
+/// Maximum number of tasks in a request or a response.
 pub(super) const PAGE: u32 = 1_000;
 
 /// Time limit for one try of a request.

@@ -1,4 +1,5 @@
-//! The upload of `tenure map --job`: it creates the job or finds it again, and sends the lines that it lacks.
+//! The upload of `tenure map --job`: it creates the job, or finds it again if the same command is repeated after an
+//! interruption, and sends the lines that the cluster lacks.
 //!
 //! The signature of the job has four hashes: of the command, of the options of the tasks, of all payloads, and of the
 //! numbers of their lines. So the cluster refuses a change even in a line that it has not got yet, and the lines that it
@@ -122,7 +123,8 @@ impl<'a> JobInput<'a> {
             size += line.size() + payload.len() + around;
             let (text, text_encoding) = encoded(&line.text);
             batch.lines.push(NewJobLine { number: line.number, text: text.unwrap_or_default(), text_encoding });
-            // The first line finds a misspelt kind. The others must not be refused while the workers restart.
+            // Only the first line is refused if no worker handles its task type, which reveals a misspelt name. The
+            // other lines must not be refused while the workers restart.
             batch
                 .tasks
                 .push(payload_task(&payload, NewTask { queue: self.task.queue || number > 1, ..self.task.clone() }));
@@ -145,6 +147,8 @@ impl<'a> JobInput<'a> {
     async fn difference(self) -> Result<Diagnostic, Diagnostic> {
         let (name, lines, sends_files) = (self.name, self.spool.lines, self.sends_files);
         let job = self.frame.cluster()?.fetch(jobs::GET.at(name)).await?;
+        // The first hash that differs shows what has changed: command (0), options (1), payloads (2) or line numbers
+        // (3).
         let equal_hashes =
             self.job.signature.split(':').zip(job.signature.split(':')).take_while(|(a, b)| a == b).count();
         let expected = job.expected_tasks.unwrap_or(job.total);
@@ -187,7 +191,7 @@ impl<'a> JobInput<'a> {
     }
 }
 
-/// Returns the warning for a repeated job, whose stored results would pass for those of a new run.
+/// Returns the warning for a repeated job, whose stored results could be mistaken for new results.
 fn already_ended(job: &Job) -> String {
     let (name, when) = (quoted(&job.name), job.ended_at.as_ref().map(|date| format!(" at {date}")).unwrap_or_default());
     format!(
@@ -196,7 +200,7 @@ fn already_ended(job: &Job) -> String {
     )
 }
 
-/// Returns the line of an item as a job stores it. A text that is too long ends with `...`.
+/// Returns the line of an item as a job stores it. A line that is too long is truncated, and ends with `...`.
 fn source_line(item: &InputItem) -> SourceLine {
     if item.text.len() <= SourceLine::TEXT_MAX {
         return SourceLine::new(item.number, item.text.clone());
@@ -213,7 +217,7 @@ async fn remove_if_empty(job: &JobHandle) -> bool {
 /// Returns a hash of the options that the user has chosen. Unset ones are not in the JSON, so a release may add more.
 fn hash_of_options(task: &NewTask) -> String {
     let mut chosen = NewTask { queue: false, ..task.clone() };
-    // The signatures of stored jobs always have the retries, and never the standard backoff.
+    // The signatures of stored jobs always include the retries, and never the default backoff.
     chosen.retries.get_or_insert(RETRIES);
     chosen.backoff_ms.take_if(|backoff_ms| *backoff_ms == BACKOFF_MS);
     chosen.limits.sort();

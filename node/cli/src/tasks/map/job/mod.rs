@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * A signal or `--timeout` ends only this process. The job goes on.
-//! * A command that waits does so through any outage, once the cluster has answered it.
+//! * A signal or `--timeout` ends only this process. The job keeps running.
+//! * A command that waits does so through any outage, once the cluster has responded to it.
 //! * An input, a command or an option that differs from the job's is refused before anything changes.
 
 mod attach;
@@ -147,7 +147,7 @@ pub struct Attach {
     results: ResultsArgs,
 }
 
-/// Runs the verb.
+/// Runs the subcommand.
 ///
 /// # Errors
 ///

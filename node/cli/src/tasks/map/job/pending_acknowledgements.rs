@@ -1,9 +1,11 @@
-//! The deliveries of a job: the cluster learns which outputs `--results` has saved, and lets their files give way.
+//! Tells the cluster which outputs of a job `--results` has saved, so that it may evict their files. The API calls this
+//! a *delivery*.
 //!
 //! # Invariants
 //!
-//! * A task is delivered only when all its files are whole and durable in the folder.
-//! * A refused delivery is no error. An observer may not deliver, and an old cluster cannot. The files then stay.
+//! * A task is delivered only when all its files are complete and durable in the results directory.
+//! * A refused delivery is not an error: an observer's token does not permit it, and an old cluster does not support
+//!   it. The files then stay.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -29,7 +31,8 @@ impl<'a> PendingAcknowledgements<'a> {
         Self { job, folder, unsent: RefCell::default() }
     }
 
-    /// Notes that the output of a task was fetched. It counts only with a folder, and if nodes have files of it.
+    /// Notes that the output of a task was fetched. It is only reported if there is a results directory, and if the
+    /// nodes store files for it.
     pub(super) async fn add(&self, task: &Task) {
         let Some(folder) = self.folder.filter(|_| !task.is_delivered) else { return };
         let (line, output) = (numbering::line_of(task).number, CommandOutput::of(task));
@@ -54,7 +57,7 @@ impl<'a> PendingAcknowledgements<'a> {
         let _ = tokio::time::timeout(TIMEOUT, self.send()).await;
     }
 
-    /// Sends batches while the cluster answers. Cancellation safe.
+    /// Sends batches while the cluster responds. Cancellation safe.
     async fn send(&self) {
         let Some(folder) = self.folder else { return };
         let batches = self.unsent.borrow().len().div_ceil(BATCH_MAX);
@@ -74,7 +77,7 @@ impl<'a> PendingAcknowledgements<'a> {
     }
 }
 
-/// Pause in which deliveries are gathered. Each request is an entry of the log.
+/// Interval at which deliveries are sent. They are batched because each request is an entry of the log.
 const INTERVAL: Duration = Duration::from_millis(200);
 
 const BATCH_MAX: usize = 500;

@@ -146,7 +146,8 @@ pub(super) fn naming(tasks: &[&Task], wanted: RetryJob) -> RetryJob {
     RetryJob { numbers: Some(numbers), tasks: Some(ids), ..wanted }
 }
 
-/// Returns the tasks that are done, but whose whole output is neither in the folder nor on a node that answers.
+/// Returns the tasks that are done, but whose complete output is neither in the results directory nor on a reachable
+/// node.
 pub(super) async fn missing<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     outputs: &OutputFetcher,

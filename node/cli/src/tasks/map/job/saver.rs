@@ -1,7 +1,9 @@
-//! The search for lines that have ended behind a slow one, so that `--results` saves them before their turn.
+//! Finds the lines of a job that have finished behind a slow line. If line 1 takes an hour, `--results` can then save
+//! the outputs of the later lines without waiting for it.
 //!
-//! The counts of the job say how many such lines exist, so the search reads no further than the last of them. It takes
-//! each line that it has passed or seen for ended. If one is not, as after a retry, a line may wait for its turn.
+//! The counts of the job say how many such lines exist, so the search reads no further than the last of them. It
+//! assumes that a line stays finished once it was printed or seen. A retry breaks this assumption, but then a line is
+//! merely saved later, when it is printed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,19 +17,19 @@ use crate::tasks::map::printer::FETCHES_MAX;
 
 /// The state of the search.
 pub(super) struct Saver {
-    /// The ranges of the tasks that were not seen to have ended: the first number of each, by its last one.
+    /// The ranges of task numbers that were not yet seen to be finished, as a map from the last number to the first.
     unseen: BTreeMap<u64, u64>,
 }
 
 impl Saver {
-    /// Time for which a reader waits for its next line before it looks behind that.
+    /// Time for which a reader waits for its next line before it looks for later lines.
     pub(super) const WAIT: Duration = Duration::from_millis(500);
 
     pub(super) fn new() -> Self {
         Self { unseen: BTreeMap::from([(u64::MAX, 1)]) }
     }
 
-    /// Calls `save` for the ended tasks from a number on, except for those of earlier calls.
+    /// Calls `save` for the finished tasks from number `from` on, except for the tasks that earlier calls have saved.
     pub(super) async fn save_from<F>(
         &mut self,
         mut from: u64,

@@ -47,7 +47,7 @@ pub(super) async fn upload_replacements(
     }
     let commands = if named.is_empty() { sample(job).await? } else { named.iter().filter_map(command_of).collect() };
     let are_private = !commands.is_empty() && commands.iter().all(ExecPayload::has_workspace);
-    // The nodes refuse this themselves, except those of release 0.10.0.
+    // Nodes refuse a replacement for commands without files, but release 0.10.0 does not, so it is checked here.
     if !are_private && !files.check(&job.cluster).await? {
         return Err(nothing_to_replace(&job.name));
     }
@@ -62,7 +62,7 @@ pub(super) async fn upload_replacements(
     files.upload_replacements(sources, &job.name, &job.cluster, &job.output).await
 }
 
-/// Returns the commands of the first failed tasks, and that of the job's first task.
+/// Returns the commands of the first failed tasks, and the command of the job's first task.
 async fn sample(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
     let mut commands = Vec::new();
     for (failed, limit) in [(true, PAGE), (false, 1)] {
@@ -73,7 +73,8 @@ async fn sample(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
     Ok(commands)
 }
 
-/// Names a path as the job does. An absolute path may stand for a relative one that the job has sent.
+/// Returns the source for a path, under the name that the job uses for it. An absolute path may stand for a relative
+/// path that the job has sent.
 fn source_of(path: &Path, names: &BTreeSet<PathBuf>) -> Result<Source, Diagnostic> {
     let source = Source::new(path)?;
     if tarball::inner_name(path).is_some() || names.contains(&source.name()) {

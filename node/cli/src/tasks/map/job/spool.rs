@@ -12,8 +12,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::tasks::sending::{SentPath, without_times};
 
-/// A file that takes lines. Each is stored as its number, followed by its text, its payload and its files, each after
-/// its length.
+/// A temporary file to which lines are appended. Each line is stored as its number, followed by its text, its payload
+/// and its files, each preceded by its length.
 pub(super) struct LineSpool {
     file: BufWriter<File>,
     payloads: Sha256,
@@ -50,7 +50,7 @@ impl LineSpool {
         parts.into_iter().try_for_each(|part| self.file.write_all(part)).map_err(failure)
     }
 
-    /// Returns the hash of the payloads, and that of the numbers of their lines.
+    /// Returns the hash of the payloads, and the hash of their line numbers.
     pub(super) fn hashes(&self) -> [String; 2] {
         [&self.payloads, &self.numbers].map(|hash| hex(&Sha256::clone(hash).finalize()[..16]))
     }

@@ -1,4 +1,4 @@
-//! Jobs as people read them: the list, the description of one, and its progress in a line.
+//! Displays jobs: the list of all jobs, the description of one job, and a job's progress in a single line.
 
 use std::time::Duration;
 
@@ -76,8 +76,8 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-/// Explains a waiting task of a job. It looks at a page from the first unfinished task on, and else at the last task.
-/// The job is shown without that, too, so errors are ignored.
+/// Explains a waiting task of a job. It searches one page from the first unfinished task on, and then tries the last
+/// task. The explanation is optional, so errors are ignored.
 async fn waiting_task(job: &Job, cluster: &Cluster) -> Option<ExplainedTask> {
     let first: Task = cluster.fetch(task::GET.at(job.first_unfinished.as_deref()?)).await.ok()?;
     for from in [first.number, Some(job.total)] {
@@ -111,7 +111,7 @@ pub(super) fn confirm(job: &Job, note: &str, output: &Output) {
     if matches!(output.format(), Format::Table | Format::Wide) { output.note(note) } else { print(job, output) }
 }
 
-/// Tells the user why a job has stopped, and how to go on.
+/// Tells the user why a job has stopped, and how to continue.
 pub(super) async fn note_retry(job: &Job, handle: &JobHandle) {
     let output = &handle.output;
     if let Some(why) = job.message.as_ref().filter(|_| job.state != JobState::Done) {
@@ -243,7 +243,7 @@ fn describe(
     }
 }
 
-/// Returns the largest amounts that the tasks of a job ask for, if they ask for any.
+/// Returns the largest amounts of resources that the tasks of a job request, if they request any.
 fn asked(job: &Job, usage: &JobUsage) -> Option<String> {
     let amounts: Resources = usage.largest_asked.iter().map(|(name, amount)| (name, *amount)).collect();
     let sample = (usage.examined < job.total).then(|| format!(", in a sample of {}", counted(usage.examined, "task")));
@@ -324,7 +324,7 @@ fn size(job: &Job) -> u64 {
     job.expected_tasks.unwrap_or(job.total)
 }
 
-/// Returns the rate of a job that goes on, in a unit that suits it.
+/// Returns the rate of a running job, in a unit that suits it.
 fn rate(job: &Job) -> Option<String> {
     Some(match job.per_second.filter(|_| !job.has_ended && !job.is_paused)? {
         rate if rate >= 10.0 => format!("{rate:.0}/s"),

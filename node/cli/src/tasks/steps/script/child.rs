@@ -98,12 +98,12 @@ fn start(
     Command::new(program).args(arguments).envs(variables.iter().cloned()).stdout(writer).spawn()
 }
 
-/// Waits for the end of the command, and passes on the signals that it has not got itself. Returns its exit code, and
-/// that of the last signal.
+/// Waits for the end of the command, and forwards the signals that it has not received itself. Returns its exit code,
+/// and the exit code for the last signal.
 async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exit, Option<Exit>)> {
     let mut last = None;
     loop {
-        // They start after the command, so they get no signal that the command has missed.
+        // The probes start after the command, so they get no signal that the command has missed.
         let probes = SignalProbes::start();
         let interrupt = tokio::select! {
             biased;
@@ -124,7 +124,7 @@ async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exi
             _ => Signal::SIGTERM,
         };
         if let Some(id) = id.filter(|_| !is_delivered) {
-            // A command of another user refuses it.
+            // This fails if the command runs as another user.
             let _ = kill(id, signal);
         }
     }
@@ -136,7 +136,8 @@ fn exit_of(status: ExitStatus) -> Exit {
     code.and_then(|code| u8::try_from(code).ok()).map_or(Exit::FAILED, Exit)
 }
 
-/// Prints and keeps the bytes of a source. If they cannot be printed, it goes on for as long as a step could keep them.
+/// Prints and keeps the bytes of a source. If they cannot be printed, it continues for as long as a step could keep
+/// them.
 fn relay(mut source: impl Read, mut print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<CapturedStdout> {
     let (mut printed, mut buffer) = (CapturedStdout::default(), vec![0; PART_MAX]);
     while printed.write_error.is_none() || printed.whole().is_some() {
@@ -161,7 +162,7 @@ const PART_MAX: usize = 64 * 1024;
 /// Time for passing on the rest of the output of a command that was told to stop.
 const LAST_OUTPUT: Duration = Duration::from_millis(500);
 
-/// Time after the end of a command at which the user learns why the step goes on.
+/// Time after the end of a command at which the user is told why the step has not finished.
 const QUIET: Duration = Duration::from_secs(5);
 
 const STILL_OPEN: &str = "the command of the step has exited, but its stdout is still open: \

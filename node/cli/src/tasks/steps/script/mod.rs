@@ -1,12 +1,17 @@
 //! `tenure step`: runs a command of a shell script as a step of its task.
 //!
+//! Suppose that a script calls `tenure step build -- make`, and its node dies later. In the next attempt, the same call
+//! prints the stored stdout of `make` instead of running it again.
+//!
 //! # Invariants
 //!
 //! * The command does not run if its step is stored, or if its undo command could not be recorded.
 //! * A command that was told to stop stores nothing. Neither does one that fails, except with `--keep-failure`.
-//! * After a kept failure, the cluster learns of a step before its command runs. So a replay takes the same branch.
+//! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs. So a
+//!   replay takes the same branch.
 //! * A command that has succeeded is stored, also if its reader has gone. If the cluster cannot keep its stdout or its
-//!   effects, the step is stored as failed. So it does not run again, and no attempt goes on with a part of its value.
+//!   effects, the step is stored as failed. So it does not run again, and no attempt continues with a part of its
+//!   value.
 
 mod child;
 mod failure;
@@ -63,7 +68,8 @@ pub struct Args {
 }
 
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
-    // Not left to the parser of arguments, whose last line names no cause.
+    // The name is not checked by clap, because the last line of clap's error, which becomes the task's error, names no
+    // cause.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let (scope, output) = (AttemptScope::read(|name| std::env::var(name).ok())?, &frame.output);
     let claimed = StepFiles::claim(&args.name)
@@ -93,7 +99,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             (with_grace(store, interrupts.next()).await, printed.write_error)
         }
         ChildEnd::Failed(exit, printed) if args.keeps_failure() => {
-            // The end of the attempt may be the cause, and the next one must not take that for the outcome.
+            // The command may have failed because its attempt is being stopped. That failure must not be stored as the
+            // step's outcome.
             if tokio::time::timeout(SIGNAL_LAG, interrupts.next()).await.is_ok() {
                 return Ok(exit);
             }
@@ -186,7 +193,8 @@ fn success<'a>(printed: &'a CapturedStdout, files: &StepFiles) -> Result<Success
     })
 }
 
-/// Time by which a command may see a signal before this process does. It may then exit with 0 and half of its value.
+/// Time by which a command may see a signal before this process does. The command may then exit with 0 although its
+/// output is incomplete.
 const SIGNAL_LAG: Duration = Duration::from_millis(50);
 
 /// Time for storing a finished step after a signal. A node sends SIGKILL after 1.6 s.

@@ -1,9 +1,11 @@
 //! Processes that show whether a signal was sent to the whole process group, the whole session, or all descendants.
 //!
-//! A node and `timeout` signal the group, which includes the command of the step. `kill $!` signals only `tenure step`.
-//! The signal itself does not tell these cases apart, and a second one would abort the cleanup of the command. A group of
-//! its own would not help the command, because a node signals all groups of the session, and for a task with resources
-//! all other sessions, too.
+//! `tenure step` must forward a signal to its command only if the command has not received it already. A node and
+//! `timeout` signal the group, which includes the command. `kill $!` signals only `tenure step`. The signal itself does
+//! not tell these cases apart, and a second one would abort the cleanup of the command. So idle `cat` processes serve
+//! as probes: if one of them was killed by a signal, its group or session was signalled. Putting the command into its
+//! own group would not help, because a node signals all groups of the session, and for a task with resources all other
+//! sessions, too.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -48,7 +50,7 @@ impl SignalProbes {
 /// An idle `cat`. It ends by a signal, or with its input.
 struct SignalProbe {
     child: Child,
-    /// A socket, because a node takes the reader of a pipe for a filter, and waits for it.
+    /// A socket, because a node would mistake the reader of a pipe for a filter, and wait for it.
     input: UnixStream,
 }
 

@@ -13,9 +13,9 @@ pub(super) struct AttemptScope {
     pub(super) fence: u64,
     /// The number of the attempt.
     pub(super) number: Option<u32>,
-    /// The nodes of its outside worker.
+    /// The nodes of its external worker.
     pub(super) nodes: Vec<String>,
-    /// The beginning of the keys of its steps.
+    /// The prefix of the keys of its steps.
     prefix: String,
 }
 
@@ -23,7 +23,7 @@ impl AttemptScope {
     /// Reads the variables of the attempt. Fails outside of a task, and inside another step.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, Diagnostic> {
         let refusal = |why: &str, hint: &str| Diagnostic::new(Code::Usage, why).hint(hint);
-        // `TENURE_FENCE` would not do, because `tenure lock` replaces it.
+        // `TENURE_FENCE` cannot be used, because `tenure lock` replaces it.
         let Some((task, fence)) = variable("TENURE_PARENT").as_deref().and_then(task_and_fence) else {
             let hint = "run the script with `tenure submit exec`, `tenure map` or `tenure worker exec`";
             return Err(refusal("a step must be part of a task, and this command does not run in one", hint));

@@ -43,11 +43,11 @@ impl<'a> ScriptStep<'a> {
         Ok(Self { cluster: frame.cluster()?.also(scope.nodes.iter().cloned()), scope, name, frame })
     }
 
-    /// Returns any step of the task, if an attempt has reached it.
+    /// Returns the step with this name, if an attempt has reached it.
     async fn read(&self, name: &str) -> Result<Option<Step>, Diagnostic> {
         let query = StepsQuery { name: Some(name.to_owned()), ..StepsQuery::default() };
         let page = self.ask(Some(BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await;
-        // An early signal or skip with this name gives way to the step.
+        // A signal or skip that was sent early under this name is ignored, because the step replaces it.
         Ok(page.map_err(with_token_hint)?.steps.pop().filter(|step| step.is_reached))
     }
 
@@ -65,7 +65,8 @@ impl<'a> ScriptStep<'a> {
         }
     }
 
-    /// Returns true if the task has a kept failure. Only the cluster knows, because steps may share no folder.
+    /// Returns true if the task has a failure that `--keep-failure` has stored. Only the cluster knows, because the
+    /// steps may not share a directory.
     pub(super) async fn follows_failure(&self) -> Result<bool, Diagnostic> {
         let mut query = StepsQuery { values: Some(false), ..StepsQuery::default() };
         for _ in 0..MAX_TASK_STEPS {
@@ -160,7 +161,7 @@ impl<'a> ScriptStep<'a> {
         store
     }
 
-    /// Repeats a request while the cluster does not answer, is full or is too old. The worker stops this process when
+    /// Repeats a request while the cluster does not respond, is full or is too old. The worker stops this process when
     /// the attempt may run no longer, so a request needs no limit of its own. `--timeout` sets one.
     async fn ask<A: Clone + DeserializeOwned>(
         &self,
@@ -189,7 +190,7 @@ pub(super) fn used_twice(name: &str) -> Diagnostic {
         .hint("give each step its own name; in a loop, number them, as in `tenure step \"resize-$i\"`")
 }
 
-/// Returns the remedy that a step waits for, if the cause of this refusal is in the cluster.
+/// Returns what a step must wait for (free quota or an upgrade), if this refusal is temporary.
 fn awaited(error: &Diagnostic) -> Option<&'static str> {
     if is_cluster_full(error) {
         return Some("room");
@@ -214,7 +215,8 @@ fn with_token_hint(error: Diagnostic) -> Diagnostic {
     )
 }
 
-/// Time without an answer after which a step fails whose command has not run. Its process may be unable to reach a node.
+/// Time without a response after which a step fails, if its command has not run yet. Its process may be unable to reach
+/// a node.
 const BEFORE_COMMAND: Duration = Duration::from_secs(60);
 
 /// Pause before a request is sent again to a cluster that is full or too old.

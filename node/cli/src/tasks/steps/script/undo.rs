@@ -1,7 +1,7 @@
-//! The task of an undo command.
+//! Builds the undo task for `tenure step --undo SCRIPT`.
 //!
-//! It inherits from the stored definition of its task. The environment of this process has the secrets of the node, so
-//! it is never copied.
+//! The undo task inherits its settings from the stored definition of the step's task. The environment of this process
+//! has the secrets of the node, so it is never copied.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -20,11 +20,12 @@ pub(super) struct Declared {
 }
 
 impl Declared {
-    /// Returns the task that runs `script` for the step with this key, which runs in the folder `current`.
+    /// Returns the task that runs `script` for the step with this key, which runs in the directory `current`.
     pub(super) fn undo_task(self, script: &str, key: &str, current: PathBuf) -> NewTask {
         let ExecPayload { mut env, folder, home, .. } = self.order;
         env.insert(STEP_KEY.to_owned(), Word(key.into()));
-        // Another folder may be a temporary one of the script, which the undo command must not require.
+        // The directory is only required if the task itself named it. Any other may be a temporary directory of the
+        // script.
         let folder = folder.filter(|folder| current == folder.0);
         let preferred_folder = folder.is_none().then_some(Word(current.into()));
         // Without `-u`, a variable that only the script had would turn `rm -rf /srv/$DB` into `rm -rf /srv/`.
