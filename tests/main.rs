@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! * Tests wait for conditions and not for time. No test asserts how long something took.
-//! * Tests run at the same time, as many as [`support::Turn`] allows. They share no port and no folder.
+//! * Tests run at the same time, as many as [`support::Turn`] allows. They share no port and no directory.
 //! * Clusters have the long timeouts of the profile `wan`, so a busy machine causes no election and loses no worker.
 //!   A test that asks for [`support::lan`] tolerates both.
 //! * A long test has a quick size and a full one, with the same checks ([`support::sized`]).

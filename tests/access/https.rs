@@ -13,7 +13,7 @@ use crate::access::secrets::{secret, write};
 use crate::command_line::{err, out};
 use crate::support::{BINARY, TIMEOUT, TestCluster, command_of, shell, skipped, tenure};
 
-/// One node with HTTPS, and a folder for its secret and for the files of clients.
+/// One node with HTTPS, and a directory for its secret and for the files of clients.
 struct Protected {
     cluster: TestCluster,
     folder: tempfile::TempDir,

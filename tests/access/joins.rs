@@ -31,7 +31,7 @@ fn read_large_output(cluster: &TestCluster) {
     assert_eq!((printed.status.code(), printed.stdout.len()), (Some(0), 1_988_895), "{}", err(&printed));
 }
 
-/// Waits until a node has ended by itself, without an error.
+/// Waits until a node has exited on its own, without an error.
 fn ends(cluster: &TestCluster, mut node: Running) {
     cluster.until("the node ends", || node.0.try_wait().expect("it is our child").is_some());
     assert_eq!(node.code(), Some(0));

@@ -24,7 +24,7 @@ pub fn write(path: &Path, secrets: &[&str]) {
     set_permissions(path, Permissions::from_mode(0o600)).expect("it is ours");
 }
 
-/// Gives the three nodes other secrets, and waits until they know that of each other.
+/// Gives the three nodes other secrets, and waits until they know each other's new secrets.
 pub fn replace(cluster: &TestCluster, file: &Path, secrets: &[&str]) {
     write(file, secrets);
     for index in 0..3 {

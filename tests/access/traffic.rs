@@ -27,7 +27,7 @@ fn with_a_secret_no_text_can_be_read_in_packets() {
     check_packets(vec![new_secret(folder.path(), "test.secret")], &[]);
 }
 
-/// Shows that the test above would find the texts.
+/// Shows that the test above would find the strings.
 #[test]
 fn without_a_secret_every_text_can_be_read_in_packets() {
     check_packets(Vec::new(), &TEXTS);
@@ -128,7 +128,7 @@ fn strangers_and_silent_connections_keep_no_node_from_joining() {
         // Gossip of the open stranger, and of the two with other keys, which have the same address.
         ("it is not encrypted", 1),
         ("it is encrypted with another secret", 1),
-        // Connections. Those of the two strangers with other keys have the same cause and the same address.
+        // Connections. The connections of the two strangers with other keys have the same cause and the same address.
         ("it does not encrypt", 1),
         ("it has another secret", 1),
         ("it did not identify itself in time", SILENT.len()),
@@ -257,7 +257,7 @@ fn address(bytes: &[u8]) -> IpAddr {
     <[u8; 4]>::try_from(bytes).expect("an IPv4 address has four bytes").into()
 }
 
-/// Texts that occur nowhere else: the beginning of a key, a value, the payload of a task, and the name of the nodes.
+/// Strings that occur nowhere else: the beginning of a key, a value, the payload of a task, and the name of the nodes.
 const TEXTS: [&str; 4] = [KEY, VALUE, PAYLOAD, NAME];
 const KEY: &str = "text-of-a-key";
 const VALUE: &str = "text-of-a-value";

@@ -120,7 +120,7 @@ impl Bank {
         reply
     }
 
-    /// Either waits for one call, or gives up early and repeats it with `id` as its once key.
+    /// Either waits for one call, or gives up early and repeats it with `id` as its idempotency key.
     async fn deliver(&self, account: &str, message: &AccountMessage, id: u64) -> Result<u64, Error> {
         let call = || self.client.actor::<Account>(account).call(message.clone());
         if random_bool(0.5) {
@@ -244,8 +244,8 @@ const TELLERS: usize = 8;
 
 const CALLS_PER_STEP: u64 = 8;
 
-/// The first time limit of a call with a once key. It is shorter than a failover.
+/// The first time limit of a call with an idempotency key. It is shorter than a failover.
 const FIRST_TRY: Duration = Duration::from_millis(100);
 
-/// The pause of a teller between two calls, which leaves processor time to other tests.
+/// The pause of a teller between two calls, which leaves CPU time to other tests.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -1,4 +1,4 @@
-//! Tests that start a copy of a data folder, in addition to its original or in its place.
+//! Tests that start a copy of a data directory, in addition to its original or in its place.
 
 use std::fs;
 use std::path::Path;
@@ -56,7 +56,7 @@ fn a_voter_whose_disk_went_back_in_time_gets_again_what_it_acknowledged() {
     }
 }
 
-/// Replaces the folder `to` with a copy of the files in `from`.
+/// Replaces the directory `to` with a copy of the files in `from`.
 pub(super) fn copy(from: &Path, to: &Path) {
     if to.exists() {
         fs::remove_dir_all(to).expect("a folder of this test");

@@ -10,7 +10,7 @@ fn an_operator_founds_without_those_who_are_lost_and_what_is_left_of_the_old_clu
     cluster.put("old", "1").expect("a whole cluster acknowledges");
     let old = cluster.answer(0).cluster_id;
     cluster.processes.kill_all();
-    // For the operator, two of three disks are lost for good. The data of the third node is given up too.
+    // For the operator, two of three disks are lost permanently. The data of the third node is given up too.
     std::fs::remove_dir_all(cluster.processes.folder().join("n1")).expect("its data is there");
     let links: Vec<String> = cluster.processes.links().iter().map(ToString::to_string).collect();
     let (context, node) = (cluster.processes.folder().join("context"), cluster.processes.http(0).to_string());

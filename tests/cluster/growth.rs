@@ -114,7 +114,7 @@ fn a_voter_that_is_killed_for_good_is_replaced() {
     let wanted: Vec<String> = (0..4).filter(|index| *index != victim).map(|index| format!("n{}", index + 1)).collect();
     until_voters(&cluster, &wanted.iter().map(String::as_str).collect::<Vec<_>>());
     writer.goes_on(&cluster);
-    // A promoted stand-in keeps the seat. So the voter comes back with its data, and becomes a normal member.
+    // A promoted stand-in remains a voter. So the voter comes back with its data, and becomes a normal member.
     change(&cluster, "n4", "promote");
     cluster.processes.restart(victim).expect("it starts again");
     cluster.ready();

@@ -129,7 +129,7 @@ fn place_in_journal(folder: &Path, value: &str) -> Option<usize> {
     journal.windows(value.len()).position(|bytes| bytes == value.as_bytes())
 }
 
-/// Runs `node recover` on a folder.
+/// Runs `node recover` on a directory.
 fn recover(folder: &Path, more: &[&str]) -> Output {
     let data = folder.to_str().expect("a path of this test");
     command(&[&["node", "recover", "--data", data, "-o", "json"], more].concat(), folder)
@@ -137,8 +137,8 @@ fn recover(folder: &Path, more: &[&str]) -> Output {
         .expect("the binary is there")
 }
 
-/// Kills the command after a longer and longer delay, each time on a copy of the folder. Each copy must then belong to
-/// the old node or to a new one, with the same data.
+/// Kills the command after a longer and longer delay, each time on a copy of the directory. Each copy must then belong
+/// to the old node or to a new one, with the same data.
 fn survives_kills(folder: &Path, seen: &Value) {
     let copy = folder.with_extension("copy");
     let mut found = [0, 0];

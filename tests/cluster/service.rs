@@ -25,7 +25,7 @@ fn a_reload_does_not_stop_a_node_that_has_nothing_to_read_again() {
     };
     while next() != "READY=1" {}
     node.signal(Signal::SIGHUP);
-    // A node that stops reports that at once, and then nothing.
+    // A node that stops reports that immediately, and then nothing.
     for _ in 0..50 {
         let report = next();
         assert!(report.starts_with("WATCHDOG=1"), "{report}");

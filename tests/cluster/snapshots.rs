@@ -15,7 +15,7 @@ fn log_and_file_stay_bounded_under_endless_writes() {
     let early = fill(&cluster, 0..100);
     until_compacted(&cluster, &[0, 1, 2], GENESIS);
     let before: Vec<u64> = (0..3).map(|index| file_bytes(&cluster, index)).collect();
-    // Small writes go on during the waits below, so a node that compacts its log only at rest fails.
+    // Small writes continue during the waits below, so a node that compacts its log only at rest fails.
     let writer = Writer::start(&cluster);
     let mut late = early;
     for first in (100..500).step_by(STAGE) {

@@ -154,7 +154,7 @@ fn the_doctor_and_config_show_refuse_what_the_node_refuses() {
         let report: Value = serde_json::from_slice(&doctor.stdout).expect("one document");
         let is_it = |finding: &Value| finding["level"] == "fault" && finding["value"].to_string().contains(why);
         assert!(report["findings"].as_array().expect("a list").iter().any(is_it), "{settings}: {report:#}");
-        // Some nodes have written their folder before they stopped.
+        // Some nodes have written their directory before they stopped.
         let _ = fs::remove_dir_all(folder.join("tenure-data"));
     }
 }
@@ -235,7 +235,7 @@ fn a_setting_that_does_not_do_what_it_seems_to_is_named() {
     assert!(plain.status.success() && !err(&plain).contains("warning"), "{}", err(&plain));
 }
 
-/// Returns a command that runs in a folder, with its home in that folder and without a secret.
+/// Returns a command that runs in a directory, with its home in that directory and without a secret.
 fn in_folder(folder: &Path, args: &[&str]) -> Command {
     let mut command = command(args, folder);
     command.current_dir(folder).env("HOME", folder.join("home")).env_remove("TENURE_SECRET_FILE");

@@ -107,7 +107,7 @@ fn a_dev_cluster_ends_when_its_command_is_killed() {
     let _turn = Turn::take();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut dev = command(&["dev", "-n", "1", "-o", "jsonl"], folder.path());
-    // A killed command cannot remove the folder of its node.
+    // A killed command cannot remove the directory of its node.
     dev.env("TMPDIR", folder.path()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut dev = Running(dev.spawn().expect("the binary is there"));
     let mut line = String::new();

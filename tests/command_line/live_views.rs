@@ -62,7 +62,7 @@ fn top_shows_what_runs_explains_it_and_survives_the_node_that_it_asks() {
     let id = cluster.submit_script("echo '0.42 frame 42' > $TENURE_PROGRESS; exec sleep 600");
     let worker = cluster.worker_of(&id);
     let asked = (0..3).find(|index| *index != worker).expect("there are three");
-    // Only one address is named. The others are those of the members.
+    // Only one address is named. The others come from the list of members.
     let address = cluster.processes.https()[asked].clone();
     let mut top = OnTerminal::start(&cluster, &["--node", &address, "top"]);
     top.until(&cluster, &id);

@@ -215,7 +215,7 @@ fn bytes_arrive_as_they_were_given() {
         assert_eq!(echo.stdout, payload, "nothing is added");
     }
 
-    // An item of a queue, and a once key with characters outside of ASCII.
+    // An item of a queue, and an idempotency key with characters outside of ASCII.
     expect(&ask(&cluster, &["queue", "push", "q", "--file", file]), 0);
     let nodes = cluster.processes.https().join(",");
     let pop = ["--node", &nodes, "queue", "pop", "q", "--", "sh", "-c", "cat \"$TENURE_ITEM_FILE\""];
@@ -426,7 +426,7 @@ fn a_node_that_cannot_start_says_why() {
     expect(&output, 1);
     assert!(err(&output).contains("code: data-folder"), "{}", err(&output));
 
-    // The folder belongs to a running node.
+    // The directory belongs to a running node.
     let busy = cluster.processes.folder().join("n1").display().to_string();
     let output = alone(&["node", "--cluster", "test", "--data", &busy, "--listen", any, "--http", any]);
     expect(&output, 1);

@@ -118,7 +118,7 @@ fn a_command_under_a_right_gets_the_signals_and_has_time_for_them() {
     let cluster = TestCluster::of_any_size();
     let heard = cluster.ledger("heard");
     for (count, passed) in ["TERM", "HUP", "USR1"].into_iter().enumerate() {
-        // The shell ends at once, and the program that it has started cleans up. (Shells let such a program ignore
+        // The shell ends immediately, and the program that it has started cleans up. (Shells let such a program ignore
         // Ctrl-C.)
         let cleans = format!(
             "trap 'sleep 0.3; {}; exit' {passed}; {}; while :; do sleep 0.05; done",
@@ -285,7 +285,7 @@ fn a_command_needs_no_home_folder_and_no_view_of_other_processes() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     let node = cluster.processes.http(0);
     let run = |wrapper: &str| {
-        // The binary is passed as an open file, because another user may not reach its folder.
+        // The binary is passed as an open file, because another user may not reach its directory.
         let lock = format!("/proc/self/fd/3 --node {node} lock a --wait -- sh -c 'exit 3'");
         let script = format!("cd / && {wrapper} timeout 60 {lock} 3<\"$0\"");
         let mut shell = Command::new("unshare");

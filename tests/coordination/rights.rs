@@ -245,7 +245,7 @@ fn a_command_is_not_begun_when_its_right_is_about_to_end() {
     let socket = folder.path().join("guardian").display().to_string();
     let listener = UnixListener::bind(&socket).expect("the path is short");
     let begun = folder.path().join("begun");
-    // The test takes the part of `tenure lock`, which tells the guardian how long the right is valid.
+    // The test takes the part of `tenure lock`, which tells the guardian how long the lock is valid.
     let guard = |left: Duration| {
         let mut command = command(&["guardian", &socket, "1s", "--", "touch"], folder.path());
         let mut guardian = Running(command.arg(&begun).spawn().expect("the binary is there"));

@@ -2,10 +2,10 @@
 
 Usage: python3 tests/data/write.py BINARY ARCHIVE
 
-The archive has the data folder `n1` and its backup `saved.backup`. The content since format 13 exists twice: with names
-that begin with `snapshot`, and after the last snapshot with names that begin with `log`. The names of archived tasks
-begin with `archived`. Tasks get traces if the binary has the feature `otel`. The folder `writer` has the content, by the
-format in which it is new.
+The archive has the data directory `n1` and its backup `saved.backup`. The content since format 13 exists twice: with
+names that begin with `snapshot`, and after the last snapshot with names that begin with `log`. The names of archived
+tasks begin with `archived`. Tasks get traces if the binary has the feature `otel`. The directory `writer` has the
+content, by the format in which it is new.
 """
 
 import subprocess

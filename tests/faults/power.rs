@@ -1,4 +1,5 @@
-//! Test of a power failure on all nodes at once. All data that was not synced is lost, both in files and in folders.
+//! Test of a simultaneous power failure on all nodes. All data that was not synced is lost, both in files and in
+//! directories.
 //!
 //! The nodes keep their data on a file system that loses data in this way: the program in `losefs/`. It needs Python
 //! 3.11, root and `/dev/fuse`. Without root and the device, the tests report that they are left out, or fail if
@@ -209,12 +210,12 @@ impl LossyDisk {
         fs::write(self.path(name), text).expect("the disk works");
     }
 
-    /// Syncs a file, or the top folder if the name is empty.
+    /// Syncs a file, or the top directory if the name is empty.
     fn sync(&self, name: &str) {
         File::open(self.path(name)).and_then(|file| file.sync_all()).expect("the disk works");
     }
 
-    /// Returns the files of the top folder as `NAME=CONTENT`, sorted.
+    /// Returns the files of the top directory as `NAME=CONTENT`, sorted.
     fn files(&self) -> Vec<String> {
         let entries = fs::read_dir(self.path("")).expect("the disk works").map(|entry| entry.expect("the disk works"));
         let describe = |entry: fs::DirEntry| {

@@ -75,7 +75,7 @@ fn a_worker_that_dies_between_work_and_report_did_it_twice_and_is_recorded_once(
     assert_eq!((cluster.count(&task, TaskEventKind::Done), cluster.count(&task, TaskEventKind::Assigned)), (1, 2));
     revive(&mut cluster);
 
-    // The target of the effect stores the once key together with its data.
+    // The target of the effect stores the idempotency key together with its data.
     let (work, sink) = (cluster.ledger("work-once"), cluster.ledger("sink"));
     let script = format!("{}; {}; {DIES}", work.append("x"), sink.append_once("$TENURE_ONCE_KEY"));
     let task = cluster.submit_script(&script);

@@ -28,7 +28,7 @@ impl ThinDisk {
         Some(disk)
     }
 
-    /// Returns a folder for a cluster, whose nodes have their data on this disk and their log lines elsewhere.
+    /// Returns a directory for a cluster, whose nodes have their data on this disk and their log lines elsewhere.
     pub fn folder_for(&self, nodes: usize) -> PathBuf {
         (1..=nodes).for_each(|node| self.run(&format!("mkdir -m 700 mounted/n{node}; ln -s mounted/n{node} .")));
         self.0.path().to_owned()
@@ -43,7 +43,7 @@ impl ThinDisk {
         self.run("rm pool/other");
     }
 
-    /// Spoils a text on the volume, but not in the page cache, as a write does whose error no process has seen.
+    /// Corrupts a string on the volume, but not in the page cache, as a write does whose error no process has seen.
     pub fn lose(&self, text: &str) {
         let spoil = "dd if=/dev/zero of=pool/volume bs=1 count=1 conv=notrunc seek=$at";
         self.run(&format!("for at in $(grep -aboF {text} pool/volume | cut -d: -f1); do {spoil}; done"));

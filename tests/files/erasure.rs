@@ -195,7 +195,7 @@ fn assert_no_route_has_address(cluster: &TestCluster, index: usize) {
     cluster.until("a new backup lacks the address", || routes_with_address(cluster, index).is_empty());
 }
 
-/// Returns the routes with which a node shows the address. It reads all routes, and those of tasks for each id.
+/// Returns the routes with which a node shows the address. It reads all routes, and the routes of tasks for each id.
 fn routes_with_address(cluster: &TestCluster, index: usize) -> BTreeSet<&'static str> {
     let client = Cluster::new([cluster.processes.http(index).to_string()]).timeout(TIMEOUT);
     let shows = |path: &str| match cluster.wait(client.send_to(&client.nodes()[0], Request::get(path))) {

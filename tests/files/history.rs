@@ -1,4 +1,4 @@
-//! Tests of the history as that of the whole cluster.
+//! Tests that the task history covers the whole cluster.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! Tests of a store in a shared folder. The load `bucket` tests one in a bucket.
+//! Tests of a store in a shared directory. The load `bucket` tests one in a bucket.
 
 use std::fs;
 use std::path::Path;

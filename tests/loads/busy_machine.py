@@ -1,4 +1,4 @@
-"""Counts new epochs, and the longest time without a write, while other processes overload processors and disk."""
+"""Counts new epochs, and the longest time without a write, while other processes overload CPUs and disk."""
 
 import itertools
 import multiprocessing

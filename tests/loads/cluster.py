@@ -16,7 +16,7 @@ NODES = 3
 
 
 class Cluster(ABC):
-    """Servers that run, with their data in a temporary folder, while the `with` block lasts."""
+    """Servers that run, with their data in a temporary directory, while the `with` block lasts."""
 
     name: str
     size = NODES
@@ -64,7 +64,7 @@ class Cluster(ABC):
         raise SystemExit("\n".join([f"the cluster of `{self.binary}` has not started:", *logs]))
 
     def processor_seconds(self, *, with_children: bool = False) -> float:
-        """Return the processor time that all servers have used, optionally with their children that have ended."""
+        """Return the CPU time that all servers have used, optionally with their children that have ended."""
         ticks = 0
         for process in self.processes:
             after_name = Path(f"/proc/{process.pid}/stat").read_text().rpartition(")")[2].split()

@@ -1,4 +1,4 @@
-//! Tests that the memory of a node stays limited, even if a peer is frozen or many requests come at once.
+//! Tests that the memory of a node stays limited, even if a peer is frozen or many requests arrive concurrently.
 //!
 //! The figures depend on the machine, so these tests run with the other loads, and not in a plain `cargo test`:
 //!
@@ -109,8 +109,8 @@ async fn submit_all_at_once(client: &Client, count: usize) -> [usize; 3] {
     counts
 }
 
-/// Writes a few keys with many writers at once. Returns the number of writes that were answered, and of those that were
-/// refused because too many were pending.
+/// Writes a few keys with many concurrent writers. Returns the number of writes that were answered, and of those that
+/// were refused because too many were pending.
 async fn load(client: &Client, length: Duration) -> (usize, usize) {
     let begin = Instant::now();
     let writers = (0..WRITERS).map(|writer| async move {
@@ -168,7 +168,7 @@ const DOUBTFUL_MAX: usize = 10_000;
 
 const WARM_UP: Duration = Duration::from_secs(2);
 
-/// More than one session accepts at once.
+/// More concurrent writes than one session accepts.
 const WRITERS: usize = 1024;
 
 const PAUSE: Duration = Duration::from_millis(250);

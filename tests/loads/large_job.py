@@ -38,7 +38,8 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         for tasks, times in zip((SMALL, options.tasks), zip(*pairs, strict=True), strict=True):
             yield {"step": "status", "tasks": tasks, "median_ms": round(statistics.median(times), 3)}
 
-        # After the retry, the removal finds all tasks unfinished. The name is free at once, and the tasks go later.
+        # After the retry, the removal finds all tasks unfinished. The name is free immediately, and the tasks are
+        # removed later.
         ends = {
             "cancel": lambda status: status["has_ended"] and status["cancelled"] == options.tasks,
             "retry": lambda status: status["waiting"] + status["running"] == options.tasks,

@@ -1,4 +1,4 @@
-"""Compares the output of `tenure map` with that of `xargs`, while the master and then a worker are killed."""
+"""Compares the output of `tenure map` with the output of `xargs`, while the master and then a worker are killed."""
 
 import hashlib
 import itertools

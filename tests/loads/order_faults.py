@@ -138,7 +138,7 @@ class Shop:
     def kill_master(self, orders: list[Order]) -> None:
         master = self.cluster.master_index()
         self.cluster.processes[master].kill()
-        # The handlers go on while there is no master.
+        # The handlers keep running while there is no master.
         for order in orders:
             order.free()
         self.cluster.crash(master)
@@ -146,7 +146,7 @@ class Shop:
             order.check_shipped([], [CENTS])
 
     def cancel(self, orders: list[Order]) -> None:
-        # The handlers go on before their worker knows of the cancellation.
+        # The handlers continue before their worker knows of the cancellation.
         for order in orders:
             self.cluster.post(f"tasks/{order.id}/cancel", {"reason": "the load"})
             order.free()
@@ -154,7 +154,7 @@ class Shop:
             order.check_cancelled()
 
     def deploy(self, orders: list[Order]) -> None:
-        # After one signal, the old code would go on until its next step. The second one ends it at the point.
+        # After one signal, the old code would continue until its next step. The second one ends it at the point.
         wait_until("the old worker has ended", self.terminate_worker)
         self.worker = self.start_worker("order_changed")
         for order in finished(orders):

@@ -38,7 +38,7 @@ class Workflows(Workers):
         super().__exit__(*error)
 
     def start_worker(self, *arguments: str, ports: Sequence[int] = ()) -> subprocess.Popen[bytes]:
-        """Start `python -m tenure worker` when the cluster can store steps. `ports` replace those of the nodes."""
+        """Start `python -m tenure worker` when the cluster can store steps. `ports` replace the nodes' ports."""
         wait_until(f"the cluster has version {VERSION}", lambda: (self.get("status")["version"] or 0) >= VERSION)
         variables = {
             "PYTHONPATH": os.pathsep.join(str(ROOT / folder) for folder in MODULE_FOLDERS),

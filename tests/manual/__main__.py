@@ -3,7 +3,7 @@
 Usage: python3 tests/manual BINARY [PAGE...]
 
 Each page has its own network and processes, which needs `unshare`, `ip`, and root or user namespaces.
-TENURE_TEST_JOBS pages run concurrently, by default two for each processor.
+TENURE_TEST_JOBS pages run concurrently, by default two for each CPU.
 docs/internals/testing.md describes the blocks and comments that a page can have.
 """
 

@@ -1,4 +1,4 @@
-"""A bash that keeps its variables, folder and jobs from one command to the next."""
+"""A bash that keeps its variables, directory and jobs from one command to the next."""
 
 import itertools
 import select

@@ -1,4 +1,4 @@
-"""Opens every view of the page at /ui in headless Chromium, takes its quorum away, kills its master, logs in
+"""Opens every view of the web UI at /ui in headless Chromium, takes its quorum away, kills its master, logs in
 over HTTPS and during an outage, and uses it behind nginx.
 
 Usage: python3 tests/page TENURE FOLDER

@@ -1,4 +1,4 @@
-"""The page over HTTPS with tokens, and behind a proxy."""
+"""The web UI over HTTPS with tokens, and behind a proxy."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ def log_in(browser: Browser, binary: str, secret: Path) -> None:
 
 
 def add_cancelled_jobs(browser: Browser) -> None:
-    """Add a job for each kind, with the token of the page."""
+    """Add a job for each kind, with the token of the web UI."""
     for number, kind in enumerate(KINDS):
         job, task = f"/v1/jobs/ours%2F{number}", {"kind": kind, "queue": True, "payload": {"command": ["true"]}}
         tasks = {"first": 1, "tasks": [task]}
@@ -88,7 +88,7 @@ def find_submitter(browser: Browser, token: str) -> None:
 
 
 def kinds_with_retry(browser: Browser) -> list[str]:
-    """Return the kinds whose job the page offers to retry."""
+    """Return the kinds whose job the web UI offers to retry."""
     offered = []
     for number, kind in enumerate(KINDS):
         browser.go(f"jobs/ours%2F{number}")

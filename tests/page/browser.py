@@ -145,7 +145,7 @@ class Browser:
             return self.call("Page.navigate", url=address).get("errorText")
 
     def run(self, script: str) -> Any:
-        """Return the value of an expression in the page."""
+        """Return the value of an expression in the web UI."""
         result = self.call("Runtime.evaluate", expression=script, returnByValue=True, awaitPromise=True)
         if "exceptionDetails" in result:
             raise SystemExit(f"{script}: {result['exceptionDetails']}")
@@ -168,11 +168,11 @@ class Browser:
         self.wait("document.querySelector('main h1') !== null")
 
     def leave(self) -> None:
-        """Leave the page, so that it sends no more requests."""
+        """Leave the web UI, so that it sends no more requests."""
         self.navigate("about:blank")
 
     def go(self, view: str) -> None:
-        """Change the view without loading the page again, and wait until it is there."""
+        """Change the view without loading the web UI again, and wait until it is there."""
         self.run(f"""
             document.querySelector('main').replaceChildren();
             history.pushState(null, '', {json.dumps("#/" + view)});
@@ -188,7 +188,7 @@ class Browser:
         return self.run(f"document.querySelectorAll({json.dumps(selector)}).length")
 
     def expect(self, *texts: str, within: str = "main") -> None:
-        """Wait until an element has each of these texts."""
+        """Wait until an element has each of these strings."""
         for text in texts:
             self.wait(f"document.querySelector({json.dumps(within)})?.textContent.includes({json.dumps(text)})")
 
@@ -206,7 +206,7 @@ class Browser:
         self.run("document.querySelector('main form').requestSubmit()")
 
     def search(self, text: str) -> None:
-        """Use the search field of the page."""
+        """Use the search field of the web UI."""
         self.run(f"document.querySelector('#search input').value = {json.dumps(text)}")
         self.run("document.querySelector('#search').requestSubmit()")
 
@@ -235,7 +235,7 @@ class Browser:
             (self.pictures / f"{name}-{width}-{scheme}.png").write_bytes(base64.b64decode(picture))
 
     def check_console(self, *expected: str) -> None:
-        """Fail if there was an error since the last check that contains none of these texts."""
+        """Fail if there was an error since the last check that contains none of these strings."""
         errors = [error for error in self.errors if not any(text in error for text in expected)]
         assert not errors, "\n".join(errors)
         self.errors.clear()

@@ -11,7 +11,7 @@ ROWS = "main section:last-child tbody tr"
 
 
 def member(number: int) -> dict[str, Any]:
-    """Every third node is unreachable, and the last three vote. None has an address that the page could ask."""
+    """Every third node is unreachable, and the last three vote. None has an address that the web UI could ask."""
     return {
         "node": f"{number:016x}",
         "label": f"w{number:04}",

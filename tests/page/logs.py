@@ -38,7 +38,7 @@ def sequences(browser: Browser) -> None:
 
 
 def growing(browser: Browser, node: str) -> None:
-    """The test is the worker. It cuts a sequence in two, and goes on while a user searches."""
+    """The test is the worker. It cuts a sequence in two, and continues while a user searches."""
     worker = "/v1/workers/" + post(node, "/v1/workers", kinds=["build"], ttl_ms=120_000)["worker"]
     task = post(node, "/v1/tasks", kind="build", queue=True, retries=0, headers={"request": "r-17"})["id"]
     (polled,) = post(node, f"{worker}/poll", wait_ms=15_000)["tasks"]

@@ -2,7 +2,7 @@
 
 Usage: python3 tests/page/morning.py TENURE FOLDER
 
-As a script, this asks them behind 100,000 ended tasks, with a time limit. The arguments are those of `tests/page`.
+As a script, this asks them behind 100,000 ended tasks, with a time limit. It has the same arguments as `tests/page`.
 """
 
 from __future__ import annotations

@@ -123,7 +123,7 @@ def sign_in(browser: Browser, token: str) -> None:
 
 
 def sign_out(browser: Browser) -> None:
-    """The page forgets the token and all that it has read."""
+    """The web UI forgets the token and all that it has read."""
     assert browser.run("document.querySelector('#sign-out').checkVisibility()")
     with browser.new_document():
         browser.run("document.querySelector('#sign-out').click()")

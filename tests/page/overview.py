@@ -10,7 +10,7 @@ from typing import Any
 from browser import Browser
 from cluster import Cluster, frozen, post, send
 
-# The page must continue within this time after the death of its node, in seconds.
+# The web UI must continue within this time after the death of its node, in seconds.
 FAILOVER = 3.0
 
 
@@ -82,7 +82,7 @@ def storage(browser: Browser) -> None:
 
 
 def unchecked(browser: Browser) -> None:
-    """The page says that all is well only if every check was completed."""
+    """The web UI says that all is well only if every check was completed."""
     for answer, text in (
         ("{ problems: [], omitted: 0, unchecked: [] }", "No problems"),
         ("{ problems: [], omitted: 0, unchecked: ['disks: no answer'] }", "Not checked: disks"),
@@ -113,7 +113,7 @@ def lose_quorum(browser: Browser, cluster: Cluster) -> None:
 
 
 def kill_master(browser: Browser, master: Any) -> float:
-    """Return the time after which the page of the master continues at another node, in seconds."""
+    """Return the time after which the web UI of the master continues at another node, in seconds."""
     browser.open(f"http://{master['http']}/ui")
     browser.expect("★", within="#health")
     os.kill(master["pid"], signal.SIGKILL)

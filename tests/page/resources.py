@@ -1,4 +1,4 @@
-"""The page shows the amounts that a worker offers and a task asks for, and the usage of commands."""
+"""The web UI shows the amounts that a worker offers and a task asks for, and the usage of commands."""
 
 from __future__ import annotations
 

@@ -100,7 +100,7 @@ def find_actors(browser: Browser) -> None:
 
 
 def change(browser: Browser, node: str, letters: list[str]) -> None:
-    """Change something in each view that offers it, and wait until the page reports success."""
+    """Change something in each view that offers it, and wait until the web UI reports success."""
     browser.open(f"http://{node}/ui")
     task = json.dumps({"kind": "tenure.sleep", "payload": {"ms": 600_000}}).encode()
     task = send(node, "POST", "/v1/tasks", task)["id"]

@@ -153,7 +153,7 @@ impl Heir {
     }
 }
 
-/// Returns the right of this kind with the name `owned`, as HTTP shows it.
+/// Returns the primitive of this kind with the name `owned`, as HTTP shows it.
 fn shown(cluster: &TestCluster, kind: &str) -> Right {
     cluster.wait(cluster.client.get(format!("/v1/{kind}/owned"))).expect("it is shown")
 }

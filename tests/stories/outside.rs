@@ -1,4 +1,4 @@
-//! Crates outside of the workspace, like those of applications. They have the profile that the README recommends, so
+//! Crates outside of the workspace, like an application's crates. They have the profile that the README recommends, so
 //! Cargo builds Tenure and its dependencies again for them. Only tests of the full size have such crates.
 
 use std::path::{Path, PathBuf};
@@ -20,7 +20,8 @@ impl Crate {
         empty.locked()
     }
 
-    /// Copies a crate that is in the workspace's folder but not a part of the workspace, and depends on `../../node`.
+    /// Copies a crate that is in the workspace's directory but not a part of the workspace, and depends on
+    /// `../../node`.
     pub fn copy(home: &Path, folder: &str) -> Self {
         let (from, to) = (workspace().join(folder), home.join("copy"));
         std::fs::create_dir_all(to.join("src")).expect("the folder is ours");
@@ -58,7 +59,7 @@ impl Crate {
     }
 }
 
-/// Returns the build folder of all crates.
+/// Returns the build directory of all crates.
 pub fn target() -> &'static Path {
     Path::new(BINARY).ancestors().nth(2).expect("the binary lies in target/debug")
 }

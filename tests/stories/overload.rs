@@ -29,7 +29,7 @@ fn has_handed_over(cluster: &TestCluster, index: usize) -> bool {
     log.contains("transfers leadership")
 }
 
-/// Starts processes that keep two processors busy.
+/// Starts processes that keep two CPUs busy.
 fn burn() -> Vec<Running> {
     let burn = || Command::new("sh").args(["-c", "while :; do :; done"]).stdout(Stdio::null()).spawn();
     (0..2).map(|_| Running(burn().expect("there is a shell"))).collect()
@@ -57,8 +57,8 @@ fn assigned(cluster: &TestCluster, task: &str) -> Vec<String> {
 
 #[test]
 fn a_master_that_is_slow_but_keeps_its_time_is_not_suspected_and_nothing_runs_twice() {
-    // The master is paused for 400 ms again and again, and the processors are busy. That is below the timeout of two
-    // seconds in this profile. Together with a slow disk it can be enough for the master to hand over by itself.
+    // The master is paused for 400 ms again and again, and the CPUs are busy. That is below the timeout of two seconds
+    // in this profile. Together with a slow disk it can be enough for the master to hand over its role automatically.
     let mut cluster = TestCluster::heavy(|_| {});
     let started = cluster.ledger("started");
     let (master, epoch) = cluster.master_after(0);

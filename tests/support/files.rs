@@ -12,7 +12,7 @@ use std::process::Command;
 use nix::fcntl::OFlag;
 use nix::pty::{grantpt, posix_openpt, ptsname_r, unlockpt};
 
-/// Creates a shell script in a folder, and returns its path.
+/// Creates a shell script in a directory, and returns its path.
 pub fn write_script(folder: &Path, body: &str) -> PathBuf {
     // A shell writes the file, because Linux starts no file that some process has open for writing.
     let (path, write) = (folder.join("script"), r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod 755 "$0""#);
@@ -21,7 +21,8 @@ pub fn write_script(folder: &Path, body: &str) -> PathBuf {
     path
 }
 
-/// A pseudo-terminal. Unlike that of `openpty`, it is closed as soon as its own test and command have closed it.
+/// A pseudo-terminal. Unlike a terminal from `openpty`, it is closed as soon as its own test and command have closed
+/// it.
 pub struct Terminal {
     /// The end that shows the output and takes keys.
     pub user: File,

@@ -82,7 +82,7 @@ impl TestCluster {
         Self::ready_in(Turn::take(), change)
     }
 
-    /// Does the same for a test whose load keeps two processors busy.
+    /// Does the same for a test whose load keeps two CPUs busy.
     #[track_caller]
     pub fn heavy(change: impl FnOnce(&mut Settings)) -> Self {
         Self::ready_in(Turn::take_heavy(), change)
@@ -134,7 +134,7 @@ impl TestCluster {
         self.runtime.spawn(future)
     }
 
-    /// Returns an empty ledger in the cluster's folder.
+    /// Returns an empty ledger in the cluster's directory.
     pub fn ledger(&self, name: &str) -> Ledger {
         Ledger::new(self.processes.folder().join(name))
     }
@@ -214,7 +214,7 @@ impl TestCluster {
         self.status(index).is_some_and(|status| status.role == Role::Leader)
     }
 
-    /// Returns the metrics of this node, if it answers. Their labels must be those of the catalog.
+    /// Returns the metrics of this node, if it answers. Their labels must match the catalog.
     pub fn metrics(&self, index: usize) -> Option<String> {
         let node = Cluster::new([self.processes.http(index).to_string()]);
         let reply = self.wait(node.send(Request::get("/metrics"))).ok()?;
@@ -347,7 +347,7 @@ impl TestCluster {
         })
     }
 
-    /// Returns a client that fails at once if no node listens.
+    /// Returns a client that fails immediately if no node listens.
     pub fn http(&self) -> Cluster {
         Cluster::new(self.processes.https()).timeout(TIMEOUT)
     }
@@ -385,7 +385,7 @@ pub fn comes_true_within(limit: Duration, mut is_so: impl FnMut() -> bool) -> bo
         if begin.elapsed() > limit {
             return false;
         }
-        // A check costs processor time, which the other tests need. So a long wait checks less often.
+        // A check costs CPU time, which the other tests need. So a long wait checks less often.
         std::thread::sleep((begin.elapsed() / 10).clamp(Duration::from_millis(10), Duration::from_millis(200)));
     }
     true
@@ -457,7 +457,7 @@ impl Running {
     }
 }
 
-/// Returns true if a context folder names a cluster on this machine.
+/// Returns true if a context directory names a cluster on this machine.
 pub fn has_context(folder: &Path) -> bool {
     let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
     files.map(|file| file.file_name()).any(|name| {
@@ -466,7 +466,7 @@ pub fn has_context(folder: &Path) -> bool {
     })
 }
 
-/// Runs the binary to its end, with a context folder of its own.
+/// Runs the binary to its end, with a context directory of its own.
 pub fn tenure(args: &[&str], context: &Path) -> Output {
     command(args, context).output().expect("the binary is there")
 }

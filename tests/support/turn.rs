@@ -1,11 +1,10 @@
 //! The limit on tests that run processes at the same time.
 //!
-//! Most tests wait for timers, so several of them share a processor. But no cluster keeps its timeouts on a machine
-//! with much more work than processors. So a test begins only when processor time is left, whichever program uses the
-//! rest.
+//! Most tests wait for timers, so several of them share a CPU. But no cluster keeps its timeouts on a machine with much
+//! more work than CPUs. So a test begins only when CPU time is left, whichever program uses the rest.
 //!
-//! A heavy test keeps two processors busy. Heavy tests have a queue of their own, so that a waiting one holds up no
-//! light test.
+//! A heavy test keeps two CPUs busy. Heavy tests have a queue of their own, so that a waiting one holds up no light
+//! test.
 
 use std::num::NonZero;
 use std::sync::LazyLock;
@@ -51,7 +50,7 @@ fn light_tests() -> usize {
     LIGHT_PER_PROCESSOR * processors() - LIGHT.available_permits()
 }
 
-/// Returns true if this thread gets too small a share of a processor while it computes for a moment.
+/// Returns true if this thread gets too small a share of a CPU while it computes for a moment.
 fn is_machine_full() -> bool {
     let used = || Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("every thread has this clock"));
     let (begin, before) = (Instant::now(), used());
@@ -70,7 +69,7 @@ static HEAVY: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(processors()
 /// The limit for tests that all wait now, and may all compute later.
 const LIGHT_PER_PROCESSOR: usize = 3;
 
-/// Processor time of one measurement. It spans several time slices of the scheduler.
+/// CPU time of one measurement. It spans several time slices of the scheduler.
 const SAMPLE: Duration = Duration::from_millis(15);
 
 /// The machine is full if a computation takes this many times as long as on an idle one.

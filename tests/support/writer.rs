@@ -85,7 +85,7 @@ impl Writer {
     }
 }
 
-/// Pause between two writes of a quick test. It leaves processor time to the other tests.
+/// Pause between two writes of a quick test. It leaves CPU time to the other tests.
 const QUICK_PAUSE: Duration = Duration::from_millis(25);
 
 /// Number of keys that are read at a time.

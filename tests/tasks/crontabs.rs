@@ -13,7 +13,7 @@ fn each_job_has_the_folder_the_input_the_arguments_and_the_runs_that_cron_gives_
     let recorded = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/cron");
     let user = User::new();
     fs::copy(recorded.join("probe"), user.home.join("probe")).expect("there is room");
-    // Only the dates differ, so that no job starts by itself.
+    // Only the dates differ, so that no job starts automatically.
     let lines = fs::read(recorded.join("user.crontab")).expect("it is in the repository");
     let once_a_year = |line: &[u8]| match line.iter().rposition(|byte| *byte == b'*') {
         Some(last) => [b"@yearly", &line[last + 1..]].concat(),
@@ -142,7 +142,7 @@ fn a_job_that_a_percent_sign_cuts_gets_a_warning_and_is_listed_as_failed() {
     }
 }
 
-/// A user with a home folder, and a cluster.
+/// A user with a home directory, and a cluster.
 struct User {
     cluster: TestCluster,
     home: PathBuf,

@@ -151,7 +151,7 @@ fn count(cluster: &TestCluster, counter: &str) -> i64 {
     cluster.wait(cluster.client.get::<Counter>(format!("/v1/counters/{counter}"))).expect("it is there").value
 }
 
-/// Checks that each task has one result, after those of the tasks for which it waited.
+/// Checks that each task has one result, after the results of the tasks for which it waited.
 fn check_ends(cluster: &TestCluster, tasks: &BTreeMap<String, NewTask>, ended: &BTreeMap<String, Task>) {
     for (id, new) in tasks {
         let task = ended.get(id).unwrap_or_else(|| panic!("{id} is lost"));
@@ -250,7 +250,7 @@ fn succeed(cluster: &TestCluster, args: &[&str]) {
     assert!(output.status.success(), "{args:?}: {}", err(&output));
 }
 
-/// Number of tasks that a node runs at once.
+/// Number of tasks that a node runs concurrently.
 const SLOTS: u32 = 4;
 
 /// Number of starts per second that the limit allows.
@@ -259,5 +259,5 @@ const STARTS: usize = 20;
 /// The kind of the tasks with checkpoints.
 const STEPS: &str = "steps";
 
-/// The beginning of the once keys of the schedule's tasks.
+/// The beginning of the idempotency keys of the schedule's tasks.
 const TICK: &str = "schedule/tick/";

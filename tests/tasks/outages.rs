@@ -1,4 +1,4 @@
-//! Tests of tasks that survive outages: commands on a node, and programs of an outside worker.
+//! Tests of tasks that survive outages: commands on a node, and programs of an external worker.
 
 use std::process::Stdio;
 
@@ -86,14 +86,14 @@ fn outside_worker(cluster: &TestCluster) -> Running {
     Running(worker.spawn().expect("the binary is there"))
 }
 
-/// Returns a task for the outside worker.
+/// Returns a task for the external worker.
 fn survivor(script: String) -> NewTask {
     let task = NewTask { kind: "script".into(), payload_text: Some(script), queue: true, ..NewTask::default() };
     NewTask { survive_outage_ms: Some(600_000), retries: Some(0), ..task }
 }
 
-/// Runs three tasks on a node, and three in an outside worker. One of each is given up, one ends during the outage, and
-/// one after it.
+/// Runs three tasks on a node, and three in an external worker. One of each is given up, one ends during the outage,
+/// and one after it.
 fn survive(mut cluster: TestCluster, node: usize, begin: impl Fn(&mut TestCluster), end: impl Fn(&mut TestCluster)) {
     let _worker = outside_worker(&cluster);
     let [brief, early, late] = ["brief", "early", "late"].map(|name| cluster.ledger(name));

@@ -59,7 +59,7 @@ fn an_output_with_one_copy_survives_the_restart_of_its_node_and_goes_with_its_re
     assert!(reader.join().unwrap().unwrap() == expected, "{:?}", said.lines());
     assert_eq!(wait.code(), Some(0));
 
-    // The reader finds the damage of a large file. The node finds that of a small one, and does not send it.
+    // The reader finds the damage of a large file. The node finds the damage of a small file, and does not send it.
     for (len, why) in [(expected.len(), "its file is damaged"), (100, "is missing")] {
         fs::write(&file, vec![0_u8; len]).unwrap();
         let told = ask(&cluster, &["task", "wait", &task]);

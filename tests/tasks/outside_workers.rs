@@ -1,4 +1,4 @@
-//! Tests of the sessions of outside workers: their list, their moves, and the ends of their attempts.
+//! Tests of the sessions of external workers: their list, their moves, and the ends of their attempts.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;

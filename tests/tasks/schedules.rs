@@ -59,7 +59,7 @@ fn set_keeps_the_other_settings_and_add_names_those_that_it_drops() {
 #[test]
 fn a_node_knows_the_zones_that_its_machine_lacks() {
     let (_turn, home) = (Turn::take(), tempfile::tempdir().expect("a temporary folder"));
-    // A folder without any zone would be ignored.
+    // A directory without any zone would be ignored.
     let zones = home.path().join("zones");
     std::fs::create_dir(&zones).and_then(|()| std::fs::write(zones.join("Other"), "TZif")).expect("there is room");
     let mut dev = command(&["dev", "-n", "1"], home.path());

@@ -124,7 +124,7 @@ fn an_operator_is_told_of_a_kept_failure_and_runs_its_step_again(cluster: &TestC
 fn the_step_of_an_outside_worker_is_undone(cluster: &TestCluster) {
     let payments = cluster.ledger("payments");
     let [pay, refund] = ["pay", "refund"].map(|word| payments.append(&format!("{word} $TENURE_STEP_KEY")));
-    // The early skip gives way to the step.
+    // The step replaces the early skip.
     let script = r#""$0" task skip "${TENURE_ATTEMPT%#*}" pay && "$0" step pay --undo "$2" -- sh -c "$1"; exit 3"#;
     let words = ["worker", "exec", "book", "--", "sh", "-c", script, BINARY, pay.as_str(), refund.as_str()];
     let mut worker = command(&words, cluster.processes.folder());

@@ -177,7 +177,7 @@ class Connection:
         return reader.rest
 
     def pipeline(self, requests: Sequence[Request]) -> list[Reply]:
-        """Send all requests at once, and return their replies. Events that precede a reply are kept in `events`."""
+        """Send all requests together, and return their replies. Events that precede a reply are kept in `events`."""
         xids = [request.xid or self.xid + number for number, request in enumerate(requests, 1)]
         self.xid += len(requests)
         self.socket.sendall(b"".join(buffer(int32(xid, each.kind) + each.body) for xid, each in zip(xids, requests)))

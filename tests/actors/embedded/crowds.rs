@@ -1,4 +1,4 @@
-//! Many messages and answers at once.
+//! Many concurrent messages and replies.
 
 use futures_util::future::try_join_all;
 use sdk::client::ClientInternals as _;

@@ -87,7 +87,7 @@ fn a_turn_is_recorded_whole_or_not_at_all() {
             }
             assert!(matches!(kind.call("a", "7").await, Err(Error::Actor(ActorFailure::UnreadableMessage(_)))));
 
-            // A message without a caller is set aside, and the call behind it goes on.
+            // A message without a caller is set aside, and the call behind it proceeds.
             let id = a.send(effects(FailUntilMended)).await.unwrap();
             assert_eq!(a.call(vec![]).await, Ok(0.0));
             assert_eq!(kind.list("", 10).await, Ok(vec![]));
@@ -137,7 +137,7 @@ fn each_call_counts_once_while_its_host_is_paused_cut_off_and_killed() {
     );
 }
 
-/// The next version of the same kind, whose state is a text.
+/// The next version of the same actor type, whose state is a string.
 struct Successor;
 
 impl DurableActor for Successor {

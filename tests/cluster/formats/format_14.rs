@@ -96,7 +96,7 @@ fn finish_hooks(part: &Part<'_>) {
     part.shows(&path_of(&part.complete("page")["id"]), json!({ "/hook_for": attempt["id"] }));
 }
 
-/// A task with a retired once key must not get the keys of the steps that were undone.
+/// A task with a retired idempotency key must not get the keys of the steps that were undone.
 fn finish_retired_keys(part: &Part<'_>) {
     let kind = format!("{}.booking", part.name);
     part.post("/v1/tasks", &json!({ "kind": kind, "once_key": kind, "queue": true }));

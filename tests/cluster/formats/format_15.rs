@@ -59,7 +59,7 @@ fn finish_jobs(part: &Part<'_>) {
     part.shows(&path("second"), json!({ "/state": "done" }));
 }
 
-/// The steps have ended in another order than that of their names or their beginnings.
+/// The order in which the steps have ended differs from the order of their names and of their starts.
 fn finish_branches(part: &Part<'_>) {
     part.post(&format!("{}/signals/last", part.task("branches")), &json!({ "value": "go" }));
     for (name, order) in [("version", 1), ("right", 2), ("left", 3), ("last", 4)] {

@@ -1,7 +1,7 @@
 //! Data of earlier releases. Every later release must open it whole.
 //!
-//! `tests/data` has one data folder of a single voter for each format since 6. `docs/operating/upgrade.md` names the releases.
-//! `tests/data/write.py` writes the present format.
+//! `tests/data` has one data directory of a single voter for each format since 6. `docs/operating/upgrade.md` names the
+//! releases. `tests/data/write.py` writes the present format.
 
 mod format_13;
 mod format_14;
@@ -143,7 +143,7 @@ fn a_backup_of_format_15_is_restored_whole() {
     }
 }
 
-/// Checks what the data folders since format 11 hold.
+/// Checks what the data directories since format 11 hold.
 fn check_format_11(cluster: &TestCluster) {
     check_format_10(cluster);
     let get = |path| -> Value { cluster.wait(cluster.client.get(path)).expect("it is there") };
@@ -155,14 +155,14 @@ fn check_format_11(cluster: &TestCluster) {
     assert_eq!(answer["reply"], 2);
 }
 
-/// Checks what the data folders since format 10 hold.
+/// Checks what the data directories since format 10 hold.
 fn check_format_10(cluster: &TestCluster) {
     check_format_9(cluster);
     let door: TreePath = cluster.wait(cluster.client.get("/v1/tree?admin&key=door")).expect("it is there");
     assert_eq!(door.path.access, Some(vec!["sasl:ada:r".into(), "x509:CN=ada:w".into()]));
 }
 
-/// Checks what the data folders since format 9 hold.
+/// Checks what the data directories since format 9 hold.
 fn check_format_9(cluster: &TestCluster) {
     check_format_8(cluster);
     let written = cluster.task("t1").submitted_at.expect("the log has its date");
@@ -172,7 +172,7 @@ fn check_format_9(cluster: &TestCluster) {
     assert!(is_behind || days.iter().any(|day| written.starts_with(day)), "{written}");
 }
 
-/// Checks what the data folders since format 8 hold.
+/// Checks what the data directories since format 8 hold.
 fn check_format_8(cluster: &TestCluster) {
     check(cluster);
     let quota: Quota = cluster.wait(cluster.client.get("/v1/quota")).expect("it has one");
@@ -212,7 +212,7 @@ fn data_with_a_refusal_that_fits_into_no_snapshot_is_recovered() {
     assert!(recovered.status.success(), "{}", String::from_utf8_lossy(&recovered.stderr));
 }
 
-/// Checks what every data folder in `tests/data` holds.
+/// Checks what every data directory in `tests/data` holds.
 fn check(cluster: &TestCluster) {
     assert_eq!(cluster.get("app/colour").as_deref(), Some("blue"));
     assert_eq!(cluster.get("app/gone"), None);
@@ -239,7 +239,7 @@ impl Opened {
         Self::over(unpacked(name))
     }
 
-    /// Restores the backup in a file of `tests/data`, and starts a node over the new data folder.
+    /// Restores the backup in a file of `tests/data`, and starts a node over the new data directory.
     fn restored(name: &str) -> Self {
         let (stored, folder) = (unpacked(name), tempfile::tempdir().expect("a temporary folder"));
         let mut restore = command(&["backup", "restore", "saved.backup", "--data"], stored.path());
@@ -249,7 +249,7 @@ impl Opened {
         Self::over(folder)
     }
 
-    /// Starts a node over the data folder `n1` in this folder.
+    /// Starts a node over the data directory `n1` in this directory.
     fn over(folder: TempDir) -> Self {
         let cluster = TestCluster::with(|settings| {
             settings.nodes = 1;
@@ -259,7 +259,7 @@ impl Opened {
     }
 }
 
-/// Returns a temporary folder with the content of a file of `tests/data`.
+/// Returns a temporary directory with the content of a file of `tests/data`.
 fn unpacked(name: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/data").join(name);

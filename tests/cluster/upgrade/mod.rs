@@ -221,7 +221,7 @@ impl Upgrade {
     }
 }
 
-/// Returns the content of all files in a folder.
+/// Returns the content of all files in a directory.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(folder).expect("it is there").map(|entry| entry.expect("a readable entry")) {
@@ -246,7 +246,7 @@ const NEWEST: u16 = Version::NEWEST.0;
 /// The release of this build.
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
-/// Number of tasks that a node runs at once. One would be too few for the load.
+/// Number of tasks that a node runs concurrently. One would be too few for the load.
 const SLOTS: u32 = 8;
 
 /// Time that a stopped node in this process gives to its running tasks.

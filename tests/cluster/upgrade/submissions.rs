@@ -67,7 +67,7 @@ async fn submit(cluster: Cluster, client: usize, is_over: &AtomicBool, brake: &B
         ticks.tick().await;
         brake.released().await;
         let input = format!("{client}-{}", tasks.len());
-        // With a once key, a repeated request records no second task.
+        // With an idempotency key, a repeated request records no second task.
         let task = NewTask { once_key: Some(input.clone()), ..NewTask::new("tenure.echo", &input) };
         let recorded = cluster.post("/v1/tasks:batch", &NewTasks { tasks: vec![task] }).await;
         let recorded: RecordedTasks = recorded.unwrap_or_else(|error| panic!("submission {input}: {error:?}"));

@@ -1,4 +1,4 @@
-//! The machines of an operator: addresses, data folders, processes, and the command line.
+//! The machines of an operator: addresses, data directories, processes, and the command line.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -18,12 +18,12 @@ pub struct Machine {
     pub link: SocketAddr,
     /// The address for the command line.
     pub http: SocketAddr,
-    /// The data folder of its node.
+    /// The data directory of its node.
     pub data: PathBuf,
     process: Option<Running>,
 }
 
-/// All machines, with the folder that contains their files.
+/// All machines, with the directory that contains their files.
 pub struct Fleet {
     pub machines: Vec<Machine>,
     cluster: String,
@@ -61,8 +61,8 @@ impl Fleet {
         self.machines.iter().map(|machine| machine.link.to_string()).collect::<Vec<_>>().join(",")
     }
 
-    /// Starts the node of a machine with these flags and the data in its folder. `--cluster` in the flags replaces the
-    /// fleet's cluster name.
+    /// Starts the node of a machine with these flags and the data in its directory. `--cluster` in the flags replaces
+    /// the fleet's cluster name.
     pub fn start(&mut self, index: usize, flags: &[&str]) {
         let log = self.log(index);
         let out = std::fs::OpenOptions::new().create(true).append(true).open(log).expect("the folder takes a log");
@@ -91,7 +91,7 @@ impl Fleet {
         );
     }
 
-    /// Kills these nodes at once, as a power failure does.
+    /// Kills these nodes simultaneously, as a power failure does.
     pub fn cut(&mut self, indexes: &[usize]) {
         for &index in indexes {
             self.machines[index].process.as_ref().expect("it runs").signal(Signal::SIGKILL);
@@ -99,7 +99,7 @@ impl Fleet {
         indexes.iter().for_each(|index| self.machines[*index].process = None);
     }
 
-    /// Waits until a node that was removed from the cluster has ended by itself.
+    /// Waits until a node that was removed from the cluster has exited on its own.
     pub fn await_end(&mut self, index: usize) {
         let mut process = self.machines[index].process.take().expect("it runs");
         let what = format!("{} ends", self.machines[index].name);

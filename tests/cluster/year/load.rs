@@ -96,7 +96,7 @@ async fn write(shared: &Shared) {
             Some(_) => {}
             None => drop(shared.rests.fetch_add(1, Ordering::SeqCst)),
         }
-        // The pause leaves processor time to the other work.
+        // The pause leaves CPU time to the other work.
         tokio::time::sleep(Duration::from_millis(sized(60, 10))).await;
     }
 }

@@ -52,11 +52,11 @@ enum Step {
     Restart,
     /// A node is killed and started again.
     Crash,
-    /// All nodes lose their power at once and start without a join list.
+    /// All nodes lose their power simultaneously and start without a join list.
     PowerCut,
     /// A machine gets an empty disk and keeps its address.
     Replace,
-    /// A new machine with a new address takes the seat of an old one.
+    /// A new machine with a new address replaces an old one as a voter.
     Exchange,
     /// Two voters are added.
     Grow,
@@ -66,11 +66,11 @@ enum Step {
     Move,
     /// All nodes move to other addresses with their data.
     MoveAll,
-    /// An old copy of a node's folder is started by mistake.
+    /// An old copy of a node's directory is started by mistake.
     OldCopy,
-    /// A copy of a node's folder becomes a separate cluster, for a test.
+    /// A copy of a node's directory becomes a separate cluster, for a test.
     CopyCluster,
-    /// A majority of the disks is lost for good, and one of the remaining folders becomes the new cluster.
+    /// A majority of the disks is lost permanently, and one of the remaining directories becomes the new cluster.
     Recover,
 }
 
@@ -172,8 +172,8 @@ impl Year {
             self.fleet.start(new, &["--join", &list]);
             self.await_member(new);
         }
-        // Both promotions run at once, so that the cluster can go from three voters to five. Four voters would need
-        // three for a quorum.
+        // Both promotions run concurrently, so that the cluster can go from three voters to five. Four voters would
+        // need three for a quorum.
         let names: Vec<String> = self.fleet.machines[3..].iter().map(|machine| machine.name.clone()).collect();
         std::thread::scope(|scope| {
             for name in &names {
@@ -202,14 +202,14 @@ impl Year {
         all.iter().for_each(|index| self.fleet.start(*index, &["--join", &list]));
     }
 
-    /// Starts an old copy of a node's folder. The copy is made while the node is stopped, and started after the node
+    /// Starts an old copy of a node's directory. The copy is made while the node is stopped, and started after the node
     /// has continued for a while.
     fn old_copy(&mut self, index: usize) {
         let copy = self.copy(index);
         self.fleet.ready(index);
         self.load.goes_on(|| self.fleet.logs());
         self.fleet.start(copy, &[]);
-        // The copy may end by itself or join as another node. Neither may disturb the cluster.
+        // The copy may exit on its own or join as another node. Neither may disturb the cluster.
         self.load.goes_on(|| self.fleet.logs());
         self.check();
         self.fleet.cut(&[copy]);
@@ -264,7 +264,7 @@ impl Year {
         lost.iter().for_each(|index| self.fleet.start(*index, &["--join", &list]));
     }
 
-    /// Copies a node's folder to a new machine, while the node is stopped. Returns the place of the copy.
+    /// Copies a node's directory to a new machine, while the node is stopped. Returns the place of the copy.
     fn copy(&mut self, index: usize) -> usize {
         self.fleet.stop(index);
         let copy = self.fleet.buy();

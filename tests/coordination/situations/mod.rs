@@ -1,6 +1,6 @@
 //! The table of situations: the guarantees of watches, locks, elections and groups, checked in every client.
 //!
-//! Each test is one row. It starts one cluster, attaches all clients at once, and gives each client all jobs.
+//! Each test is one row. It starts one cluster, attaches all clients concurrently, and gives each client all jobs.
 //!
 //! | situation | watches | holders | waiters | registrations |
 //! |---|---|---|---|---|

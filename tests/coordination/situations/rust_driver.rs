@@ -24,7 +24,7 @@ pub struct RustDriver {
 impl RustDriver {
     pub fn start(cluster: &TestCluster, nodes: &[usize], ttl: Duration, reports: Ledger) -> Self {
         let nodes = nodes.iter().map(|&node| cluster.processes.link(node).to_string()).collect();
-        // The sessions of an application last twice as long as those of the profile.
+        // The sessions of an application last twice as long as the profile's sessions.
         let profile = Profile { session: ttl / 2, ..Profile::LAN };
         let settings = ClientSettings { cluster: "test".into(), nodes, profile, insecure: false };
         let client = cluster.wait(Client::connect_with(settings)).expect("the addresses are valid");

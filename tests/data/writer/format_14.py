@@ -72,7 +72,7 @@ def write_lineages(node, part):
 
 
 def write_retired_keys(node, part):
-    """Retire two once keys, and use the second one again. The key `NAME.key` has the first `step_key`."""
+    """Retire two idempotency keys, and use the second one again. The key `NAME.key` has the first `step_key`."""
     failed = {}
     for name in [f"{part}.booking", f"{part}.rebooking"]:
         first = begin(node, name, once_key=name, keep_ms=1)
@@ -181,7 +181,7 @@ def begin(node, name, **fields):
 
 
 def fail(attempt):
-    """Fail a task for good, and return its id."""
+    """Fail a task permanently, and return its id."""
     attempt.end("fail", message="no luck", retry=False)
     return attempt.task["id"]
 

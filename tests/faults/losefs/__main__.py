@@ -5,7 +5,7 @@ Usage: python3 tests/faults/losefs FOLDER
 It mounts itself on FOLDER, which needs root and /dev/fuse, and prints `ok`. Then it reads one command per line from its
 input, and prints `ok` after each. At the end of the input, it unmounts itself and ends.
 
-cut        loses all unsynced data and names; end the programs that use the folder first
+cut        loses all unsynced data and names; end the programs that use the directory first
 cut SEED   the same, but a random part of the unsynced data has reached the disk
 """
 

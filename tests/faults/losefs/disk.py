@@ -1,7 +1,7 @@
-"""Files and folders in two states: the one that programs see, and the durable one that a power cut leaves.
+"""Files and directories in two states: the one that programs see, and the durable one that a power cut leaves.
 
 The disk promises no more than POSIX does. A sync of a file makes its content durable, but not its name. A sync of a
-folder makes the names in it durable, but not its own name. A rename is durable as a whole or not at all.
+directory makes the names in it durable, but not its own name. A rename is durable as a whole or not at all.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ def failure(code: int) -> OSError:
 
 
 class Inode:
-    """A file or a folder. It has at most one name, because the disk has no hard links."""
+    """A file or a directory. It has at most one name, because the disk has no hard links."""
 
     def __init__(self, mode: int) -> None:
         self.number = 0

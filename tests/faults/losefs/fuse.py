@@ -1,6 +1,6 @@
-"""The part of Linux's FUSE protocol that a node needs. Numbers and layouts are those of `linux/fuse.h`, version 7.31.
+"""The part of Linux's FUSE protocol that a node needs. Numbers and layouts come from `linux/fuse.h`, version 7.31.
 
-The kernel caches no names and no attributes, and passes every write on at once. It handles file locks by itself.
+The kernel caches no names and no attributes, and passes every write on immediately. It handles file locks itself.
 """
 
 from __future__ import annotations
@@ -188,7 +188,7 @@ OPERATIONS: dict[int, Callable[[Request], bytes | None]] = {
     8: Request.mknod,
     9: Request.mkdir,
     10: Request.remove,  # a file
-    11: Request.remove,  # a folder
+    11: Request.remove,  # a directory
     12: Request.rename,
     14: Request.open,  # a file
     15: Request.read,
@@ -197,9 +197,9 @@ OPERATIONS: dict[int, Callable[[Request], bytes | None]] = {
     18: Request.close,  # a file
     20: Request.fsync,
     26: Request.init,
-    27: Request.open,  # a folder
+    27: Request.open,  # a directory
     28: Request.readdir,
-    29: Request.close,  # a folder
+    29: Request.close,  # a directory
     30: Request.fsyncdir,
     35: Request.create,
     43: Request.fallocate,

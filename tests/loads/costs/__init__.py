@@ -81,7 +81,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
 def run(
     cluster: Workflows, meter: Meter, worker: int, row: str, rounds: int
 ) -> dict[str, int]:
-    """Run a workflow, and return its costs, including those of polls, heartbeats and children."""
+    """Run a workflow, and return its costs, including the costs of polls, heartbeats and children."""
     meter.take()
     before = cpu_ms(worker)
     task = cluster.submit(row, rounds, f"{row}-{rounds}")

@@ -7,7 +7,7 @@ from socketserver import BaseRequestHandler, ThreadingTCPServer
 
 from client import HOST
 
-# The worker writes the head of a request at once, and a JSON body has no line break.
+# The worker writes the head of a request in one piece, and a JSON body has no line break.
 REQUEST_MARK = b" HTTP/1.1\r\n"
 READ_BYTES = 1 << 20
 

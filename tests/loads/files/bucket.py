@@ -26,7 +26,8 @@ WITH_KEYS, WITHOUT_KEYS = WORKERS
 SMALL_BYTES, LARGE_BYTES = 1_000_000, 20_000_000
 # A node probes its store, and repeats a refused copy, at least once a minute.
 RETRY_TIMEOUT_S = 180
-# Prints random bytes, given a seed and a size. SeaweedFS would compress a text, and unpack 8 MiB for each range of it.
+# Prints random bytes, given a seed and a size. SeaweedFS would compress plain text, and unpack 8 MiB for each range of
+# it.
 NOISE = """
 import random, sys
 random.seed(sys.argv[1])
@@ -85,7 +86,7 @@ class Outputs:
             self.cluster.rebuild(worker)
 
     def survive(self, fault: Callable[[], None], repair: Callable[[], None]) -> Figures:
-        """Lose the worker of a small output during a fault, and that of a large one after the repair."""
+        """Lose the worker of a small output during a fault, and the worker of a large one after the repair."""
         fault()
         small, large = self.make(WITH_KEYS, SMALL_BYTES), self.make(WITHOUT_KEYS, LARGE_BYTES)
         self.read_without(WITH_KEYS, small)

@@ -21,7 +21,7 @@ LOG_LINES_SHOWN = 15
 
 
 class Machines(Workers):
-    """Each machine is a node with one folder, which also has its temporary files."""
+    """Each machine is a node with one directory, which also has its temporary files."""
 
     size = len(VOTERS + WORKERS)
 
@@ -61,7 +61,7 @@ class Machines(Workers):
         return spawn(command, self.folder / f"{self.names[index]}.log", stack)
 
     def lose(self, index: int) -> None:
-        """Kill a node, and delete its folder."""
+        """Kill a node, and delete its directory."""
         self.processes[index].kill()
         self.processes[index].wait()
         shutil.rmtree(self.folder / str(index))

@@ -1,4 +1,4 @@
-"""Compares the rate of a job whose commands print 4 kB with that of a binary that makes no copies, in turns."""
+"""Compares the rate of a job whose commands print 4 kB with the rate of a binary that makes no copies, in turns."""
 
 import statistics
 import time

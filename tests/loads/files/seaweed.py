@@ -30,7 +30,7 @@ class Seaweed:
         self.secret = secrets.token_hex(16)
         self.log, self.config = folder / "log", folder / "store.conf"
         self.node_flags = [f"--store=s3://{BUCKET}/{PREFIX}", f"--store-config={self.config}"]
-        # No flag moves these sockets into the folder.
+        # No flag moves these sockets into the directory.
         for part in PARTS:
             port = self.ports[f"{part}.port.grpc"]
             stack.callback(Path(f"/tmp/seaweedfs-{part}-grpc-{port}.sock").unlink, missing_ok=True)
@@ -49,7 +49,7 @@ class Seaweed:
         expect("the addresses at which the S3 server listens", self.hosts(), {HOST})
 
     def command(self) -> list[str]:
-        # The server would take keys and settings from the environment, the home and the working folder.
+        # The server would take keys and settings from the environment, the home and the working directory.
         isolated = ["env", "--ignore-environment", f"--chdir={self.folder}", "HOME=.", "TMPDIR=."]
         flags = {
             "dir": self.folder,

@@ -59,7 +59,7 @@ def measure(options: Namespace) -> Figures:
 
 
 def make_thumbnails(cluster: Isolated, options: Namespace) -> Figures:
-    """Compare the thumbnails of one `map` with those of a local run. The node with the most files is lost halfway."""
+    """Compare the thumbnails of one `map` with a local run. The node with the most files is lost halfway."""
     work, local = cluster.work(), cluster.folder / "local"
     images = copy_images(options.images, options.thumbnails, work / "images")
     (work / "lines").write_text("".join(f"images/{name}\n" for name in images))

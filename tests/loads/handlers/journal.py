@@ -12,6 +12,6 @@ JOURNAL = Path(os.environ["LOAD_JOURNAL"])
 
 
 def note(*words: object) -> None:
-    """Append a line with one write, so that those of several processes do not mix."""
+    """Append a line with one write, so that the lines of several processes do not mix."""
     with JOURNAL.open("ab", buffering=0) as journal:
         journal.write(("\t".join(map(str, words)) + "\n").encode())

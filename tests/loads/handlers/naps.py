@@ -14,7 +14,7 @@ def nap(number: int, until: float | None) -> None:
         run.signal("wake")
     else:
         run.sleep_until("rest", datetime.fromtimestamp(until, UTC))
-    # The date in the log may be a little off that of the machine.
+    # The date in the log may differ slightly from the machine's clock.
     note("woke" if until is None or time.time() > until - 1 else "woke early", stored)
     run.add("woken")
 

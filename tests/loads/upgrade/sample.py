@@ -115,7 +115,7 @@ class Sample:
             self.compare(node, "the limit", node.get(f"limits/{self.name}"), {"at_once": 3})
 
     def finish(self, node: Node, version: int) -> None:
-        """Run all tasks in an outside worker at this node, and check what the worker gets."""
+        """Run all tasks in an external worker at this node, and check what the worker gets."""
         expected = ["first"]
         if not self.is_plain:
             self.undo(node)
@@ -166,7 +166,7 @@ def without(fields: Fields, names: set[str]) -> Fields:
 
 @contextmanager
 def worker(node: Node, kind: str) -> Iterator[str]:
-    """Register an outside worker, and yield the path of its routes."""
+    """Register an external worker, and yield the path of its routes."""
     path = "workers/" + node.post("workers", kinds=[kind], ttl_ms=60_000)["worker"]
     yield path
     node.request("DELETE", path)

@@ -1,4 +1,4 @@
-"""The clients and outside workers of the earlier release, which keep working while the nodes are replaced."""
+"""The clients and external workers of the earlier release, which keep working while the nodes are replaced."""
 
 import subprocess
 import sys
@@ -22,7 +22,7 @@ PAUSE_S = 0.3
 
 
 class Traffic:
-    """Clients that run while the `with` block lasts. They fail over by themselves, and the test repeats no request."""
+    """Clients that run while the `with` block lasts. They fail over automatically, and the test repeats no request."""
 
     def __init__(self, nodes: Nodes, package: Path | None) -> None:
         self.nodes, self.package = nodes, package

@@ -1,6 +1,6 @@
 """The first cluster versions with the features that the test uses."""
 
-# Also tenants, limits, dependencies, traces, attached tasks, outside workers, undo tasks, replays, and the query for
+# Also tenants, limits, dependencies, traces, attached tasks, external workers, undo tasks, replays, and the query for
 # the options of a task.
 SCHEDULES = 3
 TRACE_STATE = 5

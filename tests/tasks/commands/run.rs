@@ -11,7 +11,7 @@ use nix::sys::signal::Signal;
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, Running, TestCluster, command, command_of};
 
-/// Returns `tenure run` for a script in the folder of the cluster. It asks the first node.
+/// Returns `tenure run` for a script in the directory of the cluster. It asks the first node.
 fn run(cluster: &TestCluster, flags: &[&str], script: &str) -> Command {
     let (nodes, folder) = (cluster.processes.https(), cluster.processes.folder());
     let mut run = command(&["--node", nodes[0].as_str(), "run"], folder);

@@ -52,7 +52,7 @@ pub(super) fn seq(last: usize) -> String {
 /// Removes the files with outputs from the first node.
 pub(super) fn lose_outputs(cluster: &TestCluster) {
     let folder = cluster.processes.folder().join(cluster.processes.label(0));
-    // The node moves files from the first folder to the second one.
+    // The node moves files from the first directory to the second one.
     for entry in ["outputs", "spare-outputs"].into_iter().flat_map(|name| fs::read_dir(folder.join(name))).flatten() {
         let path = entry.unwrap().path();
         let _ = fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path));

@@ -1,4 +1,4 @@
-//! Tests of tasks that ask for processors, memory and GPUs. The ids of the GPUs are made up.
+//! Tests of tasks that ask for CPUs, memory and GPUs. The ids of the GPUs are made up.
 
 mod amounts;
 mod gpus;

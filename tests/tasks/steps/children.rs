@@ -235,7 +235,7 @@ fn a_parent_gets_the_whole_output_of_commands() {
     in_turn(async || {
         let node = Node::builder("steps").ephemeral().profile(CALM).allow_exec().task::<count_lines>();
         let node = node.start().await.expect("it starts");
-        // The first output exceeds every result, and the last ones that of a late child.
+        // The first output exceeds the limit of every result, and the last outputs exceed the limit for a late child.
         let counts = [vec![200_000_usize], vec![1_000; 17]].concat();
         let task = ready(node.client()).await.submit::<count_lines>(counts.clone()).retries(0).await.unwrap();
         assert_eq!(task.result().await.unwrap(), counts);

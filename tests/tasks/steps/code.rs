@@ -68,7 +68,7 @@ async fn values_errors_and_effects_are_stored_once(client: &Client) {
     assert_eq!(steps[1].outcome, Some(StepOutcome::Error("declined".into())));
 }
 
-/// Fails for good in the first run of its second step.
+/// Fails permanently in the first run of its second step.
 #[task]
 async fn pay(cx: &TaskCx) -> Result<(), TaskError> {
     cx.step("reserve", |step| async { Ok(note("replay", step.once_key())) }).await?;

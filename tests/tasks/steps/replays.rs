@@ -5,7 +5,7 @@ use tenure::testing::Builder;
 
 use super::{note, notes, with_one_slot};
 
-/// Goes on after its card is refused, and apologizes if it cannot ship.
+/// Continues after its card is refused, and apologizes if it cannot ship.
 #[task]
 async fn detour(cx: &TaskCx, case: String) -> Result<(), TaskError> {
     let case = &case;

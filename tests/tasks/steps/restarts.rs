@@ -141,6 +141,6 @@ const STEPS: u64 = 4;
 const CHOICES: usize = 10;
 const MOMENT: Duration = Duration::from_millis(1);
 
-/// The variables with the data folder of the application, and the number of its earlier processes.
+/// The variables with the data directory of the application, and the number of its earlier processes.
 const DATA: &str = "RESTARTS_DATA";
 const ROUND: &str = "RESTARTS_ROUND";

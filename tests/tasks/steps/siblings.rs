@@ -36,7 +36,7 @@ fn steps_run_side_by_side() {
     );
 }
 
-/// Its steps end only if all run at once, and every second one fails.
+/// Its steps end only if all run concurrently, and every second one fails.
 #[task]
 async fn meet(cx: &TaskCx, count: usize) -> Result<(), TaskError> {
     let barrier = &Barrier::new(count);

@@ -2,7 +2,7 @@
 //!
 //! A command waits until the cluster has made the change, and prints what the cluster waits for. If its timeout
 //! expires, the cluster still continues with the change. In the API, the *roster* is the set of voters and learners,
-//! and a *seat* is one node in it.
+//! and a `Seat` is one node in it.
 
 use std::time::{Duration, Instant};
 

@@ -188,7 +188,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("tenure/context.toml");
         assert!(Contexts::read(&path).unwrap().take(None).unwrap().is_none());
-        // The home folder of some services is `/dev/null`.
+        // The home directory of some services is `/dev/null`.
         assert!(Contexts::read(Path::new("/dev/null/context.toml")).unwrap().take(None).unwrap().is_none());
         let token = Token::generate();
         let named = [("a", context("a:1", Some(&token))), ("b", context("b:1", None))];

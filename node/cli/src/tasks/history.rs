@@ -111,7 +111,7 @@ mod tests {
             event: TaskEventKind::Failed,
             at_ms: u64::from(number) * 1_000,
             attempt: number,
-            // The first event is that of a released node.
+            // The first event comes from a released node.
             error: (number > 1).then(|| error.to_owned()),
             text: format!("t1#{number} failed: {error}"),
             ..TaskEvent::default()

@@ -19,7 +19,7 @@ pub(super) async fn sync_tasks(batch: Vec<Saved>) -> Vec<String> {
     synced.buffered(SYNCS_MAX).filter_map(std::future::ready).collect().await
 }
 
-/// Makes files or folders durable. Returns false if that fails.
+/// Makes files or directories durable. Returns false if that fails.
 pub(super) async fn sync(paths: Vec<PathBuf>) -> bool {
     let all = move || paths.iter().all(|path| File::open(path).and_then(|file| file.sync_all()).is_ok());
     tokio::task::spawn_blocking(all).await.unwrap_or(false)

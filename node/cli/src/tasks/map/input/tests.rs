@@ -223,7 +223,7 @@ fn legacy_encodings_are_converted_on_request() {
     }
     assert_eq!(read("--csv --encoding utf-16 -- echo", b"\xff\xfea\0"), ["1 echo a"]);
     assert_eq!(read("--csv --encoding utf-16 -- echo", b"a\0"), ["cannot read line 1: UTF-16 needs a byte order mark"]);
-    // The second byte of this letter is that of `|`.
+    // The second byte of this letter is the same as `|`.
     let found = read("--colsep | --encoding shift_jis -- echo", b"\x83\x7c|a\n\x83");
     assert_eq!(found, ["1 echo ポ a", "cannot read line 2: it is not Shift_JIS"]);
     assert_eq!(read("--csv -- echo", b"PK\x03\x04\x14\0"), ["cannot read line 1: it contains a NUL byte"]);

@@ -152,8 +152,8 @@ impl<'a> Attachment<'a> {
                 self.counts.add_unstarted();
             } else if let Some(why) = self.print(&mut ended, fetched, may_remake).await? {
                 printer.note_remake(&ended, &why);
-                // A lost node usually held many outputs. Retry all missing lines of the page together, so that they run
-                // in parallel.
+                // A lost node usually held many outputs. Retry all missing lines of this page together, so that they
+                // run in parallel.
                 let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
                 let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 missing.push(task);
