@@ -71,9 +71,9 @@ pub(crate) fn for_older_nodes(order: &ExecPayload) -> ExecPayload {
 /// tasks.
 pub(crate) async fn ended_one_by_one(cluster: &Cluster, tasks: &[String]) -> Result<EndedTasks, Diagnostic> {
     let requests = tasks.iter().map(|task| task::GET.request(task, &TaskQuery { wait: Some(SHORT_WAIT) }));
-    let mut looks: FuturesUnordered<_> = requests.map(|request| cluster.poll(request, SHORT_WAIT)).collect();
+    let mut polls: FuturesUnordered<_> = requests.map(|request| cluster.poll(request, SHORT_WAIT)).collect();
     let mut ended = EndedTasks::default();
-    while let Some(task) = looks.next().await {
+    while let Some(task) = polls.next().await {
         ended.tasks.extend(Some(task?).filter(|task| task.is_final));
     }
     Ok(ended)

@@ -55,8 +55,8 @@ impl EventReader<'_> {
     /// Reads the next events. Waits for one if there are none yet.
     async fn page(&mut self, wait: Duration) -> Result<ClusterEvents<Document<ClusterEvent>>, Diagnostic> {
         let query = EventsQuery { after: Some(self.after.clone()), wait: Some(wait), ..EventsQuery::default() };
-        let ask = || self.cluster.poll(events::LIST.rows().request((), &query), wait);
-        let page = if wait.is_zero() { ask().await } else { reconnecting(self.timeout, self.output, ask).await }?;
+        let poll = || self.cluster.poll(events::LIST.rows().request((), &query), wait);
+        let page = if wait.is_zero() { poll().await } else { reconnecting(self.timeout, self.output, poll).await }?;
         self.after.clone_from(&page.next);
         if page.missing_up_to.is_some() && page.missing_up_to != self.gap {
             self.gap.clone_from(&page.missing_up_to);

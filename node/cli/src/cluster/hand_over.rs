@@ -14,17 +14,17 @@ use crate::shell::retry::reconnecting;
 /// state, or `None` if the contacted node knows no such node or is too old.
 pub(crate) async fn wait(node: &str, begin: Instant, frame: &Frame) -> Result<Option<HandOver>, Diagnostic> {
     let (cluster, query) = (frame.cluster()?, HandOverQuery { round: Some(rand::random()) });
-    let ask = || cluster.poll(roster::HAND_OVER.request(node, &query), ANSWER_WAIT);
+    let poll = || cluster.poll(roster::HAND_OVER.request(node, &query), ANSWER_WAIT);
     let left = || frame.timeout.map(|timeout| timeout.saturating_sub(begin.elapsed()));
     let mut progress = ProgressLine::default();
-    let mut state = match ask().await {
+    let mut state = match poll().await {
         Err(error) if error.code == Code::NotFound => return Ok(None),
         state => state?,
     };
     while state.is_working && left() != Some(Duration::ZERO) {
         let (files, mib) = (counted(state.files, "file"), state.bytes.div_ceil(1 << 20));
         progress.show(&format!("waiting for {} to hand over {files} with {mib} MiB", state.label), &frame.output);
-        state = reconnecting(left(), &frame.output, ask).await?;
+        state = reconnecting(left(), &frame.output, poll).await?;
     }
     // The callers deal with outputs that remain.
     if let (0, Some(why)) = (state.files, &state.obstacle) {

@@ -74,7 +74,7 @@ pub(crate) async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diag
         MasterVerb::Show => {
             let status = frame.cluster()?.fetch(status::STATUS.document().at(())).await?;
             let Some(master) = &status.master else {
-                return Err(super::status::unled(&status).unwrap_or_else(|| {
+                return Err(super::status::no_master_error(&status).unwrap_or_else(|| {
                     Diagnostic::new(Code::NoQuorum, "no master is known")
                         .hint("an election takes a moment; `tenure status` shows what the cluster is waiting for")
                 }));
@@ -83,18 +83,18 @@ pub(crate) async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diag
         }
         MasterVerb::Transfer { to } => {
             let request = roster::TRANSFER.document().request((), &TransferTarget { to });
-            let answer = frame.cluster()?.fetch(request.waits(WAIT)).await?;
-            print_master(&answer, &answer.master, &answer.master_label, answer.epoch, frame);
+            let response = frame.cluster()?.fetch(request.waits(WAIT)).await?;
+            print_master(&response, &response.master, &response.master_label, response.epoch, frame);
         }
     }
     Ok(Exit::OK)
 }
 
 /// Prints the master that a response names.
-fn print_master(answer: impl Serialize, master: &str, label: &str, epoch: u64, frame: &Frame) {
+fn print_master(response: impl Serialize, master: &str, label: &str, epoch: u64, frame: &Frame) {
     let output = &frame.output;
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(answer),
+        Format::Json | Format::Jsonl => output.json(response),
         Format::Name => output.line(master),
         Format::Table | Format::Wide => output.line(format!("{label}  epoch {epoch}")),
     }
@@ -128,7 +128,7 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
             cluster.poll(roster::REMOVE.document().request(node, &query), hand_over::ANSWER_WAIT).await?
         }
     };
-    let number = roster.node.clone().unwrap_or_default();
+    let node_id = roster.node.clone().unwrap_or_default();
     if let Some(Some(note)) = &roster.note {
         frame.output.note(note);
     }
@@ -136,8 +136,8 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
     let must_leave = matches!(change, RosterEdit::Remove { .. });
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
-    let mut told = String::new();
-    let has = |list: &[Seat]| list.iter().any(|seat| seat.node == number);
+    let mut last_note = String::new();
+    let has = |list: &[Seat]| list.iter().any(|seat| seat.node == node_id);
     loop {
         // A demoted node that serves the clients of ZooKeeper stays a learner.
         if has(&roster.voters) == wants_vote && !(must_leave && has(&roster.learners)) {
@@ -151,14 +151,14 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
             )
             .hint("the cluster continues with the change; `tenure node promote` or `demote` reverses it"));
         }
-        if told != waits {
+        if last_note != waits {
             frame.output.note(format!("waiting for {waits}"));
-            told = waits;
+            last_note = waits;
         }
         tokio::time::sleep(POLL).await;
         // During a leadership transfer, the cluster does not respond for a moment.
         match cluster.fetch(roster::GET.document().at(())).await {
-            Ok(answer) => roster = answer,
+            Ok(response) => roster = response,
             Err(error) if error.is_retryable() => {}
             Err(error) => return Err(error),
         }
@@ -169,7 +169,7 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
     }
     match output.format() {
         Format::Json | Format::Jsonl => output.json(roster),
-        Format::Name => output.line(&number),
+        Format::Name => output.line(&node_id),
         Format::Table | Format::Wide => {
             let names: Vec<&str> = roster.voters.iter().map(|seat| seat.label.as_str()).collect();
             output.line(format!("voters: {}", names.join(", ")));
@@ -183,7 +183,7 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
     cluster.call(roster::FOUND, (), &Without { without }).await?;
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
-    let mut told = String::new();
+    let mut last_note = String::new();
     loop {
         let status = cluster.fetch(status::STATUS.at(())).await?;
         if status.cluster_id.bytes().any(|digit| digit != b'0') {
@@ -191,10 +191,10 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
             return Ok(Exit::OK);
         }
         if let Some(WaitsFor { why, .. }) = &status.waits_for
-            && told != *why
+            && last_note != *why
         {
             frame.output.note(why);
-            told.clone_from(why);
+            last_note.clone_from(why);
         }
         if begin.elapsed() >= timeout {
             let late =

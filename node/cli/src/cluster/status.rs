@@ -50,7 +50,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         }
     };
     show(&status, &members, found.as_ref(), &frame.output);
-    if let Some(why) = unled(&status) {
+    if let Some(why) = no_master_error(&status) {
         return Err(why);
     }
     if let Some(found) = found.filter(|_| args.check) {
@@ -73,7 +73,7 @@ async fn read_members(cluster: &Cluster) -> Vec<Member> {
 }
 
 /// Returns the reason why this node cannot serve any request, if there is one. The status is shown in any case.
-pub(super) fn unled(status: &Status) -> Option<Diagnostic> {
+pub(super) fn no_master_error(status: &Status) -> Option<Diagnostic> {
     let wait = status.waits_for.as_ref()?;
     let diagnostic = Diagnostic::new(Code::NoQuorum, &wait.why).hint(wait.hint.as_ref()?);
     Some(wait.causes.iter().fold(diagnostic, Diagnostic::cause))
@@ -113,9 +113,10 @@ async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
     loop {
         wait_until_ready(begin, timeout, frame).await?;
         let status = status(frame).await?;
-        let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < RISE_TIMEOUT;
+        let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < VERSION_RISE_TIMEOUT;
         // The master may have died since the node was ready.
-        let is_complete = unled(&status).is_none() && !(may_rise && is_about_to_rise(&status, frame).await);
+        let is_complete =
+            no_master_error(&status).is_none() && !(may_rise && is_version_about_to_rise(&status, frame).await);
         if is_complete || begin.elapsed() >= timeout {
             return Ok(status);
         }
@@ -125,7 +126,7 @@ async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
 
 /// Returns true if the cluster version will probably rise, because no node runs another release than this program. This
 /// is so in a new cluster, which refuses schedules and limits until then.
-async fn is_about_to_rise(status: &Status, frame: &Frame) -> bool {
+async fn is_version_about_to_rise(status: &Status, frame: &Frame) -> bool {
     if status.version.is_none_or(|version| version >= Version::NEWEST.0) {
         return false;
     }
@@ -137,7 +138,7 @@ async fn is_about_to_rise(status: &Status, frame: &Frame) -> bool {
 
 async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(1));
-    let mut told = String::new();
+    let mut last_note = String::new();
     loop {
         let Err(error) = cluster.send(monitoring::READY.at(())).await else { return Ok(()) };
         if begin.elapsed() >= timeout {
@@ -149,9 +150,9 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> R
             return Err(error.causes.iter().fold(late, |late, cause| late.cause(cause)));
         }
         let why = error.message.lines().next().unwrap_or_default().trim_start_matches("the node answered 503: ");
-        if begin.elapsed() >= QUIET && told != why {
+        if begin.elapsed() >= NOTE_AFTER && last_note != why {
             frame.output.note(format!("not ready: {why}"));
-            why.clone_into(&mut told);
+            why.clone_into(&mut last_note);
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -283,10 +284,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Longest wait for the newest cluster version after the node is ready. It takes less than a second with the profile
 /// `lan`, and does not end while a voter is down.
-const RISE_TIMEOUT: Duration = Duration::from_secs(5);
+const VERSION_RISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A wait that is shorter than this is not mentioned.
-const QUIET: Duration = Duration::from_secs(2);
+const NOTE_AFTER: Duration = Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

@@ -66,16 +66,16 @@ impl Descendants {
 
     /// Waits until all have ended, or until `grace` has passed. After `sigterm_after`, sends SIGTERM to the remaining
     /// processes. Filters get no signal: they exit at the end of their input, and the others may still write to them.
-    pub(super) fn ask_to_end(self, grace: Duration, silence: Duration) {
+    pub(super) fn ask_to_end(self, grace: Duration, sigterm_after: Duration) {
         let begin = Instant::now();
         let mut seen = BTreeSet::new();
         while begin.elapsed() < grace && self.are_running() {
-            if begin.elapsed() >= silence {
+            if begin.elapsed() >= sigterm_after {
                 for target in self.targets().into_iter().filter(|target| seen.insert(*target) && !is_filter(*target)) {
                     let _ = self.signal(target, Signal::SIGTERM); // It may have ended already.
                 }
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -93,7 +93,7 @@ impl Descendants {
             // A process group does not reveal its members. They may be zombies that only wait to be reaped.
             let are_seen = matches!(self, Self::Adopted) && !results.is_empty();
             unseen = if are_seen { 0 } else { unseen + 1 };
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -134,7 +134,7 @@ fn is_filter(id: Pid) -> bool {
 }
 
 /// Interval between two checks of the descendants.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Number of consecutive checks that may find no process although one exists, before [`Descendants::kill`] gives up.
 const UNSEEN_MAX: u32 = 1_000;

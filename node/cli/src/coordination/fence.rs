@@ -41,21 +41,21 @@ pub struct FencedFileArgs {
 
 pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
-        Verb::Check(held) => {
-            let file = held.open()?;
+        Verb::Check(args) => {
+            let file = args.open()?;
             drop(file);
-            held.tell(frame);
+            args.print_fence(frame);
         }
-        Verb::Write(held) => {
+        Verb::Write(args) => {
             let mut content = Vec::new();
             std::io::stdin()
                 .read_to_end(&mut content)
                 .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read stdin: {error}")))?;
-            held.open()?.write(&content)?;
-            held.tell(frame);
+            args.open()?.write(&content)?;
+            args.print_fence(frame);
         }
         Verb::Show { file } => match File::current(&file)? {
-            Some(fence) => tell(frame, &file, fence),
+            Some(fence) => print_fence(frame, &file, fence),
             None => {
                 return Err(Diagnostic::new(
                     Code::NotFound,
@@ -72,12 +72,12 @@ impl FencedFileArgs {
         File::open(&self.file, Fence(self.fence))
     }
 
-    fn tell(&self, frame: &Frame) {
-        tell(frame, &self.file, Fence(self.fence));
+    fn print_fence(&self, frame: &Frame) {
+        print_fence(frame, &self.file, Fence(self.fence));
     }
 }
 
-fn tell(frame: &Frame, file: &std::path::Path, fence: Fence) {
+fn print_fence(frame: &Frame, file: &std::path::Path, fence: Fence) {
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(json!({ "file": file.to_string_lossy(), "fence": fence.0 })),
         _ => frame.output.line(fence.0.to_string()),

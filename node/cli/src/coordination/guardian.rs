@@ -122,32 +122,36 @@ impl GuardedCommand {
         (until, grace): (Nanos, Duration),
         watch: GuardianWatch<'_>,
     ) -> Result<Self, Diagnostic> {
-        let failed = |error: std::io::Error| wrong(&format!("cannot start a process: {error}"));
+        let failed = |error: std::io::Error| internal_error(&format!("cannot start a process: {error}"));
         let adoption = OrphanAdoption::request().map_err(failed)?;
-        let (name, _folder) = socket_name().map_err(failed)?;
+        let (name, _directory) = socket_name().map_err(failed)?;
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
-        let mut starts = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
-        starts.arg0("tenure").arg(VERB).arg(name).arg(format!("{}ms", grace.as_millis()));
-        starts.args(open_files::before().map(|files| format!("--files={files}")));
+        let mut launcher = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
+        launcher.arg0("tenure").arg(VERB).arg(name).arg(format!("{}ms", grace.as_millis()));
+        launcher.args(open_files::before().map(|files| format!("--files={files}")));
         if let GuardianWatch::Through(sentinel) = &watch {
-            starts.arg("--keep-stdin").stdin(sentinel.pipe().map_err(failed)?);
+            launcher.arg("--keep-stdin").stdin(sentinel.pipe().map_err(failed)?);
         }
-        starts.arg("--").args(command);
+        launcher.arg("--").args(command);
         for (name, value) in environment {
             match value {
-                Some(value) => starts.env(name, value),
-                None => starts.env_remove(name),
+                Some(value) => launcher.env(name, value),
+                None => launcher.env_remove(name),
             };
         }
-        let mut guardian = starts.process_group(0).spawn().map_err(failed)?;
-        let id =
-            guardian.id().ok_or_else(|| wrong("the process that supervises the command ended before it was ready"))?;
-        let meeting = tokio::time::timeout(DEADLINE, meet(listener, id));
+        let mut guardian = launcher.process_group(0).spawn().map_err(failed)?;
+        let id = guardian
+            .id()
+            .ok_or_else(|| internal_error("the process that supervises the command ended before it was ready"))?;
+        let connection = tokio::time::timeout(START_TIMEOUT, accept_guardian(listener, id));
         let link = tokio::select! {
-            link = meeting => link.map_err(|_| wrong("the process that supervises the command was not ready in time"))?.map_err(failed)?,
+            link = connection => link
+                .map_err(|_| internal_error("the process that supervises the command was not ready in time"))?
+                .map_err(failed)?,
             status = guardian.wait() => {
                 let status = status.map_err(failed)?;
-                return Err(wrong(&format!("the process that supervises the command ended before it was ready: {status}")));
+                let why = format!("the process that supervises the command ended before it was ready: {status}");
+                return Err(internal_error(&why));
             }
         };
         if let GuardianWatch::Direct(Some(watched)) = watch {
@@ -167,7 +171,7 @@ impl GuardedCommand {
     }
 
     /// Tells the guardian when the lock expires.
-    pub(crate) fn lasts(&mut self, until: Nanos) {
+    pub(crate) fn set_expiry(&mut self, until: Nanos) {
         if let Some(link) = &mut self.link {
             // The message is lost if the guardian has ended, or if it is frozen and the buffer is full.
             let _ = link.write(&until.0.to_be_bytes());
@@ -196,11 +200,9 @@ impl GuardedCommand {
     /// Waits until all processes of the command have ended. If the guardian was killed, kills the processes that are
     /// left. Cancellation safe.
     pub(crate) async fn ended(&mut self) -> Result<GuardedEnd, Diagnostic> {
-        let status = self
-            .guardian
-            .wait()
-            .await
-            .map_err(|error| wrong(&format!("cannot wait for the process that supervises the command: {error}")))?;
+        let status = self.guardian.wait().await.map_err(|error| {
+            internal_error(&format!("cannot wait for the process that supervises the command: {error}"))
+        })?;
         match status.code() {
             Some(code) => Ok(GuardedEnd::Guarded(u8::try_from(code).unwrap_or(1))),
             None => {
@@ -220,7 +222,7 @@ impl GuardedCommand {
 }
 
 /// Waits until the guardian connects. Connections of other processes are ignored.
-async fn meet(listener: UnixListener, guardian: u32) -> std::io::Result<tokio::net::UnixStream> {
+async fn accept_guardian(listener: UnixListener, guardian: u32) -> std::io::Result<tokio::net::UnixStream> {
     listener.set_nonblocking(true)?;
     let listener = tokio::net::UnixListener::from_std(listener)?;
     loop {
@@ -241,7 +243,7 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
-    let failed = |error: std::io::Error| wrong(&format!("cannot supervise the command: {error}"));
+    let failed = |error: std::io::Error| internal_error(&format!("cannot supervise the command: {error}"));
     // In its own session, the guardian also outlives a parent that is killed as the command of a task.
     let has_terminal = !args.keep_stdin && File::open("/dev/tty").is_ok();
     if !has_terminal {
@@ -250,10 +252,11 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     let adoption = OrphanAdoption::request().map_err(failed)?;
     let mut link = UnixStream::connect_addr(&address(&args.socket).map_err(failed)?).map_err(failed)?;
     let mut until = [0; 8];
-    link.read_exact(&mut until).map_err(|_| wrong("cannot supervise the command: the parent process has ended"))?;
-    let mut right =
-        CommandDeadline { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_told: Arc::default() };
-    if right.step(GuardPolicy::COMMAND).is_err() {
+    link.read_exact(&mut until)
+        .map_err(|_| internal_error("cannot supervise the command: the parent process has ended"))?;
+    let mut deadline =
+        CommandDeadline { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_stopping: Arc::default() };
+    if deadline.step(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);
     }
     args.files.into_iter().for_each(platform::lower_open_files);
@@ -265,19 +268,19 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
         .process_group(0)
         .spawn()
         .map_err(failed)?;
-    let id = i32::try_from(started.id()).map_err(|_| wrong("the process id of the command is invalid"))?;
+    let id = i32::try_from(started.id()).map_err(|_| internal_error("the process id of the command is invalid"))?;
     // If the parent has ended, this fails, and `watch` below notices the end.
     let _ = link.write_all(&id.to_be_bytes());
-    let (command, is_told) = (Pid::from_raw(id), right.is_told.clone());
+    let (command, is_stopping) = (Pid::from_raw(id), deadline.is_stopping.clone());
     let descendants = adoption.descendants_of(command);
     std::thread::spawn(move || {
-        right.watch(link, command);
+        deadline.watch(link, command);
         descendants.kill();
         std::process::exit(Exit::LOST.0.into());
     });
-    let code = code_of(command);
+    let code = wait_for_exit_code(command);
     end_leftovers(descendants, code, args, has_terminal);
-    Ok(if is_told.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
+    Ok(if is_stopping.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
 }
 
 /// Ends the processes that a command with this exit code has left behind. Meanwhile, another thread still watches the
@@ -310,29 +313,29 @@ struct CommandDeadline {
     until: Nanos,
     grace: Duration,
     /// True if the command has been sent SIGTERM because of the deadline.
-    is_told: Arc<AtomicBool>,
+    is_stopping: Arc<AtomicBool>,
 }
 
 impl CommandDeadline {
     /// Returns the time until the next check under this policy. Fails if the work must stop immediately.
     fn step(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
         let now = actors::now();
-        policy.step(Validity::Until(self.until), now).map(|look| look.since(now))
+        policy.step(Validity::Until(self.until), now).map(|next_check| next_check.since(now))
     }
 
     /// Returns when the command must be killed: the lock is about to expire, or the parent has ended. Sends SIGTERM to
     /// the command when its grace period begins.
     fn watch(&mut self, mut link: UnixStream, command: Pid) {
-        let untold =
+        let sigterm_policy =
             GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         loop {
-            if self.step(untold).is_err() && !self.is_told.swap(true, Ordering::SeqCst) {
+            if self.step(sigterm_policy).is_err() && !self.is_stopping.swap(true, Ordering::SeqCst) {
                 // The parent may have ended.
                 let _ = link.write_all(&[STOPPED]);
                 ProcessSession::led_by(getpid()).terminate(command);
             }
-            let Ok(look) = self.step(GuardPolicy::COMMAND) else { return };
-            if link.set_read_timeout(Some(look)).is_err() {
+            let Ok(next_check) = self.step(GuardPolicy::COMMAND) else { return };
+            if link.set_read_timeout(Some(next_check)).is_err() {
                 return;
             }
             let mut until = [0; 8];
@@ -346,7 +349,7 @@ impl CommandDeadline {
 }
 
 /// Waits until the command itself has ended, and returns its exit code.
-fn code_of(command: Pid) -> u8 {
+fn wait_for_exit_code(command: Pid) -> u8 {
     loop {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WUNTRACED)) {
             // Continues the command after Ctrl-Z. A stopped holder loses its lock, and the shell that could continue
@@ -368,8 +371,8 @@ fn socket_name() -> std::io::Result<(OsString, Option<TempDir>)> {
     if !platform::is_portable() {
         return Ok((format!("tenure-guardian-{:032x}", rand::random::<u128>()).into(), None));
     }
-    let folder = tempfile::Builder::new().prefix("tenure-").permissions(Permissions::from_mode(0o700)).tempdir()?;
-    Ok((folder.path().join("guardian").into(), Some(folder)))
+    let directory = tempfile::Builder::new().prefix("tenure-").permissions(Permissions::from_mode(0o700)).tempdir()?;
+    Ok((directory.path().join("guardian").into(), Some(directory)))
 }
 
 fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
@@ -379,7 +382,7 @@ fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
     }
 }
 
-fn wrong(why: &str) -> Diagnostic {
+fn internal_error(why: &str) -> Diagnostic {
     Diagnostic::new(Code::Internal, why)
 }
 
@@ -387,4 +390,4 @@ fn wrong(why: &str) -> Diagnostic {
 const STOPPED: u8 = 1;
 
 /// Time limit for the start of a guardian.
-const DEADLINE: Duration = Duration::from_secs(10);
+const START_TIMEOUT: Duration = Duration::from_secs(10);

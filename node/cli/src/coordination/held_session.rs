@@ -1,6 +1,6 @@
 //! A client session that is renewed over HTTP, and a command that runs as long as the session lives.
 //!
-//! For example, `tenure lock` opens a [`HeldSession`], claims the lock with it, and calls [`supervise`] to run the
+//! For example, `tenure lock` opens a `HeldSession`, claims the lock with it, and calls `supervise` to run the
 //! command.
 //!
 //! # Invariants
@@ -62,7 +62,7 @@ pub(crate) struct HeldSession {
 enum SessionPurpose {
     /// The session holds locks or other primitives. Once it has expired by the local clock, it is not renewed again,
     /// because another client may have acted on its expiry.
-    Rights,
+    Primitives,
     /// The session lasts until the cluster says that it has ended.
     Presence,
 }
@@ -71,7 +71,7 @@ impl HeldSession {
     /// Opens a session and starts to renew it. Without `ttl`, the session gets the time to live that suits the
     /// cluster.
     pub(crate) async fn open(cluster: &Cluster, ttl: Option<Duration>, label: &str) -> Result<Self, Diagnostic> {
-        Self::start(cluster, ttl, label, SessionPurpose::Rights).await
+        Self::start(cluster, ttl, label, SessionPurpose::Primitives).await
     }
 
     /// Opens a session that only shows that this process is there. It survives a gap of nearly its whole `ttl`.
@@ -99,10 +99,10 @@ impl HeldSession {
         {
             end = end.max(end_of_lease(&renewed, renewed.answer()?.valid_for_ms.unwrap_or_default()));
         }
-        let (told, until) = watch::channel(end);
+        let (sender, until) = watch::channel(end);
         let is_denied = Arc::<AtomicBool>::default();
         let renewals =
-            tokio::spawn(renew(cluster.clone(), opened.session.clone(), ttl, purpose, told, is_denied.clone()));
+            tokio::spawn(renew(cluster.clone(), opened.session.clone(), ttl, purpose, sender, is_denied.clone()));
         let watched = watched(&opened).await;
         Ok(Self {
             cluster,
@@ -148,7 +148,7 @@ impl HeldSession {
     }
 
     /// Renews the session. Returns false if the cluster says that it has ended.
-    pub(crate) async fn lives(&self) -> Result<bool, Diagnostic> {
+    pub(crate) async fn is_alive(&self) -> Result<bool, Diagnostic> {
         let renewed = self.cluster.send(sessions::RENEW.at(&self.id)).await;
         match renewed {
             Ok(_) => Ok(true),
@@ -159,21 +159,23 @@ impl HeldSession {
 
     /// Waits until the session has ended.
     pub(crate) async fn lost(&self) {
-        self.over(GuardPolicy::SESSION).await;
+        self.must_stop(GuardPolicy::SESSION).await;
     }
 
     /// Waits until the session is so close to its expiry that work under this policy must stop.
-    pub(super) async fn over(&self, policy: GuardPolicy) {
-        let step = |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|look| look.since(now));
-        while let Ok(look) = step(actors::now()) {
-            tokio::time::sleep(look).await;
+    pub(super) async fn must_stop(&self, policy: GuardPolicy) {
+        let step =
+            |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|next_check| next_check.since(now));
+        while let Ok(next_check) = step(actors::now()) {
+            tokio::time::sleep(next_check).await;
         }
     }
 
     /// Returns true if the session is so close to its expiry that a command with this grace period gets SIGTERM.
     pub(super) fn ends_within(&self, grace: Duration) -> bool {
-        let untold = GuardPolicy { margin: grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
-        untold.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
+        let sigterm_policy =
+            GuardPolicy { margin: grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
+        sigterm_policy.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
     }
 
     /// Returns true if the cluster says that the session has ended.
@@ -182,7 +184,7 @@ impl HeldSession {
     }
 
     /// Returns the reason why the session has ended, or is about to end.
-    pub(super) fn why(&self) -> &'static str {
+    pub(super) fn end_reason(&self) -> &'static str {
         if self.is_ended() {
             "the session has ended"
         } else if self.is_denied.load(Ordering::Relaxed) {
@@ -193,14 +195,14 @@ impl HeldSession {
     }
 
     /// Waits until the cluster says that a claim of the session has ended.
-    async fn taken(&self, claim: (&RightId, &str)) {
+    async fn claim_ended(&self, claim: (&RightId, &str)) {
         let query = ClaimQuery { wait: Some(LONG_POLL), held_by: Some(self.id.clone()) };
         loop {
             match self.cluster.poll(rights::GET_CLAIM.request(claim, &query), LONG_POLL).await {
                 Ok(claim) if matches!(claim.state, ClaimState::Gone | ClaimState::Settled) => return,
                 // This response does not say that the claim has ended.
                 Ok(_) => {}
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(_) => tokio::time::sleep(RETRY_DELAY).await,
             }
         }
     }
@@ -210,7 +212,7 @@ impl HeldSession {
         self.renewals.abort();
         let request = sessions::END.request(&self.id, &sessions::EndSessionQuery { own: true }).repeatable();
         // If this request is lost, the session expires.
-        let _ = self.cluster.clone().timeout(GOODBYE).send(request).await;
+        let _ = self.cluster.clone().timeout(CLOSE_TIMEOUT).send(request).await;
     }
 }
 
@@ -244,7 +246,7 @@ async fn renew(
 ) {
     // The interval and one try at a frozen node take half of the time to live. The longest grace period begins after
     // that.
-    let interval = if purpose == SessionPurpose::Rights { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
+    let interval = if purpose == SessionPurpose::Primitives { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
     let cluster = cluster.within(ttl / 3).patient();
     let mut pause = interval;
     loop {
@@ -258,7 +260,7 @@ async fn renew(
                 until.send_modify(|until| *until = (*until).max(end));
             }
             Err(error) if error.code != Code::NoSession => {
-                pause = PAUSE.min(ttl / 10);
+                pause = RETRY_DELAY.min(ttl / 10);
                 continue;
             }
             _ => {
@@ -287,17 +289,19 @@ pub(crate) async fn supervise(
     let right = (*session.until.borrow_and_update(), grace);
     let mut guarded = tokio::select! {
         started = GuardedCommand::start(command, environment, right, GuardianWatch::Direct(watched.as_mut())) => {
-            started.map_err(|error| if error.code == Code::Lost { not_started(&what, session.why()) } else { error })?
+            started.map_err(|error| {
+                if error.code == Code::Lost { not_started(&what, session.end_reason()) } else { error }
+            })?
         }
-        () = session.over(GuardPolicy::COMMAND) => return Err(not_started(&what, session.why())),
+        () = session.must_stop(GuardPolicy::COMMAND) => return Err(not_started(&what, session.end_reason())),
     };
     session.watched = watched;
     let _terminal = Terminal::lend(guarded.group());
     let session = &*session;
     let mut until = session.until.clone();
-    let mut taken = pin!(async {
+    let mut claim_ended = pin!(async {
         match claim {
-            Some(claim) => session.taken(claim).await,
+            Some(claim) => session.claim_ended(claim).await,
             None => std::future::pending().await,
         }
     });
@@ -308,18 +312,18 @@ pub(crate) async fn supervise(
                 GuardedEnd::Guarded(code)
                     if Exit(code) == Exit::LOST && (guarded.was_stopped() || session.ends_within(grace)) =>
                 {
-                    Err(lost(session.why()))
+                    Err(lost(session.end_reason()))
                 }
                 GuardedEnd::Guarded(code) => Ok(Exit(code)),
                 GuardedEnd::Unguarded => Err(lost("the process that supervises the command was killed")),
             },
-            Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
+            Ok(()) = until.changed() => guarded.set_expiry(*until.borrow_and_update()),
             // The guardian does the same. This is for a guardian that is frozen.
-            () = session.over(GuardPolicy::COMMAND) => {
+            () = session.must_stop(GuardPolicy::COMMAND) => {
                 let _ = guarded.kill().await;
-                return Err(lost(session.why()));
+                return Err(lost(session.end_reason()));
             }
-            () = &mut taken => {
+            () = &mut claim_ended => {
                 let _ = guarded.kill().await;
                 return Err(lost("its claim has ended"));
             }
@@ -331,8 +335,8 @@ pub(crate) async fn supervise(
 /// Returns the signals that must be forwarded to the command. The reaction of the command decides when this process
 /// ends.
 pub(super) fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
-    let (told, signals) = mpsc::channel(1);
-    for passed in PASSED_ON {
+    let (sender, signals) = mpsc::channel(1);
+    for passed in FORWARDED_SIGNALS {
         let kind = SignalKind::from_raw(passed as i32);
         if is_ignored(kind) {
             continue;
@@ -340,19 +344,19 @@ pub(super) fn signals() -> Result<mpsc::Receiver<Signal>, Diagnostic> {
         let arrivals = signal(kind);
         let mut arrivals =
             arrivals.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot receive signals: {error}")))?;
-        let told = told.clone();
-        tokio::spawn(async move { while arrivals.recv().await.is_some() && told.send(passed).await.is_ok() {} });
+        let sender = sender.clone();
+        tokio::spawn(async move { while arrivals.recv().await.is_some() && sender.send(passed).await.is_ok() {} });
     }
     Ok(signals)
 }
 
 /// Returns the error for a primitive or session that was lost before its command started.
 pub(super) fn not_started(what: &str, why: &str) -> Diagnostic {
-    Diagnostic::new(Code::Lost, format!("{what} was lost before the command could start: {why}")).hint(AGAIN)
+    Diagnostic::new(Code::Lost, format!("{what} was lost before the command could start: {why}")).hint(TRY_AGAIN_HINT)
 }
 
 /// The advice after a loss that has interrupted no work.
-pub(super) const AGAIN: &str = "nothing has run; try again";
+pub(super) const TRY_AGAIN_HINT: &str = "nothing has run; try again";
 
 /// Returns the error for a primitive or session that was lost while its command ran.
 fn lost(what: &str, why: &str) -> Diagnostic {
@@ -364,7 +368,7 @@ pub(super) const LOST_HINT: &str =
     "check the work before you repeat it: it may be incomplete, or another client may have continued it";
 
 /// The signals that are passed on to the command: all that processes use to notify each other.
-const PASSED_ON: [Signal; 7] = [
+const FORWARDED_SIGNALS: [Signal; 7] = [
     Signal::SIGINT,
     Signal::SIGTERM,
     Signal::SIGHUP,
@@ -378,7 +382,7 @@ const PASSED_ON: [Signal; 7] = [
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pause before an unanswered request is sent again.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Time limit for the request that ends a session.
-const GOODBYE: Duration = Duration::from_secs(3);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -35,9 +35,9 @@ impl QueueItemFile {
 
     /// Creates an item in a file of this directory. Fails if the file cannot be written and no variable can hold the
     /// item.
-    fn within(folder: &Path, value: Vec<u8>) -> Result<Self, Diagnostic> {
+    fn within(directory: &Path, value: Vec<u8>) -> Result<Self, Diagnostic> {
         let written = || {
-            let mut file = tempfile::Builder::new().prefix("tenure-item-").tempfile_in(folder)?;
+            let mut file = tempfile::Builder::new().prefix("tenure-item-").tempfile_in(directory)?;
             file.write_all(&value)?;
             Ok(file)
         };
@@ -79,11 +79,11 @@ mod tests {
 
     #[test]
     fn where_no_file_can_be_written_the_variable_must_do() {
-        let folder = tempfile::tempdir().unwrap();
-        let both = QueueItemFile::within(folder.path(), b"a".to_vec()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let both = QueueItemFile::within(directory.path(), b"a".to_vec()).unwrap();
         assert!(both.without_file().is_none());
         assert!(both.environment().iter().all(|(_, value)| value.is_some()));
-        let nowhere = folder.path().join("nowhere");
+        let nowhere = directory.path().join("nowhere");
         let word = QueueItemFile::within(&nowhere, b"a".to_vec()).unwrap();
         assert!(word.without_file().is_some());
         assert_eq!(word.environment(), [(ITEM, Some("a".into())), ("TENURE_ITEM_FILE", None)]);

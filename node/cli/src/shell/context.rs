@@ -42,12 +42,12 @@ impl Context {
     ///
     /// If no context was found, and at least one file cannot be read or parsed.
     pub fn load() -> Result<Option<Self>, Diagnostic> {
-        folder().map_or(Ok(None), |folder| Self::newest(&folder))
+        directory().map_or(Ok(None), |directory| Self::newest(&directory))
     }
 
-    fn newest(folder: &Path) -> Result<Option<Self>, Diagnostic> {
+    fn newest(directory: &Path) -> Result<Option<Self>, Diagnostic> {
         let (mut found, mut unreadable) = (Vec::new(), None);
-        for path in files(folder) {
+        for path in files(directory) {
             let read = std::fs::metadata(&path).and_then(|about| Ok((about.modified()?, std::fs::read(&path)?)));
             let (written, text) = match read {
                 Ok(read) => read,
@@ -58,7 +58,7 @@ impl Context {
                     continue;
                 }
             };
-            if is_lost(&text) {
+            if has_lost_content(&text) {
                 continue;
             }
             match serde_json::from_slice::<Self>(&text) {
@@ -86,15 +86,15 @@ impl Context {
     ///
     /// If the directory cannot be created or written.
     pub fn save(&self) -> Result<(), Diagnostic> {
-        let folder = folder().ok_or_else(|| {
+        let directory = directory().ok_or_else(|| {
             Diagnostic::new(Code::Config, "no directory for the context file: the home directory is unknown")
                 .hint("set TENURE_CONTEXT to a directory")
         })?;
-        remove_if(&folder, |context| !context.runs());
-        let path = folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid));
+        remove_if(&directory, |context| !context.runs());
+        let path = directory.join(format!("{PREFIX}{}{SUFFIX}", self.pid));
         let text = serde_json::to_vec_pretty(self).expect("a context has a text");
         let write = || {
-            std::fs::create_dir_all(&folder)?;
+            std::fs::create_dir_all(&directory)?;
             let mut draft = Draft::at(path.with_extension("new"), USUAL)?;
             draft.write_all(&text)?;
             draft.replace(&path)
@@ -104,7 +104,7 @@ impl Context {
 
     /// Writes the context file again if it is missing. A cleaner of temporary files may have removed it.
     pub fn keep(&self) {
-        let path = folder().map(|folder| folder.join(format!("{PREFIX}{}{SUFFIX}", self.pid)));
+        let path = directory().map(|directory| directory.join(format!("{PREFIX}{}{SUFFIX}", self.pid)));
         if path.is_some_and(|path| !path.exists()) {
             // Without the file, the cluster works, but other commands need `--node`.
             let _ = self.save();
@@ -113,18 +113,18 @@ impl Context {
 
     /// Removes the file that this process wrote.
     pub fn remove_own() {
-        if let Some(folder) = folder() {
-            remove_if(&folder, |context| context.pid == std::process::id());
+        if let Some(directory) = directory() {
+            remove_if(&directory, |context| context.pid == std::process::id());
         }
     }
 }
 
 /// Removes the files whose context fulfils `should_remove`, and the files that lost their content.
-fn remove_if(folder: &Path, is_meant: impl Fn(&Context) -> bool) {
-    for path in files(folder) {
+fn remove_if(directory: &Path, should_remove: impl Fn(&Context) -> bool) {
+    for path in files(directory) {
         let Ok(text) = std::fs::read(&path) else { continue };
         let context = serde_json::from_slice(&text).ok();
-        if is_lost(&text) || context.is_some_and(|context| is_meant(&context)) {
+        if has_lost_content(&text) || context.is_some_and(|context| should_remove(&context)) {
             // Another process may have removed it already.
             let _ = std::fs::remove_file(path);
         }
@@ -133,13 +133,13 @@ fn remove_if(folder: &Path, is_meant: impl Fn(&Context) -> bool) {
 
 /// Returns true if a file is empty or holds only zeros: the power failed before its content was durable. The process
 /// that wrote it has then ended, too.
-fn is_lost(text: &[u8]) -> bool {
+fn has_lost_content(text: &[u8]) -> bool {
     text.iter().all(|byte| *byte == 0)
 }
 
 /// Returns the paths of the context files in a directory. The list is empty if there is no such directory.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+fn files(directory: &Path) -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_context = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str());
         name.is_some_and(|name| name.starts_with(PREFIX) && name.ends_with(SUFFIX))
@@ -150,7 +150,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 /// Returns the directory of the context files: `TENURE_CONTEXT`, or `tenure` in `XDG_STATE_HOME`, or
 /// `.local/state/tenure` in the home directory. If `HOME` is not set, the system's user database names the home
 /// directory.
-fn folder() -> Option<PathBuf> {
+fn directory() -> Option<PathBuf> {
     set("TENURE_CONTEXT").or_else(|| set("XDG_STATE_HOME").map(|state| state.join("tenure"))).or_else(|| {
         std::env::home_dir().filter(|home| !home.as_os_str().is_empty()).map(|home| home.join(".local/state/tenure"))
     })
@@ -177,19 +177,19 @@ mod tests {
 
     #[test]
     fn a_file_that_lost_its_content_with_the_power_is_no_context_and_is_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         std::fs::write(path("context-1.json"), "").unwrap();
         std::fs::write(path("context-2.json"), [0; 80]).unwrap();
-        assert_eq!(Context::newest(folder.path()), Ok(None));
+        assert_eq!(Context::newest(directory.path()), Ok(None));
         let context = Context::new("photos", vec!["127.0.0.1:1".into()]);
         std::fs::write(path("context-3.json"), serde_json::to_string(&context).unwrap()).unwrap();
-        assert_eq!(Context::newest(folder.path()), Ok(Some(context.clone())));
-        remove_if(folder.path(), |_| false);
-        assert_eq!(files(folder.path()), [path("context-3.json")]);
+        assert_eq!(Context::newest(directory.path()), Ok(Some(context.clone())));
+        remove_if(directory.path(), |_| false);
+        assert_eq!(files(directory.path()), [path("context-3.json")]);
         std::fs::write(path("context-4.json"), "{").unwrap();
-        assert_eq!(Context::newest(folder.path()), Ok(Some(context)), "it hides no other");
+        assert_eq!(Context::newest(directory.path()), Ok(Some(context)), "it hides no other");
         std::fs::remove_file(path("context-3.json")).unwrap();
-        assert!(Context::newest(folder.path()).is_err(), "somebody has changed it");
+        assert!(Context::newest(directory.path()).is_err(), "somebody has changed it");
     }
 }

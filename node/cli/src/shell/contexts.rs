@@ -154,10 +154,10 @@ fn unknown(name: &str) -> Diagnostic {
 /// `.config/tenure` in the home directory.
 pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
     let home = || std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
-    let folder = set("TENURE_CONTEXT")
+    let directory = set("TENURE_CONTEXT")
         .or_else(|| set("XDG_CONFIG_HOME").map(|config| config.join("tenure")))
         .or_else(|| home().map(|home| home.join(".config/tenure")));
-    folder.map(|folder| folder.join("context.toml")).ok_or_else(|| {
+    directory.map(|directory| directory.join("context.toml")).ok_or_else(|| {
         Diagnostic::new(Code::Config, "no directory for contexts: the home directory is unknown")
             .hint("set TENURE_CONTEXT to a directory")
     })
@@ -185,8 +185,8 @@ mod tests {
 
     #[test]
     fn the_chosen_context_is_found_and_only_its_owner_can_read_it() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("tenure/context.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("tenure/context.toml");
         assert!(Contexts::read(&path).unwrap().take(None).unwrap().is_none());
         // The home directory of some services is `/dev/null`.
         assert!(Contexts::read(Path::new("/dev/null/context.toml")).unwrap().take(None).unwrap().is_none());
@@ -206,8 +206,8 @@ mod tests {
 
     #[test]
     fn the_error_of_a_broken_file_names_the_line_and_shows_no_token() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("context.toml");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("context.toml");
         for text in ["current = 'a'\n[contexts.a]\nnodes = 'tenure-token-x'\n", "\n\ntoken = tenure-token-x\n"] {
             fs::write(&path, text).unwrap();
             fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();

@@ -217,7 +217,7 @@ impl Output {
         replace_status();
         // If stderr is closed, there is no place to report that.
         let _ = std::io::stderr().lock().write_all(bytes);
-        IS_OPEN.store(*last != b'\n', Ordering::Relaxed);
+        HAS_UNFINISHED_LINE.store(*last != b'\n', Ordering::Relaxed);
     }
 
     /// Shows a line on the terminal that the next output replaces. Returns false if there is no suitable terminal, or
@@ -227,7 +227,7 @@ impl Output {
         {
             return false;
         }
-        if !IS_OPEN.load(Ordering::Relaxed) {
+        if !HAS_UNFINISHED_LINE.load(Ordering::Relaxed) {
             let _ = write!(std::io::stderr().lock(), "{ERASE}{}", printable(text));
             HAS_STATUS.store(true, Ordering::Relaxed);
         }
@@ -442,7 +442,7 @@ fn painted(color: bool, paint: Paint, text: &str) -> String {
 static HAS_STATUS: AtomicBool = AtomicBool::new(false);
 
 /// True if the last line on stderr is from a command and has no line end.
-static IS_OPEN: AtomicBool = AtomicBool::new(false);
+static HAS_UNFINISHED_LINE: AtomicBool = AtomicBool::new(false);
 
 fn replace_status() {
     if HAS_STATUS.swap(false, Ordering::Relaxed) {
@@ -452,7 +452,7 @@ fn replace_status() {
 
 fn stderr_line(text: &str) {
     replace_status();
-    let begin = if IS_OPEN.swap(false, Ordering::Relaxed) { "\n" } else { "" };
+    let begin = if HAS_UNFINISHED_LINE.swap(false, Ordering::Relaxed) { "\n" } else { "" };
     // If stderr is closed, there is no place to report that.
     let _ = writeln!(std::io::stderr().lock(), "{begin}{}", security::without_secrets(text));
 }

@@ -43,7 +43,7 @@ where
         if limit.is_some_and(|limit| failing >= limit) {
             return Err(error);
         }
-        if begin.elapsed() >= QUIET && !std::mem::replace(&mut is_noted, true) {
+        if begin.elapsed() >= NOTE_AFTER && !std::mem::replace(&mut is_noted, true) {
             let cause = error.causes.first().map(|cause| format!(" ({cause})")).unwrap_or_default();
             output.note(format!("{}{cause}; retrying until a node answers", error.message));
         }
@@ -52,7 +52,7 @@ where
 }
 
 /// Time without a response after which the user is told.
-const QUIET: Duration = Duration::from_secs(3);
+const NOTE_AFTER: Duration = Duration::from_secs(3);
 
 /// Pause before a step is repeated.
 pub(crate) const PAUSE: Duration = Duration::from_millis(200);

@@ -43,7 +43,7 @@ impl Interrupts {
 
     /// Ignores the signals of the next moment, because `timeout` and a closed terminal send theirs twice.
     pub async fn skip_repeats(&mut self) {
-        tokio::time::sleep(REPEAT).await;
+        tokio::time::sleep(DUPLICATE_WINDOW).await;
         *self = Self { is_interrupted: self.is_interrupted, ..Self::listen() };
     }
 
@@ -144,7 +144,7 @@ pub async fn arrival(signal: &mut Option<Signal>) {
 }
 
 /// Time within which a second signal counts as a duplicate of the first.
-const REPEAT: Duration = Duration::from_millis(50);
+const DUPLICATE_WINDOW: Duration = Duration::from_millis(50);
 
 /// Time that a process gets to exit in an orderly way after a second Ctrl-C.
 const ORDERLY_END: Duration = Duration::from_secs(1);
@@ -164,7 +164,7 @@ mod tests {
         deliver().await;
         assert!(insisted.as_mut().now_or_never().is_none());
         deliver().await;
-        assert!(timeout(REPEAT * 2, &mut insisted).await.is_err());
+        assert!(timeout(DUPLICATE_WINDOW * 2, &mut insisted).await.is_err());
         deliver().await;
         insisted.await;
     }

@@ -48,13 +48,13 @@ fn with_environment(arg: Arg) -> Arg {
     let is_flag = matches!(arg.get_action(), ArgAction::SetTrue);
     let arg = if is_flag { arg.value_parser(BoolishValueParser::new()) } else { arg };
     let Some(set) = std::env::var_os(name).and_then(|value| value.into_string().ok()) else { return arg };
-    let meant = value_of_variable(&arg, &set);
-    if meant.is_empty() && arg.get_id() != "join" {
+    let normalised = value_of_variable(&arg, &set);
+    if normalised.is_empty() && arg.get_id() != "join" {
         arg.env(Resettable::Reset)
-    } else if meant.is_empty() || meant == set {
+    } else if normalised.is_empty() || normalised == set {
         arg
     } else {
-        arg.env(Resettable::Reset).default_value(meant)
+        arg.env(Resettable::Reset).default_value(normalised)
     }
 }
 

@@ -119,8 +119,8 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Di
     if names_steps {
         refuse_originals(&cluster, &alive).await?;
     }
-    let is_settled = !alive.is_empty() && args.chosen.tasks.is_empty();
-    let mut requests = if is_settled { Vec::new() } else { args.chosen.requests(&cluster).await? };
+    let has_nothing_to_replay = !alive.is_empty() && args.chosen.tasks.is_empty();
+    let mut requests = if has_nothing_to_replay { Vec::new() } else { args.chosen.requests(&cluster).await? };
     requests.iter_mut().for_each(|request| request.keep_steps.clone_from(&args.keep_step));
     if let Err(error) = steps::replays::announce(&cluster, &requests, output).await {
         let named = Vec::from_iter(requests.into_iter().flat_map(|request| request.tasks));
@@ -141,8 +141,8 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Di
                 Err(error) => return Err(with_hint(error, &cluster, &request.tasks).await),
             };
             has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
-            let room = COMMENTED_MAX - first_replays.len();
-            first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(room).cloned());
+            let capacity = COMMENTED_MAX - first_replays.len();
+            first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(capacity).cloned());
             replays.page(&part.tasks, |task| &task.replay, row);
             part.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
             for LeftOutTask { id, needs, is_child, is_closing, is_rival } in &part.left_out {
@@ -217,7 +217,7 @@ async fn note_followers(cluster: &Cluster, replays: &[ReplayedTask], output: &Ou
         followers.extend(found.iter().filter_map(|id| parse::task(id).ok()));
     }
     if !followers.is_empty() {
-        let ids = Vec::from_iter(followers.iter().take(NAMED).map(TaskId::to_string)).join(" ");
+        let ids = Vec::from_iter(followers.iter().take(TASKS_PER_REQUEST).map(TaskId::to_string)).join(" ");
         output.note(format!("tasks that waited for this work stay dead; replay them with `tenure task replay {ids}`"));
     }
 }
@@ -292,7 +292,7 @@ impl DeadTaskSelection {
                 tasks: part.iter().map(TaskId::to_string).collect(),
                 ..WantedDeadTasks::default()
             };
-            return Ok(TaskName::ids(&tasks, cluster).await?.chunks(NAMED).map(named).collect());
+            return Ok(TaskName::ids(&tasks, cluster).await?.chunks(TASKS_PER_REQUEST).map(named).collect());
         }
         Ok(vec![WantedDeadTasks {
             kind,
@@ -307,7 +307,7 @@ impl DeadTaskSelection {
 }
 
 /// Number of tasks that one request names.
-const NAMED: usize = 100;
+const TASKS_PER_REQUEST: usize = 100;
 
 /// The number of replays whose steps and followers one command reads.
 const COMMENTED_MAX: usize = 10;

@@ -49,9 +49,9 @@ pub(super) async fn input_cell(cluster: &Cluster, task: &Task) -> Result<Option<
 
 /// Returns the command in the input of an `exec` task, if all its words are text.
 fn command(input: &str) -> Option<String> {
-    let order: serde_json::Value = serde_json::from_str(input).ok()?;
+    let payload: serde_json::Value = serde_json::from_str(input).ok()?;
     let words: Option<Vec<String>> =
-        order["command"].as_array()?.iter().map(|word| word.as_str().map(quoted)).collect();
+        payload["command"].as_array()?.iter().map(|word| word.as_str().map(quoted)).collect();
     Some(words?.join(" "))
 }
 

@@ -19,7 +19,7 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
     let (cluster, begin) = (frame.cluster()?, Instant::now());
     let mut known: Option<Document<DrainedNode>> = None;
     loop {
-        let left = frame.timeout.map_or(STEP, |timeout| timeout.saturating_sub(begin.elapsed()).min(STEP));
+        let left = frame.timeout.map_or(POLL_WAIT, |timeout| timeout.saturating_sub(begin.elapsed()).min(POLL_WAIT));
         // The first request does not wait, so that the user learns how many tasks run.
         let wait = if known.is_some() { left } else { Duration::ZERO };
         let request = kinds::DRAIN_NODE.document().request(node, &DrainQuery { wait: Some(wait) });
@@ -92,4 +92,4 @@ fn tasks(count: u32) -> String {
 }
 
 /// The longest wait of one request.
-const STEP: Duration = Duration::from_secs(10);
+const POLL_WAIT: Duration = Duration::from_secs(10);

@@ -69,7 +69,7 @@ fn failed(event: &TaskEvent, task: &Task) -> String {
 
 /// Returns true if an error of the history is `whole`. The history has only the beginning of a long error.
 fn is_same(error: &str, whole: &str) -> bool {
-    error == whole || (error.len() >= LONG && whole.starts_with(error))
+    error == whole || (error.len() >= TRUNCATED_LEN && whole.starts_with(error))
 }
 
 /// Returns the date of an event. In a cluster with a node of release 0.3.0, it is the time since the submission.
@@ -79,7 +79,7 @@ fn time(event: &TaskEvent, task: &Task) -> String {
 }
 
 /// Length from which an error of the history may have been cut, in bytes. The cut is at 256, between characters.
-const LONG: usize = 253;
+const TRUNCATED_LEN: usize = 253;
 
 #[cfg(test)]
 mod tests {

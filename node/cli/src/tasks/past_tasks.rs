@@ -54,7 +54,7 @@ pub struct HistorySearchArgs {
     limit: u32,
 }
 
-/// What a search of the history has covered: the node that responded, the gaps in its history, and the next page.
+/// The coverage of a search of the history: the node that responded, the gaps in its history, and the next page.
 #[derive(Default)]
 struct Coverage {
     node: String,

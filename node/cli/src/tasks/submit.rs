@@ -28,7 +28,7 @@ use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep, payload_task};
 use crate::tasks::outputs::OutputFetcher;
 use crate::tasks::task::{self, ReturnedFiles};
-use crate::tasks::task_name::{TaskName, answered_id};
+use crate::tasks::task_name::{TaskName, parse_response_id};
 
 /// Flags of `submit`.
 #[derive(Debug, clap::Args)]
@@ -176,7 +176,7 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     };
     let key = match &args.submission.key {
         Some(key) => key.clone(),
-        None if args.wait => return attached(&task, frame, cluster).await,
+        None if args.wait => return submit_attached(&task, frame, cluster).await,
         None => new_key(&args.kind),
     };
     let mut recorded = record(&cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
@@ -184,7 +184,7 @@ async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.wait {
         check_kind(&KeyUse { key, kind: args.kind }, &recorded, &cluster).await?;
         note.inspect(|note| frame.output.note(note));
-        return task::wait(&[TaskName::Id(answered_id(&recorded.id)?)], ReturnedFiles::Fetch, frame).await;
+        return task::wait(&[TaskName::Id(parse_response_id(&recorded.id)?)], ReturnedFiles::Fetch, frame).await;
     }
     let dead = if args.submission.key.is_some() { note_if_dead(&cluster, &recorded).await } else { None };
     match frame.output.format() {
@@ -222,7 +222,7 @@ fn has_piped_data() -> bool {
 
 /// Returns an error if an idempotency key has led to a task of another type.
 pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Cluster) -> Result<(), Diagnostic> {
-    let id = answered_id(&recorded.id)?;
+    let id = parse_response_id(&recorded.id)?;
     let found = match &recorded.kind {
         Some(kind) => kind.clone(),
         None if recorded.fresh => return Ok(()),
@@ -236,20 +236,20 @@ pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Clus
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
 /// cancelled, unless it has stored a step.
-async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
-    let presence = WaitingSession::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
+async fn submit_attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
+    let session = WaitingSession::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
     let mut open = None;
     let result = tokio::select! {
-        result = finish(task, (&cluster, &presence), &mut open, frame) => result,
+        result = submit_and_wait(task, (&cluster, &session), &mut open, frame) => result,
         exit = interrupted() => Ok(exit),
         exit = unread() => Ok(exit),
     };
-    let mut goes_on = false;
+    let mut keeps_running = false;
     if let Some(id) = open {
         // If a request fails, the nodes cancel the task when the session has ended.
-        let fate = abandon(id, &cluster.timeout(GOODBYE)).await.ok();
-        goes_on = fate == Some(AbandonedTask::GoesOn);
-        if goes_on {
+        let fate = abandon(id, &cluster.timeout(ABANDON_TIMEOUT)).await.ok();
+        keeps_running = fate == Some(AbandonedTask::KeepsRunning);
+        if keeps_running {
             frame
                 .output
                 .note(format!("{id} keeps running, because it has steps; `tenure task cancel {id}` cancels it"));
@@ -257,45 +257,45 @@ async fn attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exi
             frame.output.note(format!("{id} was cancelled, because this program stopped waiting for it"));
         }
     }
-    presence.end().await;
+    session.end().await;
     result.map_err(|error| match error.code {
-        Code::Timeout if !goes_on => {
+        Code::Timeout if !keeps_running => {
             error.hint("to let the task continue, leave out --wait or add a --key; to limit it, use --attempt-timeout")
         }
         _ => error,
     })
 }
 
-/// What has happened to a task for which this program has stopped waiting.
+/// The outcome for a task for which this program has stopped waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AbandonedTask {
     Cancelled,
-    GoesOn,
+    KeepsRunning,
 }
 
 /// Cancels a task, unless a step has detached it. Such a task may sleep for days, and a cancellation would undo its steps.
 async fn abandon(id: TaskId, cluster: &Cluster) -> Result<AbandonedTask, Diagnostic> {
     let known = cluster.fetch(GET.at(&id)).await?;
     if known.is_detached && known.step_count.is_some() && !known.is_final {
-        return Ok(AbandonedTask::GoesOn);
+        return Ok(AbandonedTask::KeepsRunning);
     }
     let reason = CancelTask { reason: "`tenure submit --wait` stopped waiting for it".to_owned() };
     cluster.call(CANCEL, &id, &reason).await.map(|_| AbandonedTask::Cancelled)
 }
 
 /// Records a task and waits for its end. As long as the task may run, `open` holds its id.
-async fn finish(
+async fn submit_and_wait(
     task: &NewTask,
-    (cluster, presence): (&Cluster, &WaitingSession),
+    (cluster, session): (&Cluster, &WaitingSession),
     open: &mut Option<TaskId>,
     frame: &Frame,
 ) -> Result<Exit, Diagnostic> {
-    let mut wait_state = task::WaitState { begin: Instant::now(), has_answered: true };
-    let mut key = presence.prefix().await?;
+    let mut wait_state = task::WaitState { begin: Instant::now(), has_responded: true };
+    let mut key = session.prefix().await?;
     let mut recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
     loop {
         recorded.note.iter().for_each(|note| frame.output.note(note));
-        let id = answered_id(&recorded.id)?;
+        let id = parse_response_id(&recorded.id)?;
         *open = Some(id);
         let end = task::end_of(id, &mut wait_state, frame).await;
         if !matches!(&end, Err(error) if error.code == Code::Timeout || error.code.is_retryable()) {
@@ -306,10 +306,10 @@ async fn finish(
             frame.output.note(format!(
                 "{id} was cancelled, because this program lost contact with the cluster; submitting the task again"
             ));
-            presence.was_missed(&key).await;
-            key = wait_state.answered(frame, || presence.prefix()).await?;
+            session.was_missed(&key).await;
+            key = wait_state.with_retries(frame, || session.prefix()).await?;
             let again = NewTask { once_key: Some(key.clone()), ..task.clone() };
-            recorded = wait_state.answered(frame, || record(cluster, &again)).await?;
+            recorded = wait_state.with_retries(frame, || record(cluster, &again)).await?;
             continue;
         }
         let outputs = OutputFetcher::new(cluster.clone(), &frame.output, frame.timeout);
@@ -330,7 +330,7 @@ fn new_key(kind: &str) -> String {
 }
 
 /// Time limit for each request about a task that this program abandons.
-const GOODBYE: Duration = Duration::from_secs(5);
+const ABANDON_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[cfg(test)]
 mod tests {

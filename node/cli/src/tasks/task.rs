@@ -75,7 +75,7 @@ pub(crate) enum ReturnedFiles {
 /// Waits for the tasks in their order. Prints each output as soon as that task and all before it have ended. An
 /// unknown task does not end the wait for the others.
 pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Frame) -> Result<Exit, Diagnostic> {
-    let mut wait_state = WaitState { begin: Instant::now(), has_answered: false };
+    let mut wait_state = WaitState { begin: Instant::now(), has_responded: false };
     let (cluster, mut ids) = (frame.cluster()?, Vec::new());
     // Resolve all keys first, because a key may refer to another task by the time that its turn comes.
     for task in tasks {
@@ -109,19 +109,19 @@ pub(crate) struct WaitState {
     /// The time from which `--timeout` is counted.
     pub(crate) begin: Instant,
     /// True if the cluster has responded once. Only then is it worth waiting for a cluster that does not respond.
-    pub(crate) has_answered: bool,
+    pub(crate) has_responded: bool,
 }
 
 impl WaitState {
     /// Repeats a step until the cluster responds, or until `--timeout` has expired.
-    pub(crate) async fn answered<T, F>(&self, frame: &Frame, step: impl Fn() -> F) -> Result<T, Diagnostic>
+    pub(crate) async fn with_retries<T, F>(&self, frame: &Frame, step: impl Fn() -> F) -> Result<T, Diagnostic>
     where
         F: Future<Output = Result<T, Diagnostic>>,
     {
-        let answer = reconnecting(None, &frame.output, step);
-        let Some(timeout) = frame.timeout else { return answer.await };
-        let left = timeout.saturating_sub(self.begin.elapsed()).saturating_add(LAST_ANSWER);
-        tokio::time::timeout(left, answer).await.unwrap_or_else(|_| {
+        let response = reconnecting(None, &frame.output, step);
+        let Some(timeout) = frame.timeout else { return response.await };
+        let left = timeout.saturating_sub(self.begin.elapsed()).saturating_add(LAST_RESPONSE_WAIT);
+        tokio::time::timeout(left, response).await.unwrap_or_else(|_| {
             let why = format!("not done within {}: the cluster does not respond", parse::duration_text(timeout));
             Err(Diagnostic::new(Code::Timeout, why).hint("the task may continue; check it with `tenure task get`"))
         })
@@ -139,15 +139,15 @@ pub(crate) async fn end_of(
     waiting.name(Some(id));
     let begin = wait_state.begin;
     let left = || frame.timeout.map_or(LONG_POLL, |timeout| timeout.saturating_sub(begin.elapsed()).min(LONG_POLL));
-    let ask = |wait| cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(wait) }), wait);
+    let poll = |wait| cluster.poll(task::GET.document().request(&id, &TaskQuery { wait: Some(wait) }), wait);
     loop {
         // The first request does not wait, so that a later loss of contact is not mistaken for a wrong address.
-        let task = if wait_state.has_answered {
-            wait_state.answered(frame, || ask(left())).await?
+        let task = if wait_state.has_responded {
+            wait_state.with_retries(frame, || poll(left())).await?
         } else {
-            ask(Duration::ZERO).await?
+            poll(Duration::ZERO).await?
         };
-        wait_state.has_answered = true;
+        wait_state.has_responded = true;
         if task.is_final {
             return Ok(task);
         }
@@ -395,7 +395,7 @@ fn quote_output(task: &Task, output: &Output) {
 }
 
 /// Time after `--timeout` in which the last response may arrive. It is enough to skip a frozen node.
-const LAST_ANSWER: Duration = Duration::from_secs(6);
+const LAST_RESPONSE_WAIT: Duration = Duration::from_secs(6);
 
 #[cfg(test)]
 mod tests {

@@ -143,7 +143,7 @@ impl TaskSelection {
 /// Returns the beginning of each input that can be read, by the id of its task.
 async fn inputs(cluster: &Cluster, tasks: &[Document<Task>]) -> Result<BTreeMap<String, String>, Diagnostic> {
     let mut inputs = BTreeMap::new();
-    for part in tasks.chunks(READS_AT_ONCE) {
+    for part in tasks.chunks(CONCURRENT_READS) {
         let texts = try_join_all(part.iter().map(|task| description::input_cell(cluster, task))).await?;
         inputs.extend(part.iter().zip(texts).filter_map(|(task, text)| Some((task.id.clone(), text?))));
     }
@@ -191,7 +191,7 @@ const COLUMNS: [&str; 7] = ["TASK", "KIND", "STATE", "ATTEMPTS", "AGE", "DURATIO
 const DETAIL_MAX: usize = 60;
 
 /// Maximum number of inputs that are read at the same time.
-const READS_AT_ONCE: usize = 8;
+const CONCURRENT_READS: usize = 8;
 
 /// Maximum length of a command, in bytes.
 const COMMAND_MAX: usize = 50;

@@ -47,7 +47,7 @@ async fn follow(args: &Args, frame: &Frame) -> Result<Infallible, Diagnostic> {
         tokio::time::sleep(fleet::pause(PAUSE, known.len())).await;
         let now = list(&cluster).await?;
         for change in changes(&known, &now) {
-            tell(&change, output);
+            print_change(&change, output);
         }
         known = now;
     }
@@ -101,19 +101,19 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
     let is_present_as_before = has_same_incarnation && before.is_some_and(|before| before.state == now.state);
     let mut all: Vec<MemberChange> = (!is_present_as_before).then(presence).into_iter().collect();
     let Some(before) = before else { return all };
-    let mut told = Vec::new();
+    let mut descriptions = Vec::new();
     if let Some(role) = now.role.as_ref().filter(|_| before.role != now.role) {
-        told.push(format!("is now {role}"));
+        descriptions.push(format!("is now {role}"));
     }
     // If a node is known only through its session, its HTTP address is unknown.
     if let Some(Some(http)) = now.http.as_ref().filter(|_| before.http != now.http) {
-        told.push(format!("now serves HTTP at {http}"));
+        descriptions.push(format!("now serves HTTP at {http}"));
     }
     if before.label != now.label {
-        told.push(format!("was renamed from {}", before.label));
+        descriptions.push(format!("was renamed from {}", before.label));
     }
-    if !told.is_empty() {
-        all.push(change("changed", &told.join(", ")));
+    if !descriptions.is_empty() {
+        all.push(change("changed", &descriptions.join(", ")));
     }
     match (&before.failing, &now.failing) {
         (None, Some(Some(failing))) => all.push(change("failing", &failure(failing))),
@@ -125,7 +125,7 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
     all
 }
 
-fn tell(change: &MemberChange, output: &Output) {
+fn print_change(change: &MemberChange, output: &Output) {
     let MemberChange { event, what, member } = change;
     match output.format() {
         Format::Json | Format::Jsonl => output.json_line(change),
@@ -181,12 +181,12 @@ mod tests {
             member("d", Presence::Alive, 1, Part::Voter),
             member("f", Presence::Alive, 1, Part::Member),
         ]);
-        let told: Vec<String> = changes(&before, &now)
+        let descriptions: Vec<String> = changes(&before, &now)
             .into_iter()
             .map(|MemberChange { event, what, member }| format!("{event}: {} {what}", member.label))
             .collect();
         assert_eq!(
-            told,
+            descriptions,
             [
                 "suspect: a missed a probe",
                 "changed: a is now voter",

@@ -109,7 +109,7 @@ mod tests {
         let unready = vec![Unready { check: "disk".into(), why: "slow".into(), causes: vec![], hint: None }];
         assert_eq!(in_a_line(&Status { unready, ..status.clone() }), format!("{line}  not ready: slow"));
         let why = WaitsFor { why: "no quorum".into(), ..WaitsFor::default() };
-        let unled = Status { waits_for: Some(why), tasks: None, ..status };
-        assert_eq!(in_a_line(&unled), "n1  no master: no quorum  epoch 3  3 voters");
+        let without_master = Status { waits_for: Some(why), tasks: None, ..status };
+        assert_eq!(in_a_line(&without_master), "n1  no master: no quorum  epoch 3  3 voters");
     }
 }

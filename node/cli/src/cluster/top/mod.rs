@@ -39,7 +39,7 @@ enum ViewUpdate {
         age: Duration,
     },
     /// No node responds, for this reason.
-    Silence(Diagnostic),
+    Unreachable(Diagnostic),
     /// The explanation of a task, or the reason why there is none.
     Explained(Vec<String>),
 }
@@ -82,8 +82,8 @@ async fn live(first: ClusterSnapshot, cluster: Cluster, output: &Output) -> Resu
         let key = tokio::select! {
             exit = &mut interrupted => return Ok(exit),
             never = &mut following => match never {},
-            Some(news) = incoming.recv() => {
-                view.take(news);
+            Some(update) = incoming.recv() => {
+                view.take(update);
                 continue;
             }
             () = arrival(&mut resized) => continue,
@@ -103,7 +103,7 @@ async fn live(first: ClusterSnapshot, cluster: Cluster, output: &Output) -> Resu
 }
 
 /// Reads the cluster again and again.
-async fn follow(mut cluster: Cluster, news: mpsc::Sender<ViewUpdate>) -> Infallible {
+async fn follow(mut cluster: Cluster, updates: mpsc::Sender<ViewUpdate>) -> Infallible {
     let (mut known_epoch, mut pause) = (None, PAUSE);
     loop {
         let next = match NodeDocuments::read(&cluster).await.and_then(ClusterSnapshot::new) {
@@ -115,28 +115,28 @@ async fn follow(mut cluster: Cluster, news: mpsc::Sender<ViewUpdate>) -> Infalli
                 pause = fleet::pause(PAUSE, snapshot.members.len());
                 ViewUpdate::Snapshot(Box::new(snapshot))
             }
-            Err(error) => ViewUpdate::Silence(error),
+            Err(error) => ViewUpdate::Unreachable(error),
         };
         let epoch = if let ViewUpdate::Snapshot(snapshot) = &next { Some(snapshot.status.epoch) } else { None };
         // The view has the other end as long as it polls this future.
-        let _ = news.send(next).await;
+        let _ = updates.send(next).await;
         if let Some(epoch) = epoch.filter(|_| epoch != known_epoch) {
             known_epoch = Some(epoch);
             if let Some(age) = epoch_age(&cluster, epoch).await {
-                let _ = news.send(ViewUpdate::Age { epoch, age }).await;
+                let _ = updates.send(ViewUpdate::Age { epoch, age }).await;
             }
         }
         tokio::time::sleep(pause).await;
     }
 }
 
-async fn explain_task(task: TaskId, cluster: Cluster, output: Output, news: mpsc::Sender<ViewUpdate>) {
+async fn explain_task(task: TaskId, cluster: Cluster, output: Output, updates: mpsc::Sender<ViewUpdate>) {
     let lines = match cluster.fetch(task::EXPLAIN.at(&task)).await {
         Ok(explained) => explain::lines(&explained.explanation, &output),
         Err(error) => vec![error.message],
     };
     // The view may have ended.
-    let _ = news.send(ViewUpdate::Explained(lines)).await;
+    let _ = updates.send(ViewUpdate::Explained(lines)).await;
 }
 
 /// Shortest pause between two reads of the cluster.

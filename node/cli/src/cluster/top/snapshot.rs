@@ -86,8 +86,8 @@ impl NodeDocuments {
 }
 
 impl ClusterSnapshot {
-    pub(super) fn new(answers: NodeDocuments) -> Result<Self, Diagnostic> {
-        let NodeDocuments { node, status, members, kinds, limits, running, problems } = answers;
+    pub(super) fn new(responses: NodeDocuments) -> Result<Self, Diagnostic> {
+        let NodeDocuments { node, status, members, kinds, limits, running, problems } = responses;
         Ok(Self {
             at: Instant::now(),
             node,
@@ -116,10 +116,10 @@ fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
 pub(super) async fn epoch_age(cluster: &Cluster, epoch: u64) -> Option<Duration> {
     let reader = &cluster.clone().timeout(PART_TIMEOUT);
     let nodes = reader.nodes().iter().take(ASKED_MAX);
-    let answers = join_all(nodes.map(|node| reader.send_to(node, monitoring::METRICS.at(())))).await;
+    let responses = join_all(nodes.map(|node| reader.send_to(node, monitoring::METRICS.at(())))).await;
     let own = format!("tenure_epoch {epoch}");
     let is_current = |text: &str| text.lines().any(|line| line == own);
-    let current = answers.iter().flatten().filter(|reply| is_current(&String::from_utf8_lossy(&reply.body)));
+    let current = responses.iter().flatten().filter(|reply| is_current(&String::from_utf8_lossy(&reply.body)));
     current.filter_map(epoch_age_s).max().map(|age_s| Duration::from_secs(u64::try_from(age_s).unwrap_or_default()))
 }
 

@@ -62,7 +62,7 @@ impl TopView {
 
     /// Returns the id of the selected task.
     pub(super) fn selected(&self) -> Option<&str> {
-        self.place().map(|place| self.snapshot.running[place].id.as_str())
+        self.position().map(|position| self.snapshot.running[position].id.as_str())
     }
 
     /// Returns true while an explanation is shown. The next key closes it.
@@ -79,7 +79,7 @@ impl TopView {
         match news {
             ViewUpdate::Snapshot(snapshot) => self.replace(*snapshot),
             ViewUpdate::Age { epoch, age } => self.set_age(epoch, Some(age)),
-            ViewUpdate::Silence(why) => {
+            ViewUpdate::Unreachable(why) => {
                 let causes =
                     if why.causes.is_empty() { String::new() } else { format!(" ({})", why.causes.join("; ")) };
                 self.silence = Some(format!("{}{causes}", why.message));
@@ -128,13 +128,13 @@ impl TopView {
 
     /// Selects the task that is this many lines below the selected one. The first step selects the first task.
     fn step(&mut self, by: isize) {
-        let place = self.place().map_or(0, |place| place.saturating_add_signed(by));
-        let task = self.snapshot.running.get(place).or(self.snapshot.running.last());
+        let position = self.position().map_or(0, |position| position.saturating_add_signed(by));
+        let task = self.snapshot.running.get(position).or(self.snapshot.running.last());
         self.selected = task.map(|task| task.id.clone()).unwrap_or_default();
     }
 
     /// Returns the place of the selected task, if it still runs.
-    fn place(&self) -> Option<usize> {
+    fn position(&self) -> Option<usize> {
         self.snapshot.running.iter().position(|task| task.id == self.selected)
     }
 
@@ -169,12 +169,12 @@ impl TopView {
             lines.push(String::new());
         }
         // One line for the head of the table, and one for the keys.
-        let room = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
-        let place = self.place();
-        let skipped = place.map_or(0, |place| (place + 1).saturating_sub(room));
+        let task_rows = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
+        let position = self.position();
+        let skipped = position.map_or(0, |position| (position + 1).saturating_sub(task_rows));
         let columns = ["  TASK", "KIND", "NODE", "DURATION", "PROGRESS", "COMMAND"];
-        let tasks = output.table_lines(&columns, &self.tasks(place, output));
-        lines.extend(tasks.iter().take(1).chain(tasks.iter().skip(1 + skipped).take(room)).cloned());
+        let tasks = output.table_lines(&columns, &self.tasks(position, output));
+        lines.extend(tasks.iter().take(1).chain(tasks.iter().skip(1 + skipped).take(task_rows)).cloned());
         if let Some(rows) = rows {
             lines.resize(rows.saturating_sub(1).max(lines.len()), String::new());
             let next = match self.order {
@@ -287,8 +287,8 @@ impl TopView {
 
     fn tasks(&self, selected: Option<usize>, output: &Output) -> Vec<Vec<String>> {
         let now_ms = self.snapshot.status.tasks.as_ref().map_or(0, |tasks| tasks.time_ms);
-        let row = |(place, task): (usize, &Task)| {
-            let is_selected = selected == Some(place);
+        let row = |(position, task): (usize, &Task)| {
+            let is_selected = selected == Some(position);
             let id = format!("{} {}", if is_selected { ">" } else { " " }, task.id);
             let time = task.since_ms.map(|since_ms| in_words(Duration::from_millis(now_ms.saturating_sub(since_ms))));
             vec![

@@ -6,7 +6,7 @@ use api::types::NewClaim;
 use protocol::state::{RightId, RightKind};
 use tokio::time::Instant;
 
-use super::claim::{FOREVER, claimed, myself};
+use super::claim::{FOREVER, claim_once, myself};
 use crate::coordination::held_session::HeldSession;
 use crate::shell::exit::Exit;
 use crate::shell::frame::Frame;
@@ -29,7 +29,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let wait = frame.timeout.unwrap_or(FOREVER);
     // Unlike other primitives, a barrier is not claimed again after a lost session: it may have opened meanwhile, and
     // this party would then count for the next round.
-    let passed = claimed(
+    let passed = claim_once(
         &session,
         &RightId::new(RightKind::Barrier, args.name.as_str()),
         claim,

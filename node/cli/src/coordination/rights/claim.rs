@@ -11,22 +11,22 @@ use protocol::state::RightId;
 use tokio::time::Instant;
 
 use super::naming::named;
-use crate::coordination::held_session::{AGAIN, HeldSession, not_started};
+use crate::coordination::held_session::{HeldSession, TRY_AGAIN_HINT, not_started};
 use crate::shell::output::Output;
 use crate::shell::retry::reconnecting;
 
 /// Claims a primitive, and waits in line until `end`. The command has not started yet. So if the session is lost, or
 /// has less than `grace` left, it is replaced, and the primitive is claimed again.
-pub(super) async fn granted(
+pub(super) async fn claim_with_retries(
     session: &mut HeldSession,
     (right, claim): (&RightId, NewClaim),
     (end, grace): (Instant, Duration),
     output: &Output,
 ) -> Result<Document<Claim>, Diagnostic> {
     loop {
-        let error = match claimed(session, right, claim.clone(), end).await {
+        let error = match claim_once(session, right, claim.clone(), end).await {
             Ok(grant) if grant.state == ClaimState::Held && session.ends_within(grace) => {
-                not_started(&named(right), session.why())
+                not_started(&named(right), session.end_reason())
             }
             Err(error) if matches!(error.code, Code::Lost | Code::NoSession) => error,
             Err(error) if error.maybe_applied || (error.code.is_retryable() && error.code != Code::Busy) => error,
@@ -38,14 +38,14 @@ pub(super) async fn granted(
             return Err(error.maybe_applied(false));
         }
         tokio::time::sleep(PAUSE).await;
-        let left = end.saturating_duration_since(Instant::now());
-        let next = reconnecting(Some(left), output, || session.successor()).await?;
+        let remaining = end.saturating_duration_since(Instant::now());
+        let next = reconnecting(Some(remaining), output, || session.successor()).await?;
         std::mem::replace(session, next).close().await;
     }
 }
 
 /// Claims a primitive with one session. If there is no time to wait, the claim does not join the line.
-pub(super) async fn claimed(
+pub(super) async fn claim_once(
     session: &HeldSession,
     right: &RightId,
     claim: NewClaim,
@@ -54,25 +54,25 @@ pub(super) async fn claimed(
     let cluster = session.cluster();
     let claim = NewClaim { session: session.id().to_owned(), stay: Instant::now() < end, ..claim };
     let mut claim = cluster.fetch(rights::CLAIM.document().request(right, &claim).with_random_key()).await?;
-    let mut unanswered = None;
+    let mut last_error = None;
     while claim.state == ClaimState::Waiting {
-        let left = end.saturating_duration_since(Instant::now());
-        if left.is_zero() {
+        let remaining = end.saturating_duration_since(Instant::now());
+        if remaining.is_zero() {
             let why = format!("{} is held by another client", named(right));
-            return Err(unanswered.unwrap_or_else(|| Diagnostic::new(Code::Held, why)));
+            return Err(last_error.unwrap_or_else(|| Diagnostic::new(Code::Held, why)));
         }
-        let turn = left.min(LONG_POLL);
-        let query = ClaimQuery { wait: Some(turn), held_by: None };
+        let poll_time = remaining.min(LONG_POLL);
+        let query = ClaimQuery { wait: Some(poll_time), held_by: None };
         let request = rights::GET_CLAIM.document().request((right, &claim.claim), &query);
         let reply = tokio::select! {
-            reply = cluster.poll(request, turn) => reply,
-            () = session.lost() => return Err(out_of_line(session, right, unanswered)),
+            reply = cluster.poll(request, poll_time) => reply,
+            () = session.lost() => return Err(lost_while_waiting(session, right, last_error)),
         };
         match reply {
-            Ok(current) => (claim, unanswered) = (current, None),
+            Ok(current) => (claim, last_error) = (current, None),
             // The claim keeps its place in line as long as its session lives.
             Err(error) if error.code.is_retryable() => {
-                unanswered = Some(error);
+                last_error = Some(error);
                 tokio::time::sleep(PAUSE).await;
             }
             // The cluster was restored or rebuilt.
@@ -84,18 +84,18 @@ pub(super) async fn claimed(
     }
     if claim.state == ClaimState::Gone {
         let why = format!("the claim of session {} ended while it waited for {}", session.id(), named(right));
-        return Err(Diagnostic::new(Code::Lost, why).hint(AGAIN));
+        return Err(Diagnostic::new(Code::Lost, why).hint(TRY_AGAIN_HINT));
     }
     Ok(claim)
 }
 
 /// Returns the error for a session that ended while its claim waited in line. The claim held nothing yet, so if the
 /// cluster did not respond, that is the error to report.
-fn out_of_line(session: &HeldSession, right: &RightId, unanswered: Option<Diagnostic>) -> Diagnostic {
+fn lost_while_waiting(session: &HeldSession, right: &RightId, last_error: Option<Diagnostic>) -> Diagnostic {
     if session.is_ended() {
         return session_ended(session, right);
     }
-    unanswered.unwrap_or_else(|| {
+    last_error.unwrap_or_else(|| {
         let why = format!("no quorum: the session was not renewed in time while it waited for {}", named(right));
         Diagnostic::new(Code::NoQuorum, why)
             .hint("try again later; `tenure status` shows what the cluster is waiting for")
@@ -104,7 +104,7 @@ fn out_of_line(session: &HeldSession, right: &RightId, unanswered: Option<Diagno
 
 fn session_ended(session: &HeldSession, right: &RightId) -> Diagnostic {
     let why = format!("the session {} ended while it waited for {}", session.id(), named(right));
-    Diagnostic::new(Code::Lost, why).hint(AGAIN)
+    Diagnostic::new(Code::Lost, why).hint(TRY_AGAIN_HINT)
 }
 
 /// Returns the value that is shown beside a claim: the host name and the id of this process.

@@ -19,20 +19,20 @@ use crate::shell::value::cell;
 /// A primitive with all its holders.
 type PrimitiveWithHolders = Right<Document<Holder>>;
 
-pub(super) fn print(right: &PrimitiveWithHolders, output: &Output) {
+pub(super) fn print(primitive: &PrimitiveWithHolders, output: &Output) {
     match output.format() {
-        Format::Json => output.json(right),
-        Format::Jsonl => right.holders.iter().for_each(|holder| output.json(holder)),
-        Format::Name => right.holders.iter().for_each(|holder| output.line(&holder.session)),
+        Format::Json => output.json(primitive),
+        Format::Jsonl => primitive.holders.iter().for_each(|holder| output.json(holder)),
+        Format::Name => primitive.holders.iter().for_each(|holder| output.line(&holder.session)),
         Format::Table | Format::Wide => {
             let row = |holder: &Document<Holder>| {
                 let value = cell(holder.value.as_deref(), holder.value_encoding.as_ref());
                 vec![holder.session.clone(), holder.fence.to_string(), value]
             };
-            let rows: Vec<Vec<String>> = right.holders.iter().map(row).collect();
+            let rows: Vec<Vec<String>> = primitive.holders.iter().map(row).collect();
             output.table(&["SESSION", "FENCE", "VALUE"], &rows);
-            if right.waiting > 0 {
-                output.note(format!("waiting clients: {}", right.waiting));
+            if primitive.waiting > 0 {
+                output.note(format!("waiting clients: {}", primitive.waiting));
             }
         }
     }
@@ -45,10 +45,10 @@ pub(super) async fn watch(id: &RightId, frame: &Frame) -> Result<Exit, Diagnosti
 
 async fn follow(id: &RightId, frame: &Frame) -> Result<Infallible, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let mut right = cluster.holders(id).await?;
+    let mut primitive = cluster.holders(id).await?;
     loop {
-        output.watched(&right, print);
-        right = next_holders(id, &right, &cluster, frame).await?;
+        output.watched(&primitive, print);
+        primitive = next_holders(id, &primitive, &cluster, frame).await?;
     }
 }
 
@@ -62,11 +62,11 @@ async fn next_holders(
 ) -> Result<PrimitiveWithHolders, Diagnostic> {
     let mut revision = shown.revision;
     loop {
-        let right = reconnecting(frame.timeout, &frame.output, || poll(id, shown, revision, cluster)).await?;
-        if !right.more && !holders_of(&right).eq(holders_of(shown)) {
-            return Ok(right);
+        let primitive = reconnecting(frame.timeout, &frame.output, || poll(id, shown, revision, cluster)).await?;
+        if !primitive.more && !holders_of(&primitive).eq(holders_of(shown)) {
+            return Ok(primitive);
         }
-        revision = right.revision;
+        revision = primitive.revision;
     }
 }
 
@@ -84,6 +84,6 @@ async fn poll(
     if page.more && !is_unchanged { cluster.holders(id).await } else { Ok(page) }
 }
 
-fn holders_of(right: &PrimitiveWithHolders) -> impl Iterator<Item = &Holder> {
-    right.holders.iter().map(|holder| &**holder)
+fn holders_of(primitive: &PrimitiveWithHolders) -> impl Iterator<Item = &Holder> {
+    primitive.holders.iter().map(|holder| &**holder)
 }

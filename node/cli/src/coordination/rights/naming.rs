@@ -31,7 +31,7 @@ pub(super) async fn with_holders(mut error: Diagnostic, right: &RightId, own: &s
     }
     let found = cluster.clone().timeout(TIMEOUT).fetch(rights::GET.at(right)).await;
     let held_by = |holders: &str| format!("{} is held by {holders}", named(right));
-    match (error.code, found.ok().and_then(|found| others(&found, own))) {
+    match (error.code, found.ok().and_then(|found| other_holders(&found, own))) {
         (Code::Held, holders) => error.message = held_by(holders.as_deref().unwrap_or("another client")),
         (_, holders) => error.causes.extend(holders.as_deref().map(held_by)),
     }
@@ -39,14 +39,14 @@ pub(super) async fn with_holders(mut error: Diagnostic, right: &RightId, own: &s
 }
 
 /// Returns the first holders other than the session `own`, if there are any.
-fn others(right: &Right, own: &str) -> Option<String> {
-    let mut others = right.holders.iter().filter(|holder| holder.session != own);
-    let shown: Vec<String> = others.by_ref().take(HOLDERS_SHOWN).map(in_words).collect();
-    let rest = if others.next().is_some() { " and others" } else { "" };
+fn other_holders(right: &Right, own: &str) -> Option<String> {
+    let mut other_holders = right.holders.iter().filter(|holder| holder.session != own);
+    let shown: Vec<String> = other_holders.by_ref().take(HOLDERS_SHOWN).map(describe_holder).collect();
+    let rest = if other_holders.next().is_some() { " and others" } else { "" };
     (!shown.is_empty()).then(|| shown.join(", ") + rest)
 }
 
-fn in_words(holder: &Holder) -> String {
+fn describe_holder(holder: &Holder) -> String {
     let Holder { session, fence, value, value_encoding, .. } = holder;
     match value.as_deref().filter(|value| (1..=VALUE_MAX).contains(&value.len())) {
         Some(value) => format!("{} (session {session}, fence {fence})", cell(Some(value), value_encoding.as_ref())),

@@ -59,18 +59,18 @@ impl Under {
 ///
 /// The command gets SIGTERM one grace period and a margin before the session expires. That must not happen merely
 /// because a renewal is a little late. A session that is renewed in time always has more than half of its TTL left.
-fn grace_within(asked: Option<Duration>, ttl: Duration) -> Result<Duration, Diagnostic> {
+fn grace_within(requested: Option<Duration>, ttl: Duration) -> Result<Duration, Diagnostic> {
     let margin = GuardPolicy::COMMAND.margin;
-    let most = (ttl / 3).saturating_sub(margin);
-    let grace = asked.unwrap_or((ttl / 6).min(GRACE).min(most));
-    if most.is_zero() {
+    let grace_max = (ttl / 3).saturating_sub(margin);
+    let grace = requested.unwrap_or((ttl / 6).min(GRACE).min(grace_max));
+    if grace_max.is_zero() {
         let why = format!("a session TTL of {ttl:?} is too short to stop a command in time");
         return Err(Diagnostic::new(Code::Usage, why).hint("use --ttl=1s or more"));
     }
-    if grace > most {
+    if grace > grace_max {
         let why = format!("a session TTL of {ttl:?} is too short for a grace period of {grace:?}");
         let enough = grace.saturating_add(margin).saturating_mul(3);
-        let hint = format!("use --grace={}ms or less, or --ttl={enough:?} or more", most.as_millis());
+        let hint = format!("use --grace={}ms or less, or --ttl={enough:?} or more", grace_max.as_millis());
         return Err(Diagnostic::new(Code::Usage, why).hint(hint));
     }
     Ok(grace)
@@ -91,7 +91,7 @@ pub(super) async fn run_under(
     claim: NewClaim,
     wait: Duration,
     under: Under,
-    ending: &OnSuccess,
+    on_success: &OnSuccess,
 ) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let label = rights::GET.path(&right);
@@ -100,7 +100,7 @@ pub(super) async fn run_under(
     let is_standby = matches!(right.kind, RightKind::Election | RightKind::Lock);
     let limit = if is_standby { wait.min(frame.timeout.unwrap_or(FOREVER)) } else { Duration::ZERO };
     let (mut session, grace) = reconnecting(Some(limit), &frame.output, || under.open(&cluster, &label)).await?;
-    let granted = claim::granted(&mut session, (&right, claim), (end, grace), &frame.output).await;
+    let granted = claim::claim_with_retries(&mut session, (&right, claim), (end, grace), &frame.output).await;
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
             frame.output.note("already done: the command was not run");
@@ -108,7 +108,7 @@ pub(super) async fn run_under(
         }
         Ok(grant) => {
             let command = (under.command.as_slice(), grace);
-            run_granted(frame, &mut session, &right, &grant, command, ending).await
+            run_granted(frame, &mut session, &right, &grant, command, on_success).await
         }
         Err(error) if error.code == Code::Settled => {
             frame.output.note("already done: the command was not run");
@@ -130,7 +130,7 @@ async fn run_granted(
     right: &RightId,
     grant: &Claim,
     (command, grace): (&[OsString], Duration),
-    ending: &OnSuccess,
+    on_success: &OnSuccess,
 ) -> Result<Exit, Diagnostic> {
     let item = QueueItemFile::of(grant)?;
     if let Some(why) = item.as_ref().and_then(QueueItemFile::without_file) {
@@ -142,7 +142,7 @@ async fn run_granted(
     let claim = (right, grant.claim.as_str());
     let exit = supervise(session, Some(claim), command, &environment, grace).await?;
     if exit == Exit::OK
-        && let OnSuccess::Settle(outcome) = ending
+        && let OnSuccess::Settle(outcome) = on_success
     {
         settle(session, claim, outcome).await?;
     }
@@ -152,10 +152,10 @@ async fn run_granted(
 /// Records that the work under a primitive is done. If a response is lost, it tries again as long as the session lives.
 async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'static str) -> Result<(), Diagnostic> {
     // Each try is a request of its own, so that it is known whether one of them got no response.
-    let cluster = session.cluster().clone().timeout(SETTLE);
+    let cluster = session.cluster().clone().timeout(SETTLE_TIMEOUT);
     let owner = OwnerQuery { session: Some(session.id().to_owned()) };
     let request = rights::SETTLE.request(claim, &(owner, outcome.into()));
-    let mut is_open = false;
+    let mut may_have_settled = false;
     loop {
         let settled = tokio::select! {
             settled = cluster.send(request.clone()) => settled,
@@ -165,12 +165,12 @@ async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'stati
             Ok(_) => return Ok(()),
             // The claim has ended. If its session lives, an earlier try without a response has settled the claim,
             // unless another client released it in the session's name.
-            Err(error) if error.code == Code::Fenced => match session.lives().await {
-                Ok(true) if is_open => return Ok(()),
+            Err(error) if error.code == Code::Fenced => match session.is_alive().await {
+                Ok(true) if may_have_settled => return Ok(()),
                 Ok(_) => return Err(unrecorded(claim.0)),
                 Err(_) => {}
             },
-            Err(error) if error.code.is_retryable() => is_open |= error.maybe_applied,
+            Err(error) if error.code.is_retryable() => may_have_settled |= error.maybe_applied,
             Err(error) => return Err(error),
         }
         tokio::time::sleep(PAUSE).await;
@@ -183,7 +183,7 @@ fn unrecorded(right: &RightId) -> Diagnostic {
 }
 
 /// Time limit for the response to one try to settle.
-const SETTLE: Duration = Duration::from_secs(3);
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Default grace period between SIGTERM and SIGKILL. It is shorter if the session's TTL is short.
 pub(super) const GRACE: Duration = Duration::from_secs(1);
@@ -193,8 +193,8 @@ mod tests {
     use super::*;
 
     /// Calls `grace_within` with milliseconds.
-    fn grace(asked: Option<u64>, ttl: u64) -> Result<u128, Code> {
-        let granted = grace_within(asked.map(Duration::from_millis), Duration::from_millis(ttl));
+    fn grace(requested: Option<u64>, ttl: u64) -> Result<u128, Code> {
+        let granted = grace_within(requested.map(Duration::from_millis), Duration::from_millis(ttl));
         granted.map(|grace| grace.as_millis()).map_err(|error| error.code)
     }
 

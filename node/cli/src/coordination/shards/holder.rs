@@ -76,7 +76,7 @@ impl<'a> ShardHolder<'a> {
         let (session, mut signals) = (self.runner.session, signals()?);
         let mut changed = pin!(member.changed(joined.revision).fuse());
         let mut reported = pin!(member.report(self.report.subscribe()).fuse());
-        let mut expired = pin!(session.over(GuardPolicy::COMMAND).fuse());
+        let mut expired = pin!(session.must_stop(GuardPolicy::COMMAND).fuse());
         self.on_membership(joined);
         while self.order == RunnerCommand::Run || !self.commands.is_empty() {
             self.reconcile();
@@ -94,7 +94,7 @@ impl<'a> ShardHolder<'a> {
                 Some(signal) = signals.recv() => self.on_signal(signal),
                 Err(error) = &mut reported => self.fail(error, RunnerCommand::Stop),
                 // The guardians do the same. This is for one that is frozen, and for a member without commands.
-                () = &mut expired => self.fail(self.runner.lost(session.why()), RunnerCommand::Kill),
+                () = &mut expired => self.fail(self.runner.lost(session.end_reason()), RunnerCommand::Kill),
             }
         }
         self.result

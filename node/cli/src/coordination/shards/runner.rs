@@ -58,7 +58,7 @@ impl<'a> ShardRunner<'a> {
     ) -> Result<Self, Diagnostic> {
         let sentinel = Sentinel::start(session.watched())
             .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start a process: {error}")))?;
-        let (starts, signals) = (Semaphore::new(STARTS_AT_ONCE), broadcast::Sender::new(SIGNALS_MAX));
+        let (starts, signals) = (Semaphore::new(CONCURRENT_STARTS), broadcast::Sender::new(SIGNALS_MAX));
         Ok(Self { set, session, command, count, grace, output, sentinel, starts, signals })
     }
 
@@ -88,7 +88,7 @@ impl<'a> ShardRunner<'a> {
             self.check_restart(code, began.elapsed())?;
             pause = next_pause(pause, began.elapsed());
             note(&format!("the command ended with exit code {code}; it starts again in {pause:?}"));
-            let _ = timeout(pause, ordered(&mut orders, RunnerCommand::Stop)).await;
+            let _ = timeout(pause, wait_for_order(&mut orders, RunnerCommand::Stop)).await;
         }
         note("stopped");
         Ok(())
@@ -111,11 +111,13 @@ impl<'a> ShardRunner<'a> {
     ) -> Result<Option<GuardedCommand>, Diagnostic> {
         let _permit = tokio::select! {
             biased;
-            () = ordered(orders, RunnerCommand::Stop) => return Ok(None),
+            () = wait_for_order(orders, RunnerCommand::Stop) => return Ok(None),
             permit = self.starts.acquire() => permit,
         };
-        let right = (*self.session.until().borrow(), self.grace);
-        GuardedCommand::start(self.command, environment, right, GuardianWatch::Through(&self.sentinel)).await.map(Some)
+        let deadline = (*self.session.until().borrow(), self.grace);
+        GuardedCommand::start(self.command, environment, deadline, GuardianWatch::Through(&self.sentinel))
+            .await
+            .map(Some)
     }
 
     /// Passes renewals, signals and orders on to a command until it has ended. Returns its exit code.
@@ -127,9 +129,9 @@ impl<'a> ShardRunner<'a> {
         let ended = loop {
             tokio::select! {
                 ended = guarded.ended() => break ended?,
-                Ok(()) = until.changed() => guarded.lasts(*until.borrow_and_update()),
+                Ok(()) = until.changed() => guarded.set_expiry(*until.borrow_and_update()),
                 Ok(signal) = signals.recv() => guarded.signal(signal),
-                () = ordered(orders, if is_stopping { RunnerCommand::Kill } else { RunnerCommand::Stop }) => {
+                () = wait_for_order(orders, if is_stopping { RunnerCommand::Kill } else { RunnerCommand::Stop }) => {
                     if *orders.borrow() == RunnerCommand::Kill {
                         break guarded.kill().await?;
                     }
@@ -149,9 +151,9 @@ impl<'a> ShardRunner<'a> {
     /// Returns an error if a command that has ended without an order must not start again.
     fn check_restart(&self, code: u8, lifetime: Duration) -> Result<(), Diagnostic> {
         if self.session.ends_within(self.grace) {
-            return Err(self.lost(self.session.why()));
+            return Err(self.lost(self.session.end_reason()));
         }
-        if CANNOT_START.contains(&code) && lifetime < STEADY {
+        if CANNOT_START.contains(&code) && lifetime < STABLE_AFTER {
             let why = format!("cannot start `{}`: exit code {code}", self.command[0].display());
             return Err(Diagnostic::new(Code::Usage, why).hint("check that the program exists and is executable"));
         }
@@ -160,26 +162,26 @@ impl<'a> ShardRunner<'a> {
 }
 
 /// Waits for this order or a stricter one.
-async fn ordered(orders: &mut RunnerCommands, least: RunnerCommand) {
+async fn wait_for_order(orders: &mut RunnerCommands, least: RunnerCommand) {
     let _ = orders.wait_for(|order| *order >= least).await; // Without a holder, the command must end, too.
 }
 
 /// Returns the pause before a command starts again.
 fn next_pause(last: Duration, lifetime: Duration) -> Duration {
-    if lifetime >= STEADY { BACKOFF.first } else { BACKOFF.after(last) }
+    if lifetime >= STABLE_AFTER { BACKOFF.first } else { BACKOFF.after(last) }
 }
 
 /// The exit codes with which the guardian and shells report a program that is not executable or does not exist.
 const CANNOT_START: [u8; 2] = [126, 127];
 
 /// Time after which a command counts as running stably, so that its restart delay is reset.
-const STEADY: Duration = Duration::from_secs(10);
+const STABLE_AFTER: Duration = Duration::from_secs(10);
 
 /// The delays before the restarts of a command.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// Number of commands that start at the same time. Hundreds of starts would delay the renewals of the session.
-const STARTS_AT_ONCE: usize = 4;
+const CONCURRENT_STARTS: usize = 4;
 
 /// Number of signals that may wait to be passed on.
 const SIGNALS_MAX: usize = 16;
@@ -191,6 +193,6 @@ mod tests {
     #[test]
     fn the_pause_has_a_limit_and_is_short_again_after_a_steady_run() {
         assert_eq!(next_pause(BACKOFF.longest, Duration::ZERO), BACKOFF.longest);
-        assert_eq!(next_pause(BACKOFF.longest, STEADY), BACKOFF.first);
+        assert_eq!(next_pause(BACKOFF.longest, STABLE_AFTER), BACKOFF.first);
     }
 }

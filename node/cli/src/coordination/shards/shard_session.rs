@@ -37,7 +37,7 @@ impl ShardSession<'_> {
     /// Returns the membership when it has another revision than `known`, or after [`LONG_POLL`].
     pub(super) async fn changed(&self, known: u64) -> Result<ShardMembership, Diagnostic> {
         let query = ShardsQuery { after: Some(Revision(known)), wait: Some(LONG_POLL) };
-        answered(|| self.cluster.poll(shards::GET_MEMBER.request(self.path(), &query), LONG_POLL)).await
+        with_retries(|| self.cluster.poll(shards::GET_MEMBER.request(self.path(), &query), LONG_POLL)).await
     }
 
     /// Sends the latest report after each change. Returns only if the cluster refuses one.
@@ -46,11 +46,11 @@ impl ShardSession<'_> {
         loop {
             let report = reports.wait_for(|report| *report != sent).await.expect("the holder lives longer").clone();
             if report.is_draining && !sent.is_draining {
-                answered(|| self.cluster.call(shards::DRAIN, self.path(), &())).await?;
+                with_retries(|| self.cluster.call(shards::DRAIN, self.path(), &())).await?;
             }
             if !report.stopped.is_empty() {
                 let release = ReleaseShards { fences: report.stopped.clone() };
-                answered(|| self.cluster.call(shards::RELEASE, self.path(), &release)).await?;
+                with_retries(|| self.cluster.call(shards::RELEASE, self.path(), &release)).await?;
             }
             sent = report;
         }
@@ -62,12 +62,12 @@ impl ShardSession<'_> {
 }
 
 /// Repeats a request until it gets a response. The caller gives up when its session expires.
-async fn answered<F>(request: impl Fn() -> F) -> Result<ShardMembership, Diagnostic>
+async fn with_retries<F>(request: impl Fn() -> F) -> Result<ShardMembership, Diagnostic>
 where
     F: Future<Output = Result<ShardMembership, Diagnostic>>,
 {
     match retrying(Duration::MAX, request).await {
         Err(error) if error.code == Code::NoSession => Ok(ShardMembership::default()),
-        answer => answer,
+        response => response,
     }
 }

@@ -79,8 +79,8 @@ async fn follow(name: &str, frame: &Frame) -> Result<Infallible, Diagnostic> {
         let query = ShardsQuery { after: Some(Revision(shown.revision)), wait: Some(LONG_POLL) };
         // A rebuilt cluster may have other members at the same revision.
         while (set.revision, &set.members) == (shown.revision, &shown.members) {
-            let ask = || cluster.poll(shards::GET.document().request(name, &query), LONG_POLL);
-            set = reconnecting(frame.timeout, output, ask).await?;
+            let poll = || cluster.poll(shards::GET.document().request(name, &query), LONG_POLL);
+            set = reconnecting(frame.timeout, output, poll).await?;
         }
     }
 }

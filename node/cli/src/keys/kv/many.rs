@@ -73,15 +73,16 @@ pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnos
     let body = source.read_within(api::types::BODY_MAX)?;
     let request =
         kv::TRANSACT.at(()).bytes(parse::text_of_file(&body).into_owned()).header("content-type", "application/json");
-    let answer: Document<TransactionAnswer<Value>> = frame.cluster()?.send(request.with_random_key()).await?.json()?;
-    let has_held = answer.held;
+    let response: Document<TransactionAnswer<Value>> =
+        frame.cluster()?.send(request.with_random_key()).await?.json()?;
+    let has_held = response.held;
     match frame.output.format() {
-        Format::Json | Format::Jsonl => frame.output.json(answer),
-        Format::Name => frame.output.line(answer.revision.to_string()),
+        Format::Json | Format::Jsonl => frame.output.json(response),
+        Format::Name => frame.output.line(response.revision.to_string()),
         Format::Table | Format::Wide => {
             let held = if has_held { "the conditions held" } else { "a condition did not hold" };
-            frame.output.line(format!("{held}; revision {}", answer.revision));
-            answer.results.iter().for_each(|result| frame.output.line(escaping::json(&result.to_string())));
+            frame.output.line(format!("{held}; revision {}", response.revision));
+            response.results.iter().for_each(|result| frame.output.line(escaping::json(&result.to_string())));
         }
     }
     Ok(if has_held { Exit::OK } else { Code::Conflict.into() })

@@ -83,22 +83,22 @@ impl WatchPrinter<'_> {
             None if self.args.snapshot => self.snapshot(self.newest().await?).await?,
             None => self.newest().await?,
         };
-        let mut left = self.args.count.unwrap_or(usize::MAX);
+        let mut remaining = self.args.count.unwrap_or(usize::MAX);
         loop {
             if position.snapshot_end().is_some_and(|end| end <= position.revision) {
                 self.end_snapshot(&mut position);
             }
-            if left == 0 && position.pages.is_empty() {
+            if remaining == 0 && position.pages.is_empty() {
                 return Ok(Exit::OK);
             }
             match reconnecting(None, self.output, || self.poll(Some(&position))).await {
                 Ok((answer, cluster_id)) => {
                     position.cluster_id = cluster_id.or(position.cluster_id);
                     let later = self.complete_snapshot(&mut position, &answer);
-                    for (index, change) in later.iter().enumerate().take(left) {
+                    for (index, change) in later.iter().enumerate().take(remaining) {
                         let has_more = later.get(index + 1).is_some_and(|next| next.revision == change.revision);
                         self.show(&change.json, change, has_more);
-                        left -= 1;
+                        remaining -= 1;
                     }
                 }
                 Err(gap) if gap.code == Code::Compacted => position = self.resync(&gap).await?,

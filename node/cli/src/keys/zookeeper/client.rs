@@ -56,10 +56,10 @@ impl ZooKeeper {
     }
 
     async fn greet(address: &str, hello: ConnectRequest, tls: Option<&PortClient>) -> Result<Self, Diagnostic> {
-        let stream = in_time(address, TcpStream::connect(address)).await?;
-        stream.set_nodelay(true).map_err(|error| broken(address, error))?;
+        let stream = with_timeout(address, TcpStream::connect(address)).await?;
+        stream.set_nodelay(true).map_err(|error| connection_error(address, error))?;
         let stream: Box<dyn Stream> = match tls {
-            Some(tls) => Box::new(in_time(address, tls.connect(api::address::host(address), stream)).await?),
+            Some(tls) => Box::new(with_timeout(address, tls.connect(api::address::host(address), stream)).await?),
             None => Box::new(stream),
         };
         let mut client = Self {
@@ -74,9 +74,9 @@ impl ZooKeeper {
             zxid: hello.last_zxid,
         };
         hello.encode(&mut client.unsent);
-        client.session = Welcome::decode(&client.frame().await?).map_err(|error| broken(address, error))?;
+        client.session = Welcome::decode(&client.frame().await?).map_err(|error| connection_error(address, error))?;
         if client.session.timeout_ms <= 0 {
-            return Err(broken(address, wire::Code::SESSION_EXPIRED));
+            return Err(connection_error(address, wire::Code::SESSION_EXPIRED));
         }
         Ok(client)
     }
@@ -113,8 +113,8 @@ impl ZooKeeper {
     /// Waits for the reply to the oldest request.
     pub async fn receive(&mut self) -> Result<ServerReply, Diagnostic> {
         loop {
-            if let Some(answer) = self.take().await? {
-                return Ok(answer);
+            if let Some(reply) = self.take().await? {
+                return Ok(reply);
             }
         }
     }
@@ -144,7 +144,7 @@ impl ZooKeeper {
     /// Handles one frame. Returns its reply, unless it is an event.
     async fn take(&mut self) -> Result<Option<ServerReply>, Diagnostic> {
         let frame = self.frame().await?;
-        let malformed = |error: wire::Malformed| broken(&self.address, error);
+        let malformed = |error: wire::Malformed| connection_error(&self.address, error);
         let (Header { xid, zxid, code }, body) = Header::decode(&frame).map_err(malformed)?;
         if xid == EVENT_XID {
             let event = WatchNotification::decode(body).map_err(malformed)?;
@@ -165,17 +165,18 @@ impl ZooKeeper {
         let Self { address, stream, received, unsent, session, .. } = self;
         let mut silence = Duration::ZERO;
         while silence < TIMEOUT {
-            match wire::take_frame(received, REPLY_MAX).map_err(|error| broken(address, error))? {
+            match wire::take_frame(received, REPLY_MAX).map_err(|error| connection_error(address, error))? {
                 Some(frame) if frame.starts_with(&PING_XID.to_be_bytes()) => continue,
                 Some(frame) => return Ok(frame),
                 None => {
-                    in_time(address, async { stream.write_all_buf(unsent).await.and(stream.flush().await) }).await?
+                    with_timeout(address, async { stream.write_all_buf(unsent).await.and(stream.flush().await) })
+                        .await?
                 }
             }
             received.reserve(READ_BYTES);
             if let Ok(read) = tokio::time::timeout(PING_AFTER, stream.read_buf(received)).await {
-                if read.map_err(|error| broken(address, error))? == 0 {
-                    return Err(broken(address, "it closed the connection"));
+                if read.map_err(|error| connection_error(address, error))? == 0 {
+                    return Err(connection_error(address, "it closed the connection"));
                 }
             } else {
                 silence += PING_AFTER;
@@ -193,18 +194,18 @@ pub fn create(path: String, data: Option<Bytes>) -> Create {
     Create { op: op::CREATE, path, data, acl: Acl::open(), flags: 0, ttl_ms: None }
 }
 
-async fn in_time<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
+async fn with_timeout<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
     match tokio::time::timeout(TIMEOUT, work).await {
-        Ok(result) => result.map_err(|error| broken(address, error)),
+        Ok(result) => result.map_err(|error| connection_error(address, error)),
         Err(_) => Err(silent(address)),
     }
 }
 
 fn silent(address: &str) -> Diagnostic {
-    broken(address, format!("no answer within {} s", TIMEOUT.as_secs()))
+    connection_error(address, format!("no answer within {} s", TIMEOUT.as_secs()))
 }
 
-fn broken(address: &str, why: impl std::fmt::Display) -> Diagnostic {
+fn connection_error(address: &str, why: impl std::fmt::Display) -> Diagnostic {
     Diagnostic::new(Code::Unreachable, format!("cannot talk to ZooKeeper at {address}: {why}")).hint(format!(
         "check that this is ZooKeeper's client port, and that the server has a quorum: send `srvr` to {address}. For \
          a TLS port, give its certificate authority, and a client certificate if it requires one"

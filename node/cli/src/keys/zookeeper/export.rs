@@ -62,9 +62,10 @@ async fn read(cluster: &Cluster, key: &str) -> Result<TreePath, Diagnostic> {
 
 async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut CopySummary) -> Result<(), Diagnostic> {
     // A root that was never changed here must not replace the data and the access list of the ensemble's.
-    let is_news = |path: &&TreePath| !path.path.key.is_empty() || path.path.version > 0 || path.path.access_version > 0;
+    let needs_writing =
+        |path: &&TreePath| !path.path.key.is_empty() || path.path.version > 0 || path.path.access_version > 0;
     let creates: Vec<Create> =
-        paths.iter().filter(is_news).map(|path| creation(&path.path)).collect::<Result<_, _>>()?;
+        paths.iter().filter(needs_writing).map(|path| creation(&path.path)).collect::<Result<_, _>>()?;
     creates.iter().for_each(|create| target.send(&Request::Create(create.clone())));
     let mut existing = Vec::new();
     for create in creates {

@@ -27,10 +27,10 @@ pub(super) enum ZnodeKind {
 pub(super) struct ZnodeKinds(HashMap<String, (i64, ZnodeKind)>);
 
 /// Reads the files in these directories, or in their subdirectories `version-2`.
-pub(super) fn read(folders: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
+pub(super) fn read(directories: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
     let mut kinds = ZnodeKinds::default();
-    let Some(first) = folders.first() else { return Ok(kinds) };
-    let (snapshots, logs) = (files(folders, "snapshot.")?, files(folders, "log.")?);
+    let Some(first) = directories.first() else { return Ok(kinds) };
+    let (snapshots, logs) = (files(directories, "snapshot.")?, files(directories, "log.")?);
     let hint = "name ZooKeeper's dataDir, and with a second --data its dataLogDir; snapshots must not be compressed";
     let mut readable =
         snapshots.iter().rev().filter(|(_, file)| open(file).and_then(|from| kinds.snapshot(from)).is_ok());
@@ -157,11 +157,12 @@ impl<R: Read> FieldReader<R> {
 }
 
 /// Returns the files whose names are a prefix and a hexadecimal zxid, oldest first.
-fn files(folders: &[PathBuf], prefix: &str) -> Result<Vec<(u64, PathBuf)>, Diagnostic> {
+fn files(directories: &[PathBuf], prefix: &str) -> Result<Vec<(u64, PathBuf)>, Diagnostic> {
     let mut found = Vec::new();
-    for folder in folders {
-        let folder = Some(folder.join("version-2")).filter(|inner| inner.is_dir()).unwrap_or_else(|| folder.clone());
-        for entry in fs::read_dir(&folder).map_err(|error| unreadable(&folder, &error))?.flatten() {
+    for directory in directories {
+        let directory =
+            Some(directory.join("version-2")).filter(|inner| inner.is_dir()).unwrap_or_else(|| directory.clone());
+        for entry in fs::read_dir(&directory).map_err(|error| unreadable(&directory, &error))?.flatten() {
             let name = entry.file_name();
             let zxid = name.to_str().and_then(|name| u64::from_str_radix(name.strip_prefix(prefix)?, 16).ok());
             found.extend(zxid.map(|zxid| (zxid, entry.path())));

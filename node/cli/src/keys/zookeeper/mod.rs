@@ -115,7 +115,7 @@ impl SubtreeArgs {
                     .hint("write HOST:PORT, for example zk1:2181, and the path as the next argument")
             })?;
             if opened.is_err() {
-                opened = ZooKeeper::open_with(server, SESSION, tls.as_ref()).await;
+                opened = ZooKeeper::open_with(server, SESSION_TIMEOUT, tls.as_ref()).await;
             }
         }
         let mut server = opened?;
@@ -187,7 +187,7 @@ const NEEDS_AUTH: &str =
 const SYSTEM: &str = "zookeeper";
 
 /// The session must outlast a failover of the cluster on the other side.
-const SESSION: Duration = Duration::from_secs(40);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The number of znodes whose requests are in flight concurrently.
 const WINDOW: usize = 128;

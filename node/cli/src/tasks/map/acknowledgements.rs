@@ -16,15 +16,15 @@ use super::saved::{Saved, sync, sync_tasks};
 pub(super) struct Acknowledgements {
     cluster: Cluster,
     /// The directory of `--results`.
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
     unsent: AcknowledgementQueue,
     /// The tasks of failed requests. A cluster refuses all of them until its upgrade is complete.
     failed: AcknowledgementQueue,
 }
 
 impl Acknowledgements {
-    pub(super) fn new(cluster: Cluster, folder: Option<PathBuf>) -> Self {
-        Self { cluster, folder, unsent: AcknowledgementQueue::default(), failed: AcknowledgementQueue::default() }
+    pub(super) fn new(cluster: Cluster, directory: Option<PathBuf>) -> Self {
+        Self { cluster, directory, unsent: AcknowledgementQueue::default(), failed: AcknowledgementQueue::default() }
     }
 
     /// Notes that the run no longer needs the record of a task.
@@ -63,14 +63,14 @@ impl Acknowledgements {
             let saved = Vec::from_iter(queue.borrow().iter().take(BATCH_MAX).cloned());
             let (count, mut batch) = (saved.len(), AcknowledgeTasks::default());
             batch.tasks = sync_tasks(saved).await;
-            if let Some(folder) = &self.folder {
+            if let Some(directory) = &self.directory {
                 // A directory that cannot be listed cannot be synced. The failure is ignored, because the cluster would
                 // otherwise fill up with records.
-                sync(vec![folder.clone()]).await;
+                sync(vec![directory.clone()]).await;
             }
-            let answer = self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await;
+            let response = self.cluster.fetch(ACKNOWLEDGE.request((), &batch)).await;
             queue.borrow_mut().drain(..count);
-            if answer.is_err() {
+            if response.is_err() {
                 return push(&self.failed, batch.tasks.into_iter().map(|task| Saved { task, files: Vec::new() }));
             }
         }
@@ -81,8 +81,8 @@ impl Acknowledgements {
 type AcknowledgementQueue = RefCell<VecDeque<Saved>>;
 
 fn push(queue: &AcknowledgementQueue, tasks: impl IntoIterator<Item = Saved>) {
-    let room = QUEUE_MAX - queue.borrow().len();
-    queue.borrow_mut().extend(tasks.into_iter().take(room));
+    let capacity = QUEUE_MAX - queue.borrow().len();
+    queue.borrow_mut().extend(tasks.into_iter().take(capacity));
 }
 
 /// Interval at which acknowledgements are sent. They are batched because each request is an entry of the log.

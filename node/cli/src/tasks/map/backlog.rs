@@ -37,32 +37,33 @@ pub(super) struct PrintBacklog {
 struct BacklogLines {
     in_flight: BTreeSet<u64>,
     /// The lines in flight that wait for their turn to get another task.
-    returning: BTreeSet<u64>,
+    resubmitting: BTreeSet<u64>,
     results: BTreeMap<u64, EndedLine>,
     /// Size of the results, in bytes.
     bytes: usize,
     /// Size of the results with a file on a node, in bytes.
-    held: usize,
+    bytes_with_files: usize,
     /// Expected size of a result, in bytes. It rises immediately with a large result, and falls slowly.
-    expected: usize,
+    expected_bytes: usize,
 }
 
 impl PrintBacklog {
     /// Creates a backlog for the value of `--jobs`. Without one, the first outputs are expected to have the greatest size.
     pub(super) fn new(jobs: Option<NonZeroU32>, quota_bytes: u64) -> Self {
         let window = jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
-        let lines = BacklogLines { expected: if jobs.is_some() { 0 } else { MAX_VALUE }, ..BacklogLines::default() };
+        let lines =
+            BacklogLines { expected_bytes: if jobs.is_some() { 0 } else { MAX_VALUE }, ..BacklogLines::default() };
         Self { lines: watch::Sender::new(lines), window, quota: usize::try_from(quota_bytes).unwrap_or(usize::MAX) }
     }
 
     /// Waits until another line may begin.
-    pub(super) async fn room(&self) {
+    pub(super) async fn wait_for_capacity(&self) {
         let is_open = self.lines.subscribe().wait_for(|lines| self.allows(lines, lines.in_flight.len())).await.is_ok();
         assert!(is_open, "`self` keeps the channel open");
     }
 
     /// Returns true if another line may begin.
-    pub(super) fn has_room(&self) -> bool {
+    pub(super) fn has_capacity(&self) -> bool {
         let lines = self.lines.borrow();
         self.allows(&lines, lines.in_flight.len())
     }
@@ -71,12 +72,12 @@ impl PrintBacklog {
     pub(super) fn take_turn(&self, number: u64) -> bool {
         let mut has_turn = false;
         self.lines.send_modify(|lines| {
-            lines.returning.insert(number);
+            lines.resubmitting.insert(number);
             let (earlier, active) =
-                (lines.in_flight.range(..number).count(), lines.in_flight.len() - lines.returning.len());
+                (lines.in_flight.range(..number).count(), lines.in_flight.len() - lines.resubmitting.len());
             has_turn = active < self.window && (earlier == 0 || self.allows(lines, earlier));
             if has_turn {
-                lines.returning.remove(&number);
+                lines.resubmitting.remove(&number);
             }
         });
         has_turn
@@ -91,8 +92,8 @@ impl PrintBacklog {
     pub(super) fn add(&self, result: EndedLine) {
         self.lines.send_modify(|lines| {
             lines.bytes += bytes(&result);
-            lines.held += held(&result);
-            lines.expected = bytes(&result).max(lines.expected / 16 * 15);
+            lines.bytes_with_files += bytes_with_files(&result);
+            lines.expected_bytes = bytes(&result).max(lines.expected_bytes / 16 * 15);
             lines.in_flight.remove(&result.task.line.number);
             lines.results.insert(result.task.line.number, result);
         });
@@ -109,7 +110,7 @@ impl PrintBacklog {
         self.lines.send_modify(|lines| {
             first = lines.results.pop_first().map(|(_, result)| result);
             lines.bytes -= first.as_ref().map_or(0, bytes);
-            lines.held -= first.as_ref().map_or(0, held);
+            lines.bytes_with_files -= first.as_ref().map_or(0, bytes_with_files);
         });
         first
     }
@@ -126,7 +127,7 @@ impl PrintBacklog {
 
     /// Returns true if a line may run while `others` lines are in flight.
     fn allows(&self, lines: &BacklogLines, others: usize) -> bool {
-        let fitting = (self.quota / 2).saturating_sub(lines.held) / lines.expected.max(1);
+        let fitting = (self.quota / 2).saturating_sub(lines.bytes_with_files) / lines.expected_bytes.max(1);
         others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX
     }
 }
@@ -145,7 +146,7 @@ fn bytes(result: &EndedLine) -> usize {
     RESULT_BYTES + result.task.line.text.len() + result.task.line.payload.len() + output + failure
 }
 
-fn held(result: &EndedLine) -> usize {
+fn bytes_with_files(result: &EndedLine) -> usize {
     if result.output.has_files() { bytes(result) } else { 0 }
 }
 
@@ -177,7 +178,7 @@ mod tests {
     }
 
     fn fill(backlog: &PrintBacklog, first: u64) -> usize {
-        (first..).take_while(|_| backlog.has_room()).for_each(|number| backlog.begin(number));
+        (first..).take_while(|_| backlog.has_capacity()).for_each(|number| backlog.begin(number));
         backlog.in_flight()
     }
 
@@ -199,7 +200,7 @@ mod tests {
         // Line 2 runs at first. Then its output is missing, too.
         assert_eq!([1, 2, 1, 2].map(|number| backlog.take_turn(number)), [false, false, true, false]);
         backlog.add(result(1, 0));
-        assert!(!backlog.has_room() && backlog.take_turn(2));
+        assert!(!backlog.has_capacity() && backlog.take_turn(2));
     }
 
     #[test]
@@ -207,10 +208,10 @@ mod tests {
         let backlog = PrintBacklog::new(None, u64::MAX);
         (1..=3).for_each(|number| backlog.begin(number));
         backlog.add(result(3, BYTES_MAX));
-        assert!(!backlog.has_room() && !backlog.has_next());
+        assert!(!backlog.has_capacity() && !backlog.has_next());
         assert_eq!([1, 2].map(|number| backlog.take_turn(number)), [true, false]);
         (1..=2).for_each(|number| backlog.add(result(number, 0)));
         assert!(std::iter::from_fn(|| backlog.pop()).map(|result| result.task.line.number).eq(1..=3));
-        assert!(backlog.has_room());
+        assert!(backlog.has_capacity());
     }
 }

@@ -37,7 +37,7 @@ impl Collector<'_> {
     /// unfinished line has reported.
     pub(super) async fn print_all(&mut self, progress: &RefCell<Option<String>>) -> Result<(), Diagnostic> {
         let (waiter, backlog) = (self.waiter, &self.waiter.submitter.backlog);
-        let (mut looks, mut has_input) = (tokio::time::interval(LOOK), true);
+        let (mut progress_ticks, mut has_input) = (tokio::time::interval(PROGRESS_INTERVAL), true);
         while has_input || !self.waits.is_empty() || backlog.has_next() {
             if self.failures_left == Some(0) {
                 return Err(Diagnostic::new(Code::TaskFailed, "stopped by --max-failures"));
@@ -50,7 +50,7 @@ impl Collector<'_> {
                 Some(ended) = self.waits.next() => self.receive(ended?),
                 // Thousands of results may follow a slow line. Meanwhile, new lines begin, and signals are noticed.
                 () = consume_budget(), if backlog.has_next() => self.print_first().await?,
-                _ = looks.tick() => {
+                _ = progress_ticks.tick() => {
                     let first = progress.borrow();
                     self.counts.progress(backlog.in_flight(), backlog.results(), first.as_deref(), self.output);
                 }
@@ -62,23 +62,23 @@ impl Collector<'_> {
     /// Cancels the unfinished tasks. With JSON output, it prints all finished lines, even out of order, because each
     /// object names its line. After too many failures, it prints them in any format, because the failures may be behind
     /// a slow line. `is_stdout_open` is false if the reader of stdout has closed it.
-    pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_read: bool) {
-        let is_logged = is_read && self.output.is_json();
+    pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_stdout_open: bool) {
+        let prints_json = is_stdout_open && self.output.is_json();
         self.waiter.submitter.stopping.cancel();
         self.copied = CopiedPrefix::default();
-        if is_logged {
+        if prints_json {
             // These come first, because the cluster may not respond, and a second signal may follow.
             self.print_arrived().await;
         }
-        let is_known = submit.is_terminated() || tokio::time::timeout(ANSWER_TIMEOUT, submit).await.is_ok();
+        let has_submitted = submit.is_terminated() || tokio::time::timeout(RESPONSE_TIMEOUT, submit).await.is_ok();
         let cancellation = self.waiter.cancel_all().await;
-        let unprinted = if is_logged || (is_read && self.failures_left == Some(0)) {
+        let unprinted = if prints_json || (is_stdout_open && self.failures_left == Some(0)) {
             self.print_late(cancellation.ended).await
         } else {
             self.waiter.submitter.backlog.results() + cancellation.ended.len()
         };
-        let note = |is_so: bool, text: &str| {
-            if is_so && is_read {
+        let note = |condition: bool, text: &str| {
+            if condition && is_stdout_open {
                 self.output.note(text);
             }
         };
@@ -90,7 +90,10 @@ impl Collector<'_> {
         );
         let later = "the cluster cancels them when it notices that this program has exited";
         note(left > 0, &format!("not cancelled in time: {left}; {later}"));
-        note(!is_known, "the last submission got no response; `tenure task ls` shows whether its tasks were recorded");
+        note(
+            !has_submitted,
+            "the last submission got no response; `tenure task ls` shows whether its tasks were recorded",
+        );
     }
 
     /// Prints the results that this process has, also those behind a line that has not ended.
@@ -115,7 +118,7 @@ impl Collector<'_> {
             self.waits.push(self.waiter.wait(task).boxed_local());
         }
         while !tasks.is_empty()
-            && let Ok(Some(ended)) = tokio::time::timeout(ANSWER_TIMEOUT, self.waits.next()).await
+            && let Ok(Some(ended)) = tokio::time::timeout(RESPONSE_TIMEOUT, self.waits.next()).await
         {
             if let Ok(ended) = ended {
                 tasks.remove(&ended.task.id);
@@ -165,7 +168,7 @@ impl Collector<'_> {
 }
 
 /// Interval between two updates of the progress.
-const LOOK: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time that a stopping run waits for the response to its last submission, and for each further result.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -77,14 +77,14 @@ impl LineCounts {
     }
 
     /// Adds the progress of the run to an error.
-    pub(super) fn broken_off(self, error: Diagnostic) -> Diagnostic {
-        let far = format!("{} lines were done, and their outputs printed", self.lines);
+    pub(super) fn add_to_error(self, error: Diagnostic) -> Diagnostic {
+        let progress = format!("{} lines were done, and their outputs printed", self.lines);
         if error.code.is_retryable() {
             let what = "when `tenure status` shows a master, run the remaining lines again; \
                         the cluster cancels their old tasks within a minute";
-            return error.cause(far).hint(what);
+            return error.cause(progress).hint(what);
         }
-        error.cause(far)
+        error.cause(progress)
     }
 
     pub(super) fn finish(self, output: &Output) -> Exit {

@@ -49,10 +49,10 @@ impl EndedLine {
         });
         let text = &task.line.text;
         // A job gives the summary of an input instead of the input.
-        let is_input = task.line.payload == *text || (view.line_text.is_some() && view.line_text == view.summary);
+        let is_raw_line = task.line.payload == *text || (view.line_text.is_some() && view.line_text == view.summary);
         let may_need_json = view.state == TaskState::Failed
             && view.kind != exec::KIND
-            && is_input
+            && is_raw_line
             && serde_json::from_slice::<IgnoredAny>(text).is_err();
         let earlier = || view.history.iter().filter(|event| (1..view.attempts).contains(&event.attempt));
         Self {

@@ -21,7 +21,7 @@ use crate::compat;
 /// A shared wait for many tasks. If it is dropped, it sends no more requests.
 pub(super) struct EndWatcher {
     waiters: mpsc::UnboundedSender<(String, EndSender)>,
-    asks: JoinHandle<()>,
+    requests: JoinHandle<()>,
 }
 
 /// The channel through which a waiter receives its finished task.
@@ -30,11 +30,11 @@ type EndSender = oneshot::Sender<Result<Task, Diagnostic>>;
 impl EndWatcher {
     pub(super) fn new(cluster: Cluster) -> Self {
         let (waiters, new) = mpsc::unbounded_channel();
-        Self { waiters, asks: tokio::spawn(ask(cluster, new)) }
+        Self { waiters, requests: tokio::spawn(poll_tasks(cluster, new)) }
     }
 
     /// Waits until a task has ended, for as long as it takes, and returns it.
-    pub(super) async fn of(&self, task: &str) -> Result<Task, Diagnostic> {
+    pub(super) async fn wait_for(&self, task: &str) -> Result<Task, Diagnostic> {
         let (waiter, ended) = oneshot::channel();
         let _ = self.waiters.send((task.to_owned(), waiter));
         ended.await.unwrap_or_else(|_| {
@@ -45,48 +45,48 @@ impl EndWatcher {
 
 impl Drop for EndWatcher {
     fn drop(&mut self) {
-        self.asks.abort();
+        self.requests.abort();
     }
 }
 
-async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, EndSender)>) {
+async fn poll_tasks(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, EndSender)>) {
     let mut waiters: HashMap<String, EndSender> = HashMap::new();
     // The tasks that are in no request at the moment.
-    let mut unasked: Vec<String> = Vec::new();
-    let mut asks = FuturesUnordered::new();
+    let mut unrequested: Vec<String> = Vec::new();
+    let mut requests = FuturesUnordered::new();
     loop {
         tokio::select! {
             Some((task, waiter)) = new.recv() => {
-                unasked.push(task.clone());
+                unrequested.push(task.clone());
                 waiters.insert(task, waiter);
                 while let Ok((task, waiter)) = new.try_recv() {
-                    unasked.push(task.clone());
+                    unrequested.push(task.clone());
                     waiters.insert(task, waiter);
                 }
             }
-            Some((asked, answer)) = asks.next() => {
-                let asked: Vec<String> = asked;
-                match answer {
+            Some((requested, response)) = requests.next() => {
+                let requested: Vec<String> = requested;
+                match response {
                     Ok(ended) => {
                         for (task, result) in results(ended) {
                             if let Some(waiter) = waiters.remove(&task) {
                                 let _ = waiter.send(result);
                             }
                         }
-                        unasked.extend(asked.into_iter().filter(|task| waiters.contains_key(task)));
+                        unrequested.extend(requested.into_iter().filter(|task| waiters.contains_key(task)));
                     }
                     Err(error) => {
                         let error: Diagnostic = error;
-                        let failed = asked.iter().filter_map(|task| waiters.remove(task));
+                        let failed = requested.iter().filter_map(|task| waiters.remove(task));
                         failed.for_each(|waiter| drop(waiter.send(Err(error.clone()))));
                     }
                 }
             }
             else => return,
         }
-        while !unasked.is_empty() && asks.len() < ASKS_MAX {
-            let some = unasked.drain(..unasked.len().min(TASKS_MAX)).collect();
-            asks.push(ended(cluster.clone(), some));
+        while !unrequested.is_empty() && requests.len() < REQUESTS_MAX {
+            let batch = unrequested.drain(..unrequested.len().min(TASKS_MAX)).collect();
+            requests.push(ended(cluster.clone(), batch));
         }
     }
 }
@@ -94,17 +94,17 @@ async fn ask(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, EndSend
 /// Asks which of these tasks have ended. The node responds shortly after one has.
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
     let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(LONG_POLL), ..TasksQuery::default() };
-    let answer = match cluster.poll(task::ENDED.request((), &query), LONG_POLL).await {
+    let response = match cluster.poll(task::ENDED.request((), &query), LONG_POLL).await {
         Err(error) if error.code == Code::Usage => compat::ended_one_by_one(&cluster, &tasks).await,
-        answer => answer,
+        response => response,
     };
-    (tasks, answer)
+    (tasks, response)
 }
 
 /// Returns the result of each task in the response that needs no more waiting.
-fn results(answer: EndedTasks) -> impl Iterator<Item = (String, Result<Task, Diagnostic>)> {
-    let ended = answer.tasks.into_iter().map(|task| (task.id.clone(), Ok(task)));
-    let missing = answer.missing.into_iter().map(|task| {
+fn results(response: EndedTasks) -> impl Iterator<Item = (String, Result<Task, Diagnostic>)> {
+    let ended = response.tasks.into_iter().map(|task| (task.id.clone(), Ok(task)));
+    let missing = response.missing.into_iter().map(|task| {
         let why = Diagnostic::new(
             Code::NotFound,
             format!("no task {task}: its record has expired, so it may have run; use a longer --keep"),
@@ -116,7 +116,7 @@ fn results(answer: EndedTasks) -> impl Iterator<Item = (String, Result<Task, Dia
 
 /// Maximum number of requests at a time. If all of them wait for other tasks, the end of a task is noticed when the
 /// next request returns.
-const ASKS_MAX: usize = 8;
+const REQUESTS_MAX: usize = 8;
 
 /// Maximum number of tasks in one request. They must fit into the first line of the request.
 const TASKS_MAX: usize = 500;

@@ -73,8 +73,8 @@ pub(super) fn unreadable(error: io::Error) -> Diagnostic {
 
 /// Removes the byte order marks that joined files leave at the beginning of a line. Returns true if there was one.
 pub(super) fn strip_marks(text: &mut Vec<u8>) -> bool {
-    let marks = text.chunks(MARK).take_while(|chunk| *chunk == UTF8_MARK).count();
-    text.drain(..marks * MARK);
+    let marks = text.chunks(MARK_LEN).take_while(|chunk| *chunk == UTF8_MARK).count();
+    text.drain(..marks * MARK_LEN);
     marks > 0
 }
 
@@ -109,7 +109,7 @@ impl<R: Read> InputSplitter<R> {
     /// Reads the first bytes, because a byte order mark there gives the encoding.
     pub(super) fn new(mut source: R, is_null: bool) -> io::Result<Self> {
         let mut first = Vec::new();
-        while first.len() < MARK && !is_null {
+        while first.len() < MARK_LEN && !is_null {
             // A terminal returns the bytes that it has, and the others only after the next line. So this reads byte
             // by byte.
             let mut byte = [0];
@@ -210,7 +210,7 @@ pub(super) const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 const MARKS: [&[u8]; 3] = [UTF8_MARK, &[0xff, 0xfe], &[0xfe, 0xff]];
 
 /// The length of the longest mark.
-const MARK: usize = 3;
+const MARK_LEN: usize = 3;
 
 /// Maximum length of an entry, because it becomes one argument of a program.
 pub(super) const LINE_MAX: usize = WORD_MAX;

@@ -191,10 +191,10 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return job::map(name, input, settings, wanted, printer, frame).await;
     }
     let mut counts = LineCounts::new(settings.retries);
-    let asked = frame.cluster()?;
+    let base_cluster = frame.cluster()?;
     let mut waiting = WaitGuard::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
-    let input = match KnownFields::of(&asked).await {
+    let input = match KnownFields::of(&base_cluster).await {
         Err(error) if error.code == Code::Unreachable => return Err(error),
         // JSON output shows only the part of a large output that is in the result, so it needs the full-size results.
         Ok(known) if known.short_result && !frame.output.is_json() => input.with_short_results(),
@@ -202,12 +202,12 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     };
     let output = frame.output.clone();
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
-    let cluster = asked.clone().timeout(timeout).patient().noting(move |note| output.note(note));
+    let cluster = base_cluster.clone().timeout(timeout).patient().noting(move |note| output.note(note));
     let printer = LinePrinter::new(&args.results, frame, Some(timeout))?;
-    let quota = asked.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
-    let (watched, progress) = (asked.clone(), RefCell::new(None));
+    let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
+    let (watched, progress) = (base_cluster.clone(), RefCell::new(None));
     let submitter = LineSubmitter {
-        presence: WaitingSession::new(asked, "map", timeout).for_task(&settings),
+        presence: WaitingSession::new(base_cluster, "map", timeout).for_task(&settings),
         uploader: Uploader::new(cluster.clone(), None, input.packed(), &frame.output),
         cluster: cluster.clone(),
         settings,
@@ -240,7 +240,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         let mut interrupts = Interrupts::listen();
         exit_if_insisted();
         let ended = tokio::select! {
-            result = both => MapEnd::Itself(result),
+            result = both => MapEnd::Finished(result),
             exit = interrupts.next() => MapEnd::Interrupted(exit),
             exit = unread() => MapEnd::Interrupted(exit),
             () = expiry(frame.timeout) => MapEnd::Expired,
@@ -248,8 +248,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             () = progress::name_first(&submitter.open, &mut waiting) => unreachable!("it never ends"),
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
-        let wind_up = async {
-            if !matches!(ended, MapEnd::Itself(Ok(()))) {
+        let clean_up = async {
+            if !matches!(ended, MapEnd::Finished(Ok(()))) {
                 collector.stop(submit, !matches!(ended, MapEnd::Interrupted(Exit::UNREAD))).await;
             }
             waiter.acknowledgements.finish().await;
@@ -257,15 +257,15 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         tokio::select! {
             biased;
             () = interrupts.insisted() => {}
-            () = wind_up => {}
+            () = clean_up => {}
         }
         ended
     };
     submitter.presence.end().await;
     printer.warn_of_other_files(1);
     match ended {
-        MapEnd::Itself(Ok(())) => Ok(counts.finish(&frame.output)),
-        MapEnd::Itself(Err(error)) => Err(counts.broken_off(error)),
+        MapEnd::Finished(Ok(())) => Ok(counts.finish(&frame.output)),
+        MapEnd::Finished(Err(error)) => Err(counts.add_to_error(error)),
         MapEnd::Interrupted(exit) => Ok(exit),
         MapEnd::Expired => Err(Diagnostic::new(Code::Timeout, "stopped by --timeout before all lines were done")
             .hint("to limit each line, use --attempt-timeout")),
@@ -274,7 +274,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// The way in which a run ended.
 enum MapEnd {
-    Itself(Result<(), Diagnostic>),
+    Finished(Result<(), Diagnostic>),
     Interrupted(Exit),
     Expired,
 }

@@ -18,7 +18,7 @@ pub(super) async fn follow(cluster: Cluster, open: &OpenTasks, shown: &RefCell<O
     let mut noted = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
-        let task = first(&cluster, open).await;
+        let task = oldest_open_task(&cluster, open).await;
         *shown.borrow_mut() = task.as_ref().and_then(|task| Some(format!("{}: {}", task.id, task.progress.as_ref()?)));
         if let Some(task) = task
             && let Some(why) = why_blocked(&cluster, &task).await
@@ -49,7 +49,7 @@ pub(super) async fn name_first(open: &OpenTasks, waiting: &mut WaitGuard) {
     }
 }
 
-async fn first(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
+async fn oldest_open_task(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
     cluster.fetch(task::GET.at(&open.oldest()?)).await.ok()
 }
 

@@ -21,7 +21,7 @@ impl QuotaNotes {
 
     /// Tells the user why the run waits, unless that was done a short time ago.
     pub(super) fn note(&self, why: &str) {
-        if self.noted.get().is_none_or(|noted| noted.elapsed() >= NOTES_EVERY) {
+        if self.noted.get().is_none_or(|noted| noted.elapsed() >= NOTE_INTERVAL) {
             self.noted.set(Some(Instant::now()));
             self.output.note(format!("waiting for space in the cluster: {why}"));
         }
@@ -29,7 +29,7 @@ impl QuotaNotes {
 
     /// Pauses before the next try of a submission that has been refused since `begin`.
     pub(super) async fn pause(&self, begin: Instant, refusal: &Diagnostic) {
-        if begin.elapsed() >= QUIET {
+        if begin.elapsed() >= NOTE_AFTER {
             self.note(&refusal.message);
         }
         tokio::time::sleep(begin.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
@@ -42,9 +42,9 @@ pub(super) fn is_full(error: &Diagnostic) -> bool {
 }
 
 /// A shorter wait gets no note, because the cluster evicts acknowledged outputs within this time.
-const QUIET: Duration = Duration::from_secs(1);
+const NOTE_AFTER: Duration = Duration::from_secs(1);
 
-const NOTES_EVERY: Duration = Duration::from_secs(60);
+const NOTE_INTERVAL: Duration = Duration::from_secs(60);
 
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 

@@ -103,12 +103,13 @@ impl Template {
             let is_column = header.iter().any(|name| name == column);
             let is_line_number = inner == "#" && !is_column && self.has_line_numbers;
             if let Some((_, advice)) = SIGNS.iter().find(|(sign, _)| inner == *sign && !is_column && !is_line_number) {
-                self.hint.get_or_insert_with(|| unchanged(&inner, advice));
+                self.hint.get_or_insert_with(|| unchanged_hint(&inner, advice));
             }
-            let Some(needed) = is_line_number.then_some(Syntax::Line).or_else(|| Syntax::of(&inner, column, header))
+            let Some(needed) =
+                is_line_number.then_some(Syntax::Line).or_else(|| Syntax::required_for(&inner, column, header))
             else {
                 if syntax == Syntax::Names && may_mean_column(column, header) {
-                    self.hint.get_or_insert_with(|| unchanged(&inner, &known_columns(header)));
+                    self.hint.get_or_insert_with(|| unchanged_hint(&inner, &known_columns(header)));
                 }
                 continue;
             };
@@ -140,7 +141,7 @@ impl Template {
 
 impl Syntax {
     /// Returns the lowest level at which the text between two braces is a placeholder.
-    fn of(inner: &str, column: &str, header: &[String]) -> Option<Self> {
+    fn required_for(inner: &str, column: &str, header: &[String]) -> Option<Self> {
         let is_name = column.trim() == column && column.chars().all(is_plain);
         match () {
             () if inner.is_empty() => Some(Self::Line),
@@ -159,7 +160,7 @@ impl Syntax {
             (Self::Names, Self::Numbers) => "for a named column, add --header",
             _ => return None,
         };
-        Some(unchanged(inner, advice))
+        Some(unchanged_hint(inner, advice))
     }
 }
 
@@ -180,7 +181,7 @@ impl TemplatePiece {
     }
 }
 
-fn unchanged(inner: &str, advice: &str) -> String {
+fn unchanged_hint(inner: &str, advice: &str) -> String {
     format!("hint: `{{{inner}}}` is passed on unchanged; {advice}")
 }
 
@@ -275,7 +276,7 @@ fn parent(path: &[u8]) -> &[u8] {
     match without_last_slashes(&named[..named.len() - file_name(named).len()]) {
         [] if path.starts_with(b"/") => &path[..1],
         [] => b".",
-        folder => folder,
+        directory => directory,
     }
 }
 

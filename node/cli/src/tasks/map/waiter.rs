@@ -43,22 +43,22 @@ impl ResultWaiter<'_> {
     pub(super) async fn cancel_all(&self) -> Cancellation {
         let open = std::mem::take(&mut *self.submitter.open.lock());
         let reason = CancelTask { reason: "`tenure map` stopped waiting for it".to_owned() };
-        let mut fate = Cancellation::default();
+        let mut cancellation = Cancellation::default();
         let all = async {
             let cancel = |id: &String| self.submitter.cluster.fetch(task::CANCEL.request(id, &reason));
-            let answers = stream::iter(&open).map(|id| cancel(id).map(move |answer| (id, answer)));
-            let mut answers = answers.buffer_unordered(CANCELS_AT_ONCE);
-            while let Some((id, answer)) = answers.next().await {
-                match answer {
-                    Ok(_) => fate.cancelled += 1,
-                    Err(error) if error.code == Code::Ended => drop(fate.ended.insert(id.clone())),
+            let responses = stream::iter(&open).map(|id| cancel(id).map(move |response| (id, response)));
+            let mut responses = responses.buffer_unordered(CONCURRENT_CANCELS);
+            while let Some((id, response)) = responses.next().await {
+                match response {
+                    Ok(_) => cancellation.cancelled += 1,
+                    Err(error) if error.code == Code::Ended => drop(cancellation.ended.insert(id.clone())),
                     Err(_) => {}
                 }
             }
         };
         // A user who interrupts the run does not want to wait.
         let _ = tokio::time::timeout(CANCEL_TIMEOUT, all).await;
-        Cancellation { left: open.len() - fate.cancelled - fate.ended.len(), ..fate }
+        Cancellation { left: open.len() - cancellation.cancelled - cancellation.ended.len(), ..cancellation }
     }
 
     /// Waits until a line has ended, for as long as it takes, and fetches its output. A line that the stop of the run
@@ -132,7 +132,7 @@ impl ResultWaiter<'_> {
     }
 
     async fn end_of(&self, id: &str) -> Result<types::Task, Diagnostic> {
-        match self.ends.of(id).await {
+        match self.ends.wait_for(id).await {
             Err(error) if error.code == Code::NotFound => {
                 Ok(types::Task { state: TaskState::Lost, message: Some(error.message), ..types::Task::default() })
             }
@@ -141,6 +141,6 @@ impl ResultWaiter<'_> {
     }
 }
 
-const CANCELS_AT_ONCE: usize = 32;
+const CONCURRENT_CANCELS: usize = 32;
 
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(5);

@@ -53,11 +53,11 @@ impl LineSubmitter {
         lines: &mut mpsc::Receiver<Result<InputItem, Diagnostic>>,
         tasks: mpsc::UnboundedSender<SubmittedLine>,
     ) -> Result<(), Diagnostic> {
-        let around = self.settings.definition()?.size() + FRAME_BYTES;
+        let task_overhead = self.settings.definition()?.size() + FRAME_BYTES;
         loop {
             let first = async {
                 let line = lines.recv().await?;
-                self.backlog.room().await;
+                self.backlog.wait_for_capacity().await;
                 Some(line)
             };
             let mut next = self.stopping.run_until_cancelled(first).await.flatten();
@@ -67,11 +67,11 @@ impl LineSubmitter {
             let (mut batch, mut size) = (Vec::new(), 0);
             // A batch takes the lines that are there already, and never waits for more.
             while let Some(line) = next.transpose()? {
-                size += line.payload.len() + around;
+                size += line.payload.len() + task_overhead;
                 self.backlog.begin(line.number);
                 batch.push(line);
-                let has_room = batch.len() < BATCH_MAX && size < BATCH_BYTES && self.backlog.has_room();
-                next = if has_room { lines.try_recv().ok() } else { None };
+                let has_capacity = batch.len() < BATCH_MAX && size < BATCH_BYTES && self.backlog.has_capacity();
+                next = if has_capacity { lines.try_recv().ok() } else { None };
             }
             self.submit(batch, &tasks).await?;
         }
@@ -133,13 +133,13 @@ impl LineSubmitter {
         match self.record(&batch, sent).await {
             // A batch is recorded as a whole or not at all. A single refused task must not stop the others, so they
             // are sent one by one.
-            Err(error) if is_about_one(&error) => {}
+            Err(error) if concerns_single_task(&error) => {}
             recorded => return Ok(recorded?.into_iter().map(Ok).collect()),
         }
         let mut ids = Vec::with_capacity(batch.tasks.len());
         for spec in batch.tasks {
             match self.record(&NewTasks { tasks: vec![spec] }, sent).await {
-                Err(error) if is_about_one(&error) => ids.push(Err(error.message)),
+                Err(error) if concerns_single_task(&error) => ids.push(Err(error.message)),
                 recorded => ids.extend(recorded?.into_iter().map(Ok)),
             }
         }
@@ -180,7 +180,7 @@ impl LineSubmitter {
 }
 
 /// Returns true if the error is about a task that cannot be recorded, and says nothing about others.
-fn is_about_one(error: &Diagnostic) -> bool {
+fn concerns_single_task(error: &Diagnostic) -> bool {
     matches!(error.code, Code::TooLarge | Code::Invalid) && !api::compat::is_unknown_field(error)
 }
 

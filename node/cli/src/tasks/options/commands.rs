@@ -43,10 +43,10 @@ impl CommandOptions {
     /// named it, or if the program is a relative path in it. Otherwise it is only preferred.
     pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
-        let is_in_folder = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
+        let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
         let order =
             ExecPayload { command: command.into_iter().map(Word).collect(), env: self.env(), ..ExecPayload::default() };
-        Ok(if self.folder.is_some() || is_in_folder {
+        Ok(if self.folder.is_some() || is_in_directory {
             ExecPayload { folder: Some(self.folder()?), ..order }
         } else {
             ExecPayload { preferred_folder: knows_places.then_some(self.folder()?), ..order }

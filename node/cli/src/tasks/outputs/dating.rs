@@ -32,7 +32,7 @@ struct Search {
 impl Dating {
     /// Returns the date for the files of an archive. `is_result` is true for the files that earlier archives have
     /// written. Neither those nor the files of this archive count as edits.
-    pub(super) fn of(&mut self, staging: &Staging, root: &Path, is_result: impl Fn(&Path) -> bool) -> Date {
+    pub(super) fn date_for(&mut self, staging: &Staging, root: &Path, is_result: impl Fn(&Path) -> bool) -> Date {
         let now = Instant::now();
         self.0.retain(|_, search| search.expires > now);
         let own = HashSet::<&Path>::from_iter(staging.files().iter().map(|file| file.name.as_path()));

@@ -1,5 +1,5 @@
 //! The local directory that receives returned files. This module decides which files are written, and tells the user
-//! what they replace.
+//! which local files they replace.
 //!
 //! For example, a user attaches to a job, edits a returned file, and attaches again. A *receipt* (see `receipts`) shows
 //! that the file's archive was unpacked before, so the edit is kept.
@@ -51,7 +51,7 @@ pub(super) struct Destination {
     /// The first changed file before which returned files were dated.
     dated_before: Option<PathBuf>,
     /// The hashes of the names and contents that other jobs have returned. They are read when a file differs.
-    of_other_jobs: OnceCell<HashSet<u64>>,
+    from_other_jobs: OnceCell<HashSet<u64>>,
 }
 
 /// The decision about a returned file.
@@ -105,7 +105,7 @@ impl Destination {
             leftovers: ListedNames::default(),
             dating: Dating::default(),
             dated_before: None,
-            of_other_jobs: OnceCell::new(),
+            from_other_jobs: OnceCell::new(),
         }
     }
 
@@ -136,14 +136,14 @@ impl Destination {
         let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
-            let own = DestinationWriter { line: origin.line, content: short_hash(staged.sha256) };
-            let action = self.action_for(&staged.name, own, is_received);
-            let (is_clash, is_written) = (self.note_clash(&staged.name, own), action == FileAction::Write);
+            let incoming = DestinationWriter { line: origin.line, content: short_hash(staged.sha256) };
+            let action = self.action_for(&staged.name, incoming, is_received);
+            let (is_clash, is_written) = (self.note_clash(&staged.name, incoming), action == FileAction::Write);
             self.note_edit(&staged.name, action);
             if is_written {
                 wanted.push((staged, is_clash));
             }
-            files.push(ReceivedFile { name: Word(staged.name.clone().into()), content: own.content, is_written });
+            files.push(ReceivedFile { name: Word(staged.name.clone().into()), content: incoming.content, is_written });
         }
         self.write(staging, &wanted)?;
         let receipt = Receipt { archive: origin.archive.clone(), line: origin.line, files };
@@ -160,7 +160,7 @@ impl Destination {
     /// different version of it.
     fn write(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<()> {
         let is_result = |name: &Path| self.writers.contains_key(&self.hasher.hash_one(name));
-        let date = self.dating.of(staging, &self.root, is_result);
+        let date = self.dating.date_for(staging, &self.root, is_result);
         let (mut links, mut replaced) = (Vec::new(), Vec::new());
         for &(file, is_clash) in files {
             if self.root.join(&file.name).is_symlink() {
@@ -188,7 +188,7 @@ impl Destination {
         let (name, path) = (file.name.as_path(), self.root.join(&file.name));
         let Some(local) = path.metadata().ok().filter(|found| found.is_file()) else { return false };
         let known = [file.sent_version(), self.writers.get(&self.hasher.hash_one(name)).map(|writer| writer.content)];
-        let is_known = |content: u64| known.contains(&Some(content)) || self.is_of_other_job(name, content);
+        let is_known = |content: u64| known.contains(&Some(content)) || self.is_from_other_job(name, content);
         (known != [None, None] || staging.is_newer_than_sent(name, modified_ns(&local)))
             && !sha256_of(&path).map(short_hash).is_some_and(is_known)
     }
@@ -221,24 +221,24 @@ impl Destination {
     }
 
     /// Decides about a line's file. `is_received` is true if its archive has a receipt.
-    fn action_for(&self, name: &Path, own: DestinationWriter, is_received: bool) -> FileAction {
+    fn action_for(&self, name: &Path, incoming: DestinationWriter, is_received: bool) -> FileAction {
         let path = self.root.join(name);
         match self.writers.get(&self.hasher.hash_one(name)) {
             _ if path.symlink_metadata().is_err() => FileAction::Write,
-            Some(writer) if writer.line > own.line => FileAction::Skip,
-            Some(writer) if writer.line < own.line => FileAction::Write,
+            Some(writer) if writer.line > incoming.line => FileAction::Skip,
+            Some(writer) if writer.line < incoming.line => FileAction::Write,
             _ if !is_received => FileAction::Write,
             _ => match sha256_of(&path).map(short_hash) {
-                Some(content) if content == own.content => FileAction::Skip,
-                Some(content) if self.is_of_other_job(name, content) => FileAction::Write,
+                Some(content) if content == incoming.content => FileAction::Skip,
+                Some(content) if self.is_from_other_job(name, content) => FileAction::Write,
                 _ => FileAction::KeepEdit,
             },
         }
     }
 
     /// Returns true if another job has written this content under this name.
-    fn is_of_other_job(&self, name: &Path, content: u64) -> bool {
-        let known = self.of_other_jobs.get_or_init(|| {
+    fn is_from_other_job(&self, name: &Path, content: u64) -> bool {
+        let known = self.from_other_jobs.get_or_init(|| {
             let mut known = HashSet::new();
             if let Some(receipts) = &self.receipts {
                 receipts.visit_other_jobs(|receipt| {
@@ -258,9 +258,10 @@ impl Destination {
     }
 
     /// Notes a clash, and returns true, if another line has written this name with other content.
-    fn note_clash(&mut self, name: &Path, own: DestinationWriter) -> bool {
+    fn note_clash(&mut self, name: &Path, incoming: DestinationWriter) -> bool {
         let hash = self.hasher.hash_one(name);
-        let is_clash = self.writers.get(&hash).is_some_and(|it| it.line != own.line && it.content != own.content);
+        let is_clash =
+            self.writers.get(&hash).is_some_and(|it| it.line != incoming.line && it.content != incoming.content);
         if is_clash {
             self.clashes.add(hash, name);
         }

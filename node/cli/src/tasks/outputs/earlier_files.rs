@@ -11,7 +11,7 @@ use sdk::handler::outputs::Stream;
 /// The files of earlier runs, without those that this run has confirmed as its own.
 #[derive(Debug, Default)]
 pub(super) struct EarlierFiles {
-    left: BTreeSet<ResultFileName>,
+    remaining: BTreeSet<ResultFileName>,
     /// The files `N.out` that this run has replaced with different content.
     replaced: BTreeSet<ResultFileName>,
 }
@@ -31,32 +31,32 @@ pub(super) enum Ending {
 }
 
 impl EarlierFiles {
-    pub(super) fn list(folder: &Path) -> io::Result<Self> {
+    pub(super) fn list(directory: &Path) -> io::Result<Self> {
         let mut files = Self::default();
-        for entry in fs::read_dir(folder)? {
-            files.left.extend(entry?.file_name().to_str().and_then(ResultFileName::parse));
+        for entry in fs::read_dir(directory)? {
+            files.remaining.extend(entry?.file_name().to_str().and_then(ResultFileName::parse));
         }
         Ok(files)
     }
 
     pub(super) fn note_written(&mut self, name: ResultFileName) {
-        if self.left.remove(&name) && name.ending == Ending::Out {
+        if self.remaining.remove(&name) && name.ending == Ending::Out {
             self.replaced.insert(name);
         }
     }
 
     /// Forgets a file that was removed, or that belongs to this run.
     pub(super) fn forget(&mut self, name: ResultFileName) {
-        self.left.remove(&name);
+        self.remaining.remove(&name);
     }
 
     /// Names the files that were replaced, and those from `first_line` on that are left.
-    pub(super) fn warnings(&self, folder: &Path, first_line: u64) -> Vec<String> {
-        let folder = folder.display();
+    pub(super) fn warnings(&self, directory: &Path, first_line: u64) -> Vec<String> {
+        let directory = directory.display();
         let replaced = summary(self.replaced.iter())
-            .map(|(files, names)| format!("replaced {files} with different content in `{folder}`: {names}"));
-        let left = summary(self.left.iter().filter(|name| name.line >= first_line))
-            .map(|(files, names)| format!("`{folder}` still has {files} of another job or run: {names}"));
+            .map(|(files, names)| format!("replaced {files} with different content in `{directory}`: {names}"));
+        let left = summary(self.remaining.iter().filter(|name| name.line >= first_line))
+            .map(|(files, names)| format!("`{directory}` still has {files} of another job or run: {names}"));
         replaced.into_iter().chain(left).collect()
     }
 }

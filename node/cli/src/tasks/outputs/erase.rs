@@ -126,10 +126,10 @@ impl<'a> EraseCommand<'a> {
     async fn erase(&mut self, tasks: &BTreeSet<TaskId>) -> Result<BTreeSet<TaskId>, Diagnostic> {
         let (mut request, mut kept) = (EraseTasks::default(), BTreeSet::new());
         for part in Vec::from_iter(tasks).chunks(PAGE as usize) {
-            request.tasks = texts(part.iter().copied());
-            let answer = self.send(&request).await?;
-            self.unknown += (part.len() as u64).saturating_sub(answer.count + answer.kept.len() as u64);
-            kept.extend(ids(&answer.kept));
+            request.tasks = id_strings(part.iter().copied());
+            let response = self.send(&request).await?;
+            self.unknown += (part.len() as u64).saturating_sub(response.count + response.kept.len() as u64);
+            kept.extend(ids(&response.kept));
             // A replay that this command names is not left behind.
             self.replays.retain(|replay| !tasks.contains(replay));
         }
@@ -147,7 +147,7 @@ impl<'a> EraseCommand<'a> {
                 self.output.warning(&why);
                 kept
             }
-            answer => ids(&answer?.kept).collect(),
+            response => ids(&response?.kept).collect(),
         };
         self.kept.extend(kept);
         Ok(())
@@ -156,16 +156,16 @@ impl<'a> EraseCommand<'a> {
     /// Sends a request, and adds its results, except for the named tasks that are kept.
     async fn send(&mut self, request: &EraseTasks) -> Result<ErasedTasks, Diagnostic> {
         self.progress.show(&format!("{} erased so far", counted(self.count + self.related, "task")), self.output);
-        let answer = self.cluster.poll(ERASE.request((), request), SEARCH_MAX).await?;
-        (self.count, self.related) = (self.count + answer.count, self.related + answer.related);
-        self.kept_related.extend(ids(&answer.kept_related));
-        self.replays.extend(ids(&answer.replays));
-        for gap in &answer.gaps {
+        let response = self.cluster.poll(ERASE.request((), request), SEARCH_MAX).await?;
+        (self.count, self.related) = (self.count + response.count, self.related + response.related);
+        self.kept_related.extend(ids(&response.kept_related));
+        self.replays.extend(ids(&response.replays));
+        for gap in &response.gaps {
             if !self.gaps.contains(gap) {
                 self.gaps.push(gap.clone());
             }
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Waits until the nodes have removed their files, and prints the result. `hint` is about kept tasks.
@@ -173,9 +173,9 @@ impl<'a> EraseCommand<'a> {
         let mut request = EraseTasks::default();
         request.wait_ms = Some(millis(self.timeout));
         let mut erased = self.cluster.poll(ERASE.request((), &request), self.timeout).await?;
-        (erased.count, erased.kept) = (self.count, texts(&self.kept));
-        (erased.related, erased.kept_related) = (self.related, texts(&self.kept_related));
-        (erased.replays, erased.gaps) = (texts(&self.replays), self.gaps);
+        (erased.count, erased.kept) = (self.count, id_strings(&self.kept));
+        (erased.related, erased.kept_related) = (self.related, id_strings(&self.kept_related));
+        (erased.replays, erased.gaps) = (id_strings(&self.replays), self.gaps);
         print(&erased, self.output);
         let kept = [(&erased.kept, "task", hint), (&erased.kept_related, "related task", KEPT_RELATED)];
         let mut errors = Vec::new();
@@ -192,11 +192,11 @@ impl<'a> EraseCommand<'a> {
     }
 }
 
-fn ids(texts: &[String]) -> impl Iterator<Item = TaskId> {
-    texts.iter().flat_map(|id| parse::task(id))
+fn ids(id_strings: &[String]) -> impl Iterator<Item = TaskId> {
+    id_strings.iter().flat_map(|id| parse::task(id))
 }
 
-fn texts<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<String> {
+fn id_strings<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<String> {
     tasks.into_iter().map(TaskId::to_string).collect()
 }
 

@@ -71,82 +71,87 @@ impl OutputFetcher {
     }
 
     /// Prints stdout after the part that is `copied`, and then stderr.
-    pub(crate) async fn print(&self, it: &CommandOutput, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
-        self.print_stdout(it, copied).await?;
-        self.print_stderr(it).await?;
-        it.check_whole()
+    pub(crate) async fn print(&self, command: &CommandOutput, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
+        self.print_stdout(command, copied).await?;
+        self.print_stderr(command).await?;
+        command.check_whole()
     }
 
     /// Prints as much of stdout as the worker has kept, after the part that is `copied`.
-    pub(crate) async fn print_stdout(&self, it: &CommandOutput, copied: &mut CopiedPrefix) -> Result<(), OutputError> {
+    pub(crate) async fn print_stdout(
+        &self,
+        command: &CommandOutput,
+        copied: &mut CopiedPrefix,
+    ) -> Result<(), OutputError> {
         let sink: Sink<'_> = &mut |bytes| {
             self.output.bytes(bytes);
             Ok(())
         };
-        self.copy(it, Stream::Stdout, copied, sink).await
+        self.copy(command, Stream::Stdout, copied, sink).await
     }
 
     /// Prints the stderr of a command to the stderr of this process.
-    pub(crate) async fn print_stderr(&self, it: &CommandOutput) -> Result<(), OutputError> {
+    pub(crate) async fn print_stderr(&self, command: &CommandOutput) -> Result<(), OutputError> {
         let sink: Sink<'_> = &mut |bytes| {
             self.output.complaints(bytes);
             Ok(())
         };
-        self.copy_stderr(it, sink).await
+        self.copy_stderr(command, sink).await
     }
 
     /// Moves the content of small files into the report. Many calls can run concurrently, ahead of the printing.
-    pub(crate) async fn load(&self, it: &mut CommandOutput) -> Result<(), OutputError> {
+    pub(crate) async fn load(&self, command: &mut CommandOutput) -> Result<(), OutputError> {
         for stream in [Stream::Stdout, Stream::Stderr] {
-            let Some(file) = it.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
+            let Some(file) = command.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
             // The contacted node checks the hash of a file that fits into one piece.
-            let whole = self.piece(file, request(it, stream, 0, LOAD_MAX)).await;
+            let whole = self.piece(file, request(command, stream, 0, LOAD_MAX)).await;
             match whole {
                 Err(OutputError::Missing(_)) if stream == Stream::Stderr => {}
-                whole => it.complete(stream, whole?.to_vec()),
+                whole => command.complete(stream, whole?.to_vec()),
             }
         }
         Ok(())
     }
 
     /// Returns an error unless the whole stdout and the returned files are stored. Reads only their beginnings.
-    pub(crate) async fn check(&self, it: &CommandOutput) -> Result<(), OutputError> {
+    pub(crate) async fn check(&self, command: &CommandOutput) -> Result<(), OutputError> {
         for stream in [Stream::Stdout, Stream::Returned] {
-            if let Some(file) = it.files.of(stream) {
-                self.piece(file, request(it, stream, 0, 1)).await?;
+            if let Some(file) = command.files.of(stream) {
+                self.piece(file, request(command, stream, 0, 1)).await?;
             }
         }
-        it.check_whole()
+        command.check_whole()
     }
 
     /// Passes on stderr. If its file is lost, warns and passes on its end: that is no reason to repeat the work.
-    async fn copy_stderr(&self, it: &CommandOutput, sink: Sink<'_>) -> Result<(), OutputError> {
-        let copied = self.copy(it, Stream::Stderr, &mut CopiedPrefix::default(), &mut *sink).await;
+    async fn copy_stderr(&self, command: &CommandOutput, sink: Sink<'_>) -> Result<(), OutputError> {
+        let copied = self.copy(command, Stream::Stderr, &mut CopiedPrefix::default(), &mut *sink).await;
         let Err(OutputError::Missing(why) | OutputError::Incomplete(why)) = &copied else { return copied };
         self.output.warning(&why.message);
-        sink(&it.report.stderr).map_err(OutputError::Other)
+        sink(&command.report.stderr).map_err(OutputError::Other)
     }
 
     /// Passes on a stream after the part that is `copied`, which may stem from an earlier run of the command.
     async fn copy(
         &self,
-        it: &CommandOutput,
+        command: &CommandOutput,
         stream: Stream,
         copied: &mut CopiedPrefix,
         sink: Sink<'_>,
     ) -> Result<(), OutputError> {
         let differs = || {
-            it.incomplete("a part of it was already printed, and the new run produced different output", PRINT_AGAIN)
+            command
+                .incomplete("a part of it was already printed, and the new run produced different output", PRINT_AGAIN)
         };
-        let damaged = || it.incomplete("its file is damaged", "run the task again");
-        let (file, mut read) = (it.files.of(stream), CopiedPrefix::default());
+        let damaged = || command.incomplete("its file is damaged", "run the task again");
+        let (file, mut read) = (command.files.of(stream), CopiedPrefix::default());
         if file.is_some_and(|file| file.matches(&copied.hash)) {
             return Ok(());
         }
-        while read.bytes < file.map_or(it.inline(stream).len() as u64, |file| file.bytes) {
+        while read.bytes < file.map_or(command.inline(stream).len() as u64, |file| file.bytes) {
             let piece = match file {
-                Some(file) => self.piece(file, request(it, stream, read.bytes, PIECE_MAX)).await?,
-                None => Bytes::copy_from_slice(it.inline(stream)),
+                Some(file) => self.piece(file, request(command, stream, read.bytes, PIECE_MAX)).await?,
+                None => Bytes::copy_from_slice(command.inline(stream)),
             };
             if piece.is_empty() {
                 return Err(damaged());
@@ -166,8 +171,8 @@ impl OutputFetcher {
     async fn piece(&self, file: &OutputFile, request: Request) -> Result<Bytes, OutputError> {
         let (mut cluster, mut tries) = (self.cluster.borrow().clone(), 0);
         loop {
-            let answer = reconnecting(self.outage_max, &self.output, || cluster.send(request.clone())).await;
-            match answer {
+            let response = reconnecting(self.outage_max, &self.output, || cluster.send(request.clone())).await;
+            match response {
                 Ok(reply) => {
                     self.absent.borrow_mut().end(&file.node);
                     self.cluster.replace(cluster);
@@ -200,13 +205,13 @@ impl OutputFetcher {
     }
 }
 
-fn request(it: &CommandOutput, stream: Stream, offset: u64, limit: u64) -> Request {
+fn request(command: &CommandOutput, stream: Stream, offset: u64, limit: u64) -> Request {
     let endpoint = match stream {
         Stream::Stdout => STDOUT,
         Stream::Stderr => STDERR,
         Stream::Returned => RETURNED,
     };
-    endpoint.request(it.task.as_str(), &OutputQuery { offset: Some(offset), limit: Some(limit) }).waits(RELAY_WAIT)
+    endpoint.request(command.task.as_str(), &OutputQuery { offset: Some(offset), limit: Some(limit) }).waits(RELAY_WAIT)
 }
 
 impl OutputError {

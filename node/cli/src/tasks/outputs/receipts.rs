@@ -54,8 +54,13 @@ impl Receipts {
     pub(super) fn path_for(job: &str, root: &Path) -> io::Result<PathBuf> {
         let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         let state = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
-        let folder = state.ok_or_else(|| io::Error::other("XDG_STATE_HOME is not set"))?.join("tenure/receipts");
-        DirBuilder::new().recursive(true).mode(0o700).create(&folder).map_err(unwritable(&folder))?;
+        let receipts_directory =
+            state.ok_or_else(|| io::Error::other("XDG_STATE_HOME is not set"))?.join("tenure/receipts");
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(&receipts_directory)
+            .map_err(unwritable(&receipts_directory))?;
         // A directory keeps its receipts when it is renamed, and a new one with the same path has none.
         let found = fs::metadata(root)?;
         let directory = match found.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()) {
@@ -63,8 +68,8 @@ impl Receipts {
             None => root.canonicalize()?.as_os_str().as_bytes().to_vec(),
         };
         let hash = Sha256::new().chain_update(found.ino().to_le_bytes()).chain_update(directory).finalize();
-        let path = folder.join(format!("{}.{}", hex(&hash[..16]), hex(&Sha256::digest(job)[..16])));
-        remove_unused(&folder, &path);
+        let path = receipts_directory.join(format!("{}.{}", hex(&hash[..16]), hex(&Sha256::digest(job)[..16])));
+        remove_unused(&receipts_directory, &path);
         Ok(path)
     }
 
@@ -140,8 +145,9 @@ impl ReceivedFile {
     }
 }
 
-fn remove_unused(folder: &Path, needed: &Path) {
-    for entry in fs::read_dir(folder).into_iter().flatten().flatten().filter(|entry| entry.path() != needed) {
+fn remove_unused(receipts_directory: &Path, needed: &Path) {
+    for entry in fs::read_dir(receipts_directory).into_iter().flatten().flatten().filter(|entry| entry.path() != needed)
+    {
         let age = entry.metadata().and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
         if age.is_some_and(|age| age > UNUSED_MAX) {
             // The next run tries again.

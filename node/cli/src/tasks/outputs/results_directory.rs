@@ -52,8 +52,8 @@ impl ResultsDirectory {
     }
 
     /// Returns true if `N.out` is the whole stdout of this command.
-    pub(crate) async fn has_result(&self, line: u64, it: &CommandOutput) -> bool {
-        self.has(ResultFileName { line, ending: Ending::Out }, it).await.unwrap_or(false)
+    pub(crate) async fn has_result(&self, line: u64, command: &CommandOutput) -> bool {
+        self.has(ResultFileName { line, ending: Ending::Out }, command).await.unwrap_or(false)
     }
 
     /// Writes stdout to `N.out`, or to `N.failed` unless the task is done, and any stderr to `N.err`. Adds the
@@ -63,18 +63,18 @@ impl ResultsDirectory {
         outputs: &OutputFetcher,
         (line, input): (u64, &[u8]),
         is_done: bool,
-        it: &CommandOutput,
+        command: &CommandOutput,
     ) -> Result<(), OutputError> {
-        let (names, mut drafts) = (names_of(line, is_done, it), Vec::new());
+        let (names, mut drafts) = (names_of(line, is_done, command), Vec::new());
         for &name in &names {
-            if !self.has(name, it).await.unwrap_or(false) {
-                drafts.push((name, self.fetch(outputs, it, name.stream()).await?));
+            if !self.has(name, command).await.unwrap_or(false) {
+                drafts.push((name, self.fetch(outputs, command, name.stream()).await?));
             }
         }
         let saved = self.replace(line, &names, drafts).and_then(|()| results_index::add(&self.path, names[0], input));
         saved.map_err(|error| OutputError::Other(unwritable(&self.path, &error)))?;
         self.has_indexed.set(true);
-        it.check_whole()
+        command.check_whole()
     }
 
     /// Returns the existing files of a line.
@@ -85,20 +85,20 @@ impl ResultsDirectory {
     }
 
     /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
-    pub(crate) async fn whole_files(&self, line: u64, is_done: bool, it: &CommandOutput) -> Option<Vec<PathBuf>> {
+    pub(crate) async fn whole_files(&self, line: u64, is_done: bool, command: &CommandOutput) -> Option<Vec<PathBuf>> {
         let stderr = ResultFileName { line, ending: Ending::Err };
-        let is_whole = it.files.stderr_file.is_none() || self.has(stderr, it).await.unwrap_or(false);
-        is_whole.then(|| names_of(line, is_done, it).into_iter().map(|name| self.path_of(name)).collect())
+        let is_whole = command.files.stderr_file.is_none() || self.has(stderr, command).await.unwrap_or(false);
+        is_whole.then(|| names_of(line, is_done, command).into_iter().map(|name| self.path_of(name)).collect())
     }
 
     /// Moves the content of small saved files into the report, as [`OutputFetcher::load`] does with files on a node.
-    pub(crate) fn load(&self, line: u64, is_done: bool, it: &mut CommandOutput) {
-        for name in names_of(line, is_done, it) {
-            if let Some(file) = it.files.of(name.stream()).filter(|file| file.bytes <= LOAD_MAX)
+    pub(crate) fn load(&self, line: u64, is_done: bool, command: &mut CommandOutput) {
+        for name in names_of(line, is_done, command) {
+            if let Some(file) = command.files.of(name.stream()).filter(|file| file.bytes <= LOAD_MAX)
                 && let Ok(whole) = fs::read(self.path_of(name))
                 && file.matches(&Sha256::new_with_prefix(&whole))
             {
-                it.complete(name.stream(), whole);
+                command.complete(name.stream(), whole);
             }
         }
     }
@@ -109,8 +109,9 @@ impl ResultsDirectory {
     }
 
     /// Returns true if a file equals its stream. The result has the stream or its hash, so no node is asked.
-    async fn has(&self, name: ResultFileName, it: &CommandOutput) -> io::Result<bool> {
-        let (path, stored, inline) = (self.path_of(name), it.files.of(name.stream()), it.inline(name.stream()));
+    async fn has(&self, name: ResultFileName, command: &CommandOutput) -> io::Result<bool> {
+        let (path, stored, inline) =
+            (self.path_of(name), command.files.of(name.stream()), command.inline(name.stream()));
         let found = fs::metadata(&path)?;
         if !found.is_file() || found.len() != stored.map_or(inline.len() as u64, |stored| stored.bytes) {
             return Ok(false);
@@ -125,15 +126,17 @@ impl ResultsDirectory {
     async fn fetch(
         &self,
         outputs: &OutputFetcher,
-        it: &CommandOutput,
+        command: &CommandOutput,
         stream: Stream,
     ) -> Result<NamedTempFile, OutputError> {
         let failed = |error: io::Error| unwritable(&self.path, &error);
         let mut draft = self.draft().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| draft.write_all(bytes).map_err(failed);
         match stream {
-            Stream::Stdout | Stream::Returned => outputs.copy(it, stream, &mut CopiedPrefix::default(), sink).await?,
-            Stream::Stderr => outputs.copy_stderr(it, sink).await?,
+            Stream::Stdout | Stream::Returned => {
+                outputs.copy(command, stream, &mut CopiedPrefix::default(), sink).await?
+            }
+            Stream::Stderr => outputs.copy_stderr(command, sink).await?,
         }
         Ok(draft)
     }
@@ -181,9 +184,9 @@ impl Drop for ResultsDirectory {
 }
 
 /// Returns the files for the output of a line, with the file for stdout first.
-fn names_of(line: u64, is_done: bool, it: &CommandOutput) -> Vec<ResultFileName> {
-    let stdout = if is_done && it.check_whole().is_ok() { Ending::Out } else { Ending::Failed };
-    let stderr = (!it.report.stderr.is_empty()).then_some(Ending::Err);
+fn names_of(line: u64, is_done: bool, command: &CommandOutput) -> Vec<ResultFileName> {
+    let stdout = if is_done && command.check_whole().is_ok() { Ending::Out } else { Ending::Failed };
+    let stderr = (!command.report.stderr.is_empty()).then_some(Ending::Err);
     [stdout].into_iter().chain(stderr).map(|ending| ResultFileName { line, ending }).collect()
 }
 

@@ -26,16 +26,16 @@ struct Entry {
 }
 
 /// Appends the entry for a file.
-pub(super) fn add(folder: &Path, name: ResultFileName, input: &[u8]) -> io::Result<()> {
+pub(super) fn add(directory: &Path, name: ResultFileName, input: &[u8]) -> io::Result<()> {
     let (input, input_encoding) = encoded(input);
     let mut text = serde_json::to_vec(&Entry { line: name.line, file: name.to_string(), input, input_encoding })?;
     text.push(b'\n');
-    File::options().create(true).append(true).open(folder.join(NAME))?.write_all(&text)
+    File::options().create(true).append(true).open(directory.join(NAME))?.write_all(&text)
 }
 
 /// Replaces the index with the last entry for each existing file, in the order of the lines.
-pub(super) fn sort(folder: &Path, mut draft: NamedTempFile) -> io::Result<()> {
-    let path = folder.join(NAME);
+pub(super) fn sort(directory: &Path, mut draft: NamedTempFile) -> io::Result<()> {
+    let path = directory.join(NAME);
     if fs::metadata(&path)?.len() > SORTED_MAX {
         return Ok(());
     }
@@ -45,7 +45,7 @@ pub(super) fn sort(folder: &Path, mut draft: NamedTempFile) -> io::Result<()> {
             entries.insert((line, file), text);
         }
     }
-    entries.retain(|(_, file), _| folder.join(file).exists());
+    entries.retain(|(_, file), _| directory.join(file).exists());
     draft.write_all(&Vec::from_iter(entries.into_values()).concat())?;
     draft.persist(path)?;
     Ok(())

@@ -43,20 +43,23 @@ impl OutputFetcher {
 
     /// Writes the files that a command has returned into the current directory. Of two commands that return the same
     /// name, the one with the greater `line` wins.
-    pub(crate) async fn fetch_returned(&self, it: &CommandOutput, line: u64) -> Result<(), OutputError> {
-        let Some(file) = &it.files.returned_file else { return Ok(()) };
+    pub(crate) async fn fetch_returned(&self, command: &CommandOutput, line: u64) -> Result<(), OutputError> {
+        let Some(file) = &command.files.returned_file else { return Ok(()) };
         let failed = |error: io::Error| {
-            Diagnostic::new(Code::TaskFailed, format!("cannot write the files that {} has returned: {error}", it.task))
-                .hint(format!("`tenure task wait --fetch {}` fetches them into the current directory", it.task))
+            Diagnostic::new(
+                Code::TaskFailed,
+                format!("cannot write the files that {} has returned: {error}", command.task),
+            )
+            .hint(format!("`tenure task wait --fetch {}` fetches them into the current directory", command.task))
         };
-        let origin = FileOrigin { line, archive: format!("{}/{:.16}", it.task, file.sha256) };
+        let origin = FileOrigin { line, archive: format!("{}/{:.16}", command.task, file.sha256) };
         let (destination, asked) = (self.destination.clone(), origin.clone());
         if spawn_blocking(move || destination.lock().has(&asked)).await.unwrap_or(false) {
             return Ok(());
         }
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
-        self.copy(it, Stream::Returned, &mut CopiedPrefix::default(), sink).await?;
+        self.copy(command, Stream::Returned, &mut CopiedPrefix::default(), sink).await?;
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
         let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;

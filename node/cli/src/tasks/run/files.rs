@@ -25,14 +25,14 @@ pub(super) struct RuleFiles {
 
 impl RuleFiles {
     /// Adds the files to a command.
-    pub(super) fn add_to(&self, order: &mut ExecPayload, known: KnownFields) -> Result<(), Diagnostic> {
+    pub(super) fn add_to(&self, payload: &mut ExecPayload, known: KnownFields) -> Result<(), Diagnostic> {
         if self.targets().next().is_none() && self.needs_path.is_empty() {
             return Ok(());
         }
-        order.folder = order.folder.take().or(order.preferred_folder.take());
+        payload.folder = payload.folder.take().or(payload.preferred_folder.take());
         if known.paths {
-            order.targets = self.targets().cloned().map(Word).collect();
-            order.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
+            payload.targets = self.targets().cloned().map(Word).collect();
+            payload.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
         } else if !self.needs_path.is_empty() {
             return Err(
                 Diagnostic::new(Code::Invalid, "--needs-path needs cluster version 10").hint("upgrade all nodes")

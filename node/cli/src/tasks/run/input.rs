@@ -12,22 +12,22 @@ use crate::shell::output::Output;
 use crate::shell::value::ByteSource;
 
 /// Adds all of stdin, unless it is a terminal.
-pub(super) async fn add_stdin(order: &mut ExecPayload, output: &Output) -> Result<(), Diagnostic> {
+pub(super) async fn add_stdin(payload: &mut ExecPayload, output: &Output) -> Result<(), Diagnostic> {
     if std::io::stdin().is_terminal() {
         return Ok(());
     }
     let bytes = read_stdin(output).await?;
     match str::from_utf8(&bytes) {
         Ok("") => {}
-        Ok(text) if json!(text).to_string().len() <= STDIN_MAX => order.stdin = Some(text.to_owned()),
-        _ => order.stdin_base64 = Some(base64(&bytes)),
+        Ok(text) if json!(text).to_string().len() <= STDIN_MAX => payload.stdin = Some(text.to_owned()),
+        _ => payload.stdin_base64 = Some(base64(&bytes)),
     }
     Ok(())
 }
 
 async fn read_stdin(output: &Output) -> Result<Vec<u8>, Diagnostic> {
     let mut reading = tokio::task::spawn_blocking(|| ByteSource::Stdin.read_within(STDIN_MAX));
-    let read = match tokio::time::timeout(QUIET, &mut reading).await {
+    let read = match tokio::time::timeout(NOTE_AFTER, &mut reading).await {
         Ok(read) => read,
         Err(_) => {
             output.note("waiting for the end of stdin; with -n, the command starts without it");
@@ -42,4 +42,4 @@ async fn read_stdin(output: &Output) -> Result<Vec<u8>, Diagnostic> {
 const STDIN_MAX: usize = 700 << 10;
 
 /// Time without the end of stdin after which the user is told.
-const QUIET: Duration = Duration::from_secs(1);
+const NOTE_AFTER: Duration = Duration::from_secs(1);

@@ -34,7 +34,7 @@ use crate::tasks::attached::WaitingSession;
 use crate::tasks::options::command_task;
 use crate::tasks::submit::{self, SubmissionArgs};
 use crate::tasks::task_logs::LogReader;
-use crate::tasks::task_name::answered_id;
+use crate::tasks::task_name::parse_response_id;
 
 /// Flags of `run`.
 #[derive(Debug, clap::Args)]
@@ -88,15 +88,15 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let targets = args.files.watch(&args.submission.command_options)?;
     let remove_targets = || targets.remove_changed().iter().for_each(|removal| output.note(removal));
     let key = args.submission.key;
-    let presence = WaitingSession::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
+    let session = WaitingSession::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
     let may_repeat = task.retries != Some(0);
     // A signal waits for the submission, because the cancellation needs the id.
     let mut interrupts = Interrupts::listen();
     exit_if_insisted();
-    let (id, is_fresh) = match record(task, key.clone(), &presence, &cluster, output).await {
+    let (id, is_fresh) = match record(task, key.clone(), &session, &cluster, output).await {
         Ok(recorded) => recorded,
         Err(error) => {
-            presence.end().await;
+            session.end().await;
             return Err(error);
         }
     };
@@ -108,7 +108,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
                 // If the command has failed on its own, the build tool decides what happens to the target, because it
                 // may ignore the failure.
                 if exit::was_interrupted(&ended.task) { remove_targets() } else { targets.refresh() }
-                presence.end().await;
+                session.end().await;
                 let exit = exit::report(&ended, output);
                 // In a private directory, the node adds a hint itself.
                 let program = args.command.first().filter(|_| !args.submission.command_options.files.is_used());
@@ -127,13 +127,13 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         output.note(format!("{id} is not cancelled, because it has a --key; `tenure cancel {id}` cancels it"));
         return result;
     }
-    let insisted = async {
+    let second_signal = async {
         interrupts.skip_repeats().await;
         interrupts.next().await
     };
     tokio::select! {
-        () = stop(id, printing, cluster, output) => presence.end().await,
-        _ = insisted => {}
+        () = stop(id, printing, cluster, output) => session.end().await,
+        _ = second_signal => {}
     }
     remove_targets();
     result
@@ -143,19 +143,19 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn record(
     task: NewTask,
     key: Option<String>,
-    presence: &WaitingSession,
+    session: &WaitingSession,
     cluster: &Cluster,
     output: &Output,
 ) -> Result<(TaskId, bool), Diagnostic> {
     let is_attached = key.is_none();
     let key = match key {
         Some(key) => key,
-        None => presence.prefix().await?,
+        None => session.prefix().await?,
     };
     let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;
     submit::check_kind(&KeyUse { key, kind: exec::KIND.to_owned() }, &recorded, cluster).await?;
     recorded.note.iter().for_each(|note| output.note(note));
-    Ok((answered_id(&recorded.id)?, is_attached || recorded.fresh))
+    Ok((parse_response_id(&recorded.id)?, is_attached || recorded.fresh))
 }
 
 /// Cancels the task, and waits until its command has stopped and its last output is printed.

@@ -79,7 +79,7 @@ impl TaskPrinter {
         let (cluster, output) = (self.frame.cluster().map_err(|error| self.fail(&error))?, &self.frame.output);
         let is_raw = matches!(output.format(), Format::Table | Format::Wide);
         let end = async {
-            let mut wait_state = task::WaitState { begin: Instant::now(), has_answered: true };
+            let mut wait_state = task::WaitState { begin: Instant::now(), has_responded: true };
             tokio::select! {
                 end = task::end_of(self.id, &mut wait_state, &self.frame) => end.map_err(|error| self.fail(&error)),
                 never = self.explain_wait(&cluster) => match never {},
@@ -87,9 +87,9 @@ impl TaskPrinter {
         };
         let live =
             async { if is_raw && self.is_live { self.follow(&cluster).await } else { Ok(PrintPosition::default()) } };
-        let (task, progress) = tokio::try_join!(end, live)?;
+        let (task, printed) = tokio::try_join!(end, live)?;
         let flaw = if is_raw {
-            self.print_rest(&task, progress, cluster.clone()).await.err()
+            self.print_rest(&task, printed, cluster.clone()).await.err()
         } else {
             task::show(&task, None, &[], output);
             None
@@ -100,7 +100,7 @@ impl TaskPrinter {
 
     /// Says once why the task has not begun.
     async fn explain_wait(&self, cluster: &Cluster) -> Infallible {
-        tokio::time::sleep(QUIET).await;
+        tokio::time::sleep(NOTE_AFTER).await;
         if let Ok(explained) = cluster.fetch(EXPLAIN.at(&self.id)).await
             && explained.explanation.state == TaskState::Pending
             && let Some(reason) = explained.explanation.reasons.first()
@@ -113,20 +113,20 @@ impl TaskPrinter {
 
     /// Prints the logs of all attempts, as far as they can be read.
     async fn follow(&self, cluster: &Cluster) -> Result<PrintPosition, Exit> {
-        let (reader, mut progress) = (LogReader::quiet(cluster.clone(), self.id), PrintPosition::default());
+        let (reader, mut printed) = (LogReader::quiet(cluster.clone(), self.id), PrintPosition::default());
         let known = if self.is_fresh { None } else { reader.task(Duration::ZERO).await.ok() };
         let mut attempt = known.map_or(1, |task| task.attempts.max(1));
         while reader.begins(attempt).await == Ok(true) {
-            let known = if progress.attempt > 0 { reader.task(Duration::ZERO).await.ok() } else { None };
-            self.move_to(attempt, known.as_ref(), &mut progress);
+            let known = if printed.attempt > 0 { reader.task(Duration::ZERO).await.ok() } else { None };
+            self.move_to(attempt, known.as_ref(), &mut printed);
             let [stdout, stderr] =
                 [Stream::Stdout, Stream::Stderr].map(|stream| reader.log(attempt, 0).only(stream).until_end());
-            let stdout = self.follow_stdout(stdout, &mut progress.stdout);
-            let stderr = self.follow_stderr(stderr, &mut progress.stderr_bytes);
+            let stdout = self.follow_stdout(stdout, &mut printed.stdout);
+            let stderr = self.follow_stderr(stderr, &mut printed.stderr_bytes);
             tokio::try_join!(stdout, stderr.map(Ok::<(), Exit>))?;
             attempt += 1;
         }
-        Ok(progress)
+        Ok(printed)
     }
 
     async fn follow_stdout(&self, mut log: LogCursor<'_>, copied: &mut CopiedPrefix) -> Result<(), Exit> {
@@ -158,20 +158,20 @@ impl TaskPrinter {
     }
 
     /// Prints the output that only the result has. Returns an error unless stdout then equals the command's stdout.
-    async fn print_rest(&self, task: &Task, mut progress: PrintPosition, cluster: Cluster) -> Result<(), Diagnostic> {
+    async fn print_rest(&self, task: &Task, mut printed: PrintPosition, cluster: Cluster) -> Result<(), Diagnostic> {
         if task.output.as_ref().is_none_or(String::is_empty) {
             return Ok(());
         }
         let (id, result, output) = (self.id, CommandOutput::of(task), &self.frame.output);
-        self.move_to(task.attempts, Some(task), &mut progress);
-        let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut progress.stdout).await;
+        self.move_to(task.attempts, Some(task), &mut printed);
+        let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut printed.stdout).await;
         let (offset, bytes) = result.stderr_end();
-        self.print_stderr(offset, bytes, &mut progress.stderr_bytes);
+        self.print_stderr(offset, bytes, &mut printed.stderr_bytes);
         let mut lacking = result.cut().unwrap_or_default();
         lacking.stderr_bytes = 0;
         cut::check_with(task, (lacking != Cut::default()).then_some(lacking), output);
         result.check_whole().and(fetched)?;
-        if progress.has_earlier && !self.may_repeat && !output.has_terminal() {
+        if printed.has_earlier && !self.may_repeat && !output.has_terminal() {
             let why = format!("stdout also has the output of an attempt of {id} that was interrupted");
             return Err(Diagnostic::new(Code::TaskFailed, why)
                 .hint(format!("`tenure task wait {id}` prints only the output of the last attempt")));
@@ -179,15 +179,15 @@ impl TaskPrinter {
         Ok(())
     }
 
-    fn move_to(&self, attempt: u32, task: Option<&Task>, progress: &mut PrintPosition) {
-        if attempt == progress.attempt {
+    fn move_to(&self, attempt: u32, task: Option<&Task>, printed: &mut PrintPosition) {
+        if attempt == printed.attempt {
             return;
         }
-        if progress.attempt > 0 && !task.is_some_and(|task| history::was_handed_back(task, progress.attempt)) {
+        if printed.attempt > 0 && !task.is_some_and(|task| history::was_handed_back(task, printed.attempt)) {
             self.frame.output.note(format!("{}#{attempt} begins", self.id));
         }
-        let has_earlier = progress.has_earlier || progress.stdout.bytes > 0;
-        *progress = PrintPosition { attempt, has_earlier, ..PrintPosition::default() };
+        let has_earlier = printed.has_earlier || printed.stdout.bytes > 0;
+        *printed = PrintPosition { attempt, has_earlier, ..PrintPosition::default() };
     }
 
     fn fail(&self, error: &Diagnostic) -> Exit {
@@ -197,4 +197,4 @@ impl TaskPrinter {
 }
 
 /// Time without an attempt after which the user is told why.
-const QUIET: Duration = Duration::from_secs(2);
+const NOTE_AFTER: Duration = Duration::from_secs(2);

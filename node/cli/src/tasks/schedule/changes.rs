@@ -92,7 +92,7 @@ fn of_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = FlagChange> 
 /// Returns the flags that have a default, with their values.
 fn flags(schedule: &Schedule) -> Vec<(&'static str, Option<String>)> {
     let listed = |names: &[String]| (!names.is_empty()).then(|| names.join(","));
-    let is_once = schedule.options.as_ref().is_some_and(|options| options.delivery == Delivery::AtMostOnce);
+    let is_at_most_once = schedule.options.as_ref().is_some_and(|options| options.delivery == Delivery::AtMostOnce);
     let own = [
         ("--overlap", Some(schedule.overlap.to_string())),
         ("--missed", Some(schedule.missed.to_string())),
@@ -102,7 +102,7 @@ fn flags(schedule: &Schedule) -> Vec<(&'static str, Option<String>)> {
         ("--env", listed(&schedule.env)),
         ("--task-header", listed(&schedule.headers)),
         ("--tenant", schedule.tenant.clone()),
-        ("--at-most-once", Some(is_once.to_string())),
+        ("--at-most-once", Some(is_at_most_once.to_string())),
     ];
     own.into_iter().chain(schedule.options.iter().flat_map(as_flags)).collect()
 }

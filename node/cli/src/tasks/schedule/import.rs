@@ -66,11 +66,11 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
     note_short_keep(args.choices.options.keep, output);
-    let is_old = !knows_places(cluster).await?;
-    let wanted = jobs.iter().map(|job| args.schedule(job, is_old)).collect::<Result<Vec<_>, _>>()?;
+    let has_old_nodes = !knows_places(cluster).await?;
+    let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
     let present = present(cluster).await?;
     jobs::number(&mut jobs, &present);
-    if is_old {
+    if has_old_nodes {
         output.note(
             "until all nodes are upgraded, background programs are stopped when their job ends, \
              and --prune finds nothing",
@@ -86,7 +86,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
         let earlier = changes::earlier(job, schedule, &present);
         let changes = earlier.map(|earlier| changes::between(earlier, schedule)).unwrap_or_default();
         if args.dry_run {
-            foretell(job, schedule, &changes, present.contains_key(&job.name), output);
+            print_dry_run(job, schedule, &changes, present.contains_key(&job.name), output);
         } else {
             let was_paused = present.get(&job.former_name).is_some_and(|former| former.is_paused);
             add(job, schedule, was_paused, cluster, frame).await.map_err(|error| error.cause(&job.place))?;
@@ -97,12 +97,13 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
     }
     let former: BTreeSet<_> =
         jobs.iter().map(|job| &job.former_name).filter(|name| present.contains_key(*name)).collect();
-    let mut gone = args.gone(&jobs, &present);
+    let mut obsolete = args.obsolete(&jobs, &present);
     if !args.prune {
-        gone.drain(..)
+        obsolete
+            .drain(..)
             .for_each(|name| output.note(format!("{name} is not in the crontab any more; --prune removes it")));
     }
-    for name in former.into_iter().chain(gone) {
+    for name in former.into_iter().chain(obsolete) {
         remove(name, args.dry_run, cluster, output).await?;
     }
     Ok(())
@@ -163,11 +164,11 @@ impl Args {
 
     /// Returns the schedule of a job. The defaults match cron: one run at each scheduled time, without retries, and
     /// missed runs are skipped.
-    fn schedule(&self, job: &Planned, is_old: bool) -> Result<NewSchedule, Diagnostic> {
+    fn schedule(&self, job: &Planned, has_old_nodes: bool) -> Result<NewSchedule, Diagnostic> {
         let settings = self.choices.options.task()?;
         let retries = settings.retries.unwrap_or(0);
         let delivery = (retries == 0).then_some(Delivery::AtMostOnce).or(settings.delivery.clone());
-        let order = if is_old { for_older_nodes(&job.order) } else { job.order.clone() };
+        let order = if has_old_nodes { for_older_nodes(&job.order) } else { job.order.clone() };
         let task = command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings });
         let chosen = self.choices.schedule(task, &CommandOptions::default())?;
         Ok(NewSchedule {
@@ -180,15 +181,16 @@ impl Args {
     }
 
     /// Returns the schedules that came from these crontabs, and have no job in them.
-    fn gone<'a>(&self, jobs: &[Planned], present: &'a BTreeMap<String, Schedule>) -> Vec<&'a String> {
+    fn obsolete<'a>(&self, jobs: &[Planned], present: &'a BTreeMap<String, Schedule>) -> Vec<&'a String> {
         let names = match &self.name {
             Some(name) => vec![name.clone()],
             None => self.files.iter().map(|file| sources::name_of(file)).filter(|name| !name.is_empty()).collect(),
         };
         // A directory also matches the crontabs that have been deleted from it.
-        let folder_of =
-            |crontab: &'a str| crontab.rsplit_once('/').filter(|_| self.name.is_none()).map(|(folder, _)| folder);
-        let is_ours = |crontab: &'a str| names.iter().any(|name| name == crontab || folder_of(crontab) == Some(name));
+        let directory_of =
+            |crontab: &'a str| crontab.rsplit_once('/').filter(|_| self.name.is_none()).map(|(directory, _)| directory);
+        let is_ours =
+            |crontab: &'a str| names.iter().any(|name| name == crontab || directory_of(crontab) == Some(name));
         let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.name).collect_tree();
         let ours = present.values().filter(|known| known.crontab.as_deref().is_some_and(is_ours));
         ours.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
@@ -219,7 +221,7 @@ async fn add(
 }
 
 /// Prints the schedule that a dry run would add or replace.
-fn foretell(job: &Planned, schedule: &NewSchedule, changes: &[FlagChange], is_present: bool, output: &Output) {
+fn print_dry_run(job: &Planned, schedule: &NewSchedule, changes: &[FlagChange], is_present: bool, output: &Output) {
     let (name, verb) = (&job.name, if is_present { "replace" } else { "add" });
     if output.is_json() {
         return output.json(json!({ "name": name, "would": verb, "schedule": schedule, "changes": changes }));

@@ -73,7 +73,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
         return Err(Diagnostic::new(Code::Usage, "no setting was given")
             .hint("give a flag such as --cron, --retries or --clear"));
     }
-    let new = cluster.call(schedules::CONFIGURE.document(), &args.name, &request).await.map_err(explained)?;
+    let new = cluster.call(schedules::CONFIGURE.document(), &args.name, &request).await.map_err(with_upgrade_hint)?;
     show(&new, frame);
     let changes = changes::shown(&old, &new);
     changes.iter().for_each(|change| frame.output.note(format!("changed {change}")));
@@ -189,7 +189,7 @@ fn additions(texts: BTreeMap<String, String>) -> BTreeMap<String, Option<String>
     texts.into_iter().map(|(name, text)| (name, Some(text))).collect()
 }
 
-fn explained(error: Diagnostic) -> Diagnostic {
+fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
     if !compat::is_unknown_path(&error) {
         return error;
     }

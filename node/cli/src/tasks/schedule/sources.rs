@@ -51,10 +51,10 @@ pub(super) fn name_of(path: &Path) -> String {
 }
 
 /// Returns the files of a directory that cron reads. It ignores others, such as `job.dpkg-old` and `job~`.
-fn files_in(folder: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnostic> {
-    let entries = std::fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut files: Vec<PathBuf> =
-        entries.map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read {}: {error}", folder.display())))?;
+fn files_in(directory: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnostic> {
+    let entries = std::fs::read_dir(directory).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut files: Vec<PathBuf> = entries
+        .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot read {}: {error}", directory.display())))?;
     files.sort();
     files.retain(|file| {
         let name = file.file_name().unwrap_or_default().as_bytes();
@@ -71,26 +71,27 @@ fn files_in(folder: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnostic> 
 fn read_file(file: &Path, is_system: Option<bool>) -> Result<FoundCrontab, Diagnostic> {
     let bytes = ByteSource::of(None, Some(file), ShortForms::None).map_or(Ok(Vec::new()), ByteSource::read)?;
     let text = parse::lines_of_file(&bytes);
-    let whole = std::path::absolute(file).unwrap_or_default();
-    let is_of_system =
-        whole.ends_with("etc/crontab") || whole.parent().is_some_and(|folder| folder.ends_with("cron.d"));
+    let absolute_path = std::path::absolute(file).unwrap_or_default();
+    let is_of_system = absolute_path.ends_with("etc/crontab")
+        || absolute_path.parent().is_some_and(|directory| directory.ends_with("cron.d"));
     let crontab = crontab::read(
         &text,
         if is_system.unwrap_or(is_of_system) { CrontabFormat::System } else { CrontabFormat::User },
     );
-    let is_open = is_system.is_none() && !is_in_spool(&whole);
-    if is_open && !crontab.jobs.is_empty() && crontab.jobs.iter().all(begins_with_user) {
+    let is_format_guessed = is_system.is_none() && !is_in_spool(&absolute_path);
+    if is_format_guessed && !crontab.jobs.is_empty() && crontab.jobs.iter().all(begins_with_user) {
         return Err(Diagnostic::new(Code::Usage, "each command of the crontab begins with the name of a user")
             .hint("add --system if its lines name users, as in /etc/crontab, or else --system=false"));
     }
     let shown = if file == Path::new("-") { String::new() } else { file.display().to_string() };
-    let owner = file.file_name().filter(|_| is_in_spool(&whole)).map(|name| name.to_string_lossy().into_owned());
+    let owner =
+        file.file_name().filter(|_| is_in_spool(&absolute_path)).map(|name| name.to_string_lossy().into_owned());
     Ok(FoundCrontab { shown, name: name_of(file), owner, crontab })
 }
 
 /// Returns true for a file of `/var/spool/cron`, which has the name of its owner.
 fn is_in_spool(file: &Path) -> bool {
-    file.parent().is_some_and(|folder| folder.ends_with("cron/crontabs") || folder.ends_with("spool/cron"))
+    file.parent().is_some_and(|directory| directory.ends_with("cron/crontabs") || directory.ends_with("spool/cron"))
 }
 
 /// Returns true if the first of several words is a user of this machine, and not a program. `sync` and `mail` are both.
@@ -100,6 +101,6 @@ fn begins_with_user(job: &CronJob) -> bool {
         return false;
     };
     let paths = [job.variable("PATH").cloned(), std::env::var_os("PATH")];
-    let has_program = |path: &OsStr| std::env::split_paths(path).any(|folder| folder.join(first).is_file());
+    let has_program = |path: &OsStr| std::env::split_paths(path).any(|directory| directory.join(first).is_file());
     User::from_name(first).is_ok_and(|user| user.is_some()) && !paths.iter().flatten().any(|path| has_program(path))
 }

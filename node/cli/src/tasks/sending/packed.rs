@@ -22,7 +22,7 @@ pub(crate) struct Packed {
 }
 
 /// A writer that never fails. After the first error, it drops its file and discards further bytes.
-struct Optional<'a>(Option<BufWriter<&'a File>>);
+struct BestEffortWriter<'a>(Option<BufWriter<&'a File>>);
 
 impl Packed {
     /// Reads paths, and stores their archives. Refuses paths that would overwrite each other.
@@ -44,7 +44,7 @@ impl Packed {
     fn add(&mut self, source: Source) -> Result<SentPath, Diagnostic> {
         let (listing, end) = (source.list()?, SeekFrom::Start(self.end));
         let file = self.file.as_deref().and_then(|mut file| file.seek(end).is_ok().then_some(file));
-        let mut out = Optional(file.map(|file| BufWriter::with_capacity(WRITE_BYTES, file)));
+        let mut out = BestEffortWriter(file.map(|file| BufWriter::with_capacity(WRITE_BYTES, file)));
         let path = source.pack(&listing, &mut out)?;
         if out.0.is_some() {
             self.offsets.insert(path.sha256, self.end);
@@ -63,7 +63,7 @@ fn temporary_file() -> Option<File> {
     on_disk.flatten().or_else(|| tempfile::tempfile().ok())
 }
 
-impl Write for Optional<'_> {
+impl Write for BestEffortWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.take_if(|out| out.write_all(bytes).is_err());
         Ok(bytes.len())

@@ -75,7 +75,7 @@ impl Uploader {
         let paths = Vec::from_iter(distinct.into_values());
         // A long transfer, or a sleep of this machine, makes the first announcement too old.
         for _ in 0..=RESTARTS_MAX {
-            self.announced.borrow_mut().retain(|_, time| !is_older(*time, RENEW_EVERY));
+            self.announced.borrow_mut().retain(|_, time| !is_older(*time, RENEW_INTERVAL));
             let mut due = paths.clone();
             due.retain(|path| !self.announced.borrow().contains_key(&path.sha256));
             let began = SystemTime::now();
@@ -88,7 +88,7 @@ impl Uploader {
                 never = self.renew_regularly(&paths) => match never {},
             }
             self.announced.borrow_mut().extend(due.iter().map(|path| (path.sha256, began)));
-            if !is_older(began, RENEW_EVERY) {
+            if !is_older(began, RENEW_INTERVAL) {
                 break;
             }
         }
@@ -102,15 +102,15 @@ impl Uploader {
             let mut request = NewUploads::default();
             request.uploads = batch.iter().map(|path| NewUpload::new(path.hash(), path.bytes)).collect();
             request.owner.clone_from(&self.owner);
-            let answer = self.cluster().call(ANNOUNCE, (), &request).await?;
-            missing.extend(batch.iter().filter(|path| answer.missing.contains(&path.hash())));
+            let response = self.cluster().call(ANNOUNCE, (), &request).await?;
+            missing.extend(batch.iter().filter(|path| response.missing.contains(&path.hash())));
         }
         Ok(missing)
     }
 
     async fn renew_regularly(&self, paths: &[&SentPath]) -> Infallible {
         loop {
-            sleep(RENEW_EVERY).await;
+            sleep(RENEW_INTERVAL).await;
             // If the cluster does not respond, the transfers report that.
             let _ = self.announce(paths).await;
         }
@@ -255,7 +255,7 @@ const TRANSFERS_MAX: usize = 8;
 const RESTARTS_MAX: u32 = 5;
 
 /// Time after which a lease is renewed: a quarter of [`Upload::LEASE`].
-const RENEW_EVERY: Duration = Duration::from_secs(Upload::LEASE.as_secs() / 4);
+const RENEW_INTERVAL: Duration = Duration::from_secs(Upload::LEASE.as_secs() / 4);
 
 /// Time for which a node may wait for its disk and for the copy before it responds.
 const COPY_WAIT: Duration = Duration::from_secs(10);

@@ -175,9 +175,9 @@ fn confirm_step(id: &str, changed: &Document<ChangedStep>, fact: &str, output: &
 }
 
 /// Confirms the change of the task with this id.
-pub(super) fn confirm(id: &str, answer: &impl Serialize, fact: &str, output: &Output) {
+pub(super) fn confirm(id: &str, response: &impl Serialize, fact: &str, output: &Output) {
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(answer),
+        Format::Json | Format::Jsonl => output.json(response),
         Format::Name => output.line(id),
         Format::Table | Format::Wide => output.note(format!("{id} {fact}")),
     }

@@ -102,7 +102,7 @@ async fn read_pages(cluster: &Cluster, task: &str, values: Option<bool>) -> Resu
             break;
         }
     }
-    all.order_by_key(|step: &Document<Step>| place(step));
+    all.order_by_key(|step: &Document<Step>| sort_key(step));
     Ok(all)
 }
 
@@ -110,7 +110,7 @@ async fn read_pages(cluster: &Cluster, task: &str, values: Option<bool>) -> Resu
 ///
 /// The step's number is unsuitable, because an early signal has a lower number than the steps before its wait. The
 /// start time alone is also unsuitable, because it is computed from the end time and is too early after a failover.
-fn place(step: &Step) -> (bool, Option<Timestamp>, u32) {
+fn sort_key(step: &Step) -> (bool, Option<Timestamp>, u32) {
     let dates = step.began_at.iter().chain(&step.ended_at).filter_map(|date| date.parse::<Timestamp>().ok());
     (!step.is_reached, dates.max(), step.number)
 }
@@ -208,7 +208,7 @@ mod tests {
             step(json!({ "number": 2, "began_at": "2026-12-24T12:00:00.5Z", "ended_at": "2026-12-24T11:00:00Z" })),
             step(json!({ "number": 1, "is_reached": false })),
         ];
-        assert!(steps.is_sorted_by_key(|step| place(step)));
+        assert!(steps.is_sorted_by_key(|step| sort_key(step)));
     }
 
     #[test]

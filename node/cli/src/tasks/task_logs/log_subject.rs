@@ -10,7 +10,7 @@ use protocol::TaskId;
 
 use crate::shell::output::Output;
 use crate::tasks::task_name::lines::{COUNTING, JobLines, number_of, one_from};
-use crate::tasks::task_name::{TaskName, answered_id};
+use crate::tasks::task_name::{TaskName, parse_response_id};
 
 /// The owner of a log.
 #[derive(Debug)]
@@ -29,8 +29,8 @@ impl LogSubject {
     pub(super) async fn task(&self, cluster: &Cluster, output: &Output) -> Result<TaskId, Diagnostic> {
         let id = match self {
             Self::Task(name) => return name.id(cluster).await,
-            Self::Job(job, Some(number)) => noted(member(job, *number, cluster).await?, output),
-            Self::Line(job, line) => noted(member_for_line(job, *line, cluster).await?, output),
+            Self::Job(job, Some(number)) => note_line(member(job, *number, cluster).await?, output),
+            Self::Line(job, line) => note_line(member_for_line(job, *line, cluster).await?, output),
             Self::Job(job, None) => {
                 let (id, which) = notable_member(job, cluster).await?;
                 output.note(format!("{id} is the {which} task of the job `{job}`"));
@@ -41,12 +41,12 @@ impl LogSubject {
                 last.ok_or_else(|| Diagnostic::new(Code::NotFound, format!("the schedule `{name}` has not run yet")))?
             }
         };
-        answered_id(&id)
+        parse_response_id(&id)
     }
 }
 
 /// Returns the id of a member. Names its line if a number could have meant another member.
-fn noted(task: Task, output: &Output) -> String {
+fn note_line(task: Task, output: &Output) -> String {
     if task.line > task.number {
         output.note(format!("{} is the task for line {} of the job's input", task.id, number_of(&task)));
     }

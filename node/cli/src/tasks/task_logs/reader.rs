@@ -73,14 +73,14 @@ impl LogReader {
             {
                 self.output.note(format!("{} {standing}", self.task));
             }
-            wait = (begin.elapsed() / 4).clamp(LOOK_MIN, LOOK_MAX);
+            wait = (begin.elapsed() / 4).clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX);
         }
     }
 
     /// Returns the task as soon as it has ended, or the wait has expired.
     pub(crate) async fn task(&self, wait: Duration) -> Result<Task, Diagnostic> {
-        let ask = || self.cluster.poll(task::GET.request(&self.task, &TaskQuery { wait: Some(wait) }), wait);
-        reconnecting(self.timeout, &self.output, ask).await
+        let poll = || self.cluster.poll(task::GET.request(&self.task, &TaskQuery { wait: Some(wait) }), wait);
+        reconnecting(self.timeout, &self.output, poll).await
     }
 }
 
@@ -159,7 +159,7 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 const PAUSE: Duration = Duration::from_millis(300);
 
 /// The first interval between two checks of a task that has no further attempt yet.
-const LOOK_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
 /// The longest such interval. A task may wait for a year.
-const LOOK_MAX: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_secs(1);

@@ -47,7 +47,7 @@ impl TaskName {
                 found => found?,
             };
             if let Some(id) = found.id {
-                return Ok((answered_id(&id)?, found.state));
+                return Ok((parse_response_id(&id)?, found.state));
             }
             let Some(next) = found.next else { return Err(Box::pin(unknown(key, cluster)).await) };
             query.before = Some(next);
@@ -89,7 +89,7 @@ fn resembles_id(text: &str) -> bool {
 }
 
 /// Parses the id of a task in the response of a node.
-pub(super) fn answered_id(text: &str) -> Result<TaskId, Diagnostic> {
+pub(super) fn parse_response_id(text: &str) -> Result<TaskId, Diagnostic> {
     parse::task(text).map_err(|why| Diagnostic::new(Code::Internal, why))
 }
 

@@ -139,9 +139,9 @@ async fn cancel_found(
         let (batch, rest) = targets.split_at(batch_len(targets));
         let calls = batch.iter().map(|target| cluster.call(task::CANCEL, target.id.as_str(), request));
         let mut failure: Option<Diagnostic> = None;
-        for answer in join_all(calls).await {
-            count += u64::from(answer.is_ok());
-            match answer {
+        for response in join_all(calls).await {
+            count += u64::from(response.is_ok());
+            match response {
                 Ok(task) if output.format() == Format::Name => output.line(&task.id),
                 Err(error) if !matches!(error.code, Code::Ended | Code::NotFound) => failure = Some(error),
                 _ => {}

@@ -46,8 +46,9 @@ pub(super) async fn run(
             return Ok(());
         }
     }
-    let mut known = decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
-    let prepared = (program.clone(), task.clone(), known.clone());
+    let mut last_checkpoint =
+        decoded(task.checkpoint.as_deref(), task.checkpoint_encoding.as_ref()).unwrap_or_default();
+    let prepared = (program.clone(), task.clone(), last_checkpoint.clone());
     let created = on_disk(move || {
         let (program, task, checkpoint) = prepared;
         Ok((checkpoint_file(&checkpoint)?, program.reports(&task)?))
@@ -73,7 +74,7 @@ pub(super) async fn run(
             () = overdue, if !outage.is_zero() && !limit.is_zero() => is_late.cancel(),
             () = stalled(link, running, &reports), if may_repeat => is_stalled.cancel(),
         }
-        link.last_words()
+        link.grace_period()
     };
     let node = link.node();
     let has_ended = CancellationToken::new();
@@ -84,10 +85,10 @@ pub(super) async fn run(
             tokio::select! {
                 () = has_ended.cancelled() => break,
                 () = &mut output => {}
-                () = tokio::time::sleep(CHECKPOINT_EVERY) => {
+                () = tokio::time::sleep(CHECKPOINT_INTERVAL) => {
                     running.set_progress(task.fence, reports.progress());
                     running.set_waiting(task.fence, link.can_move() && reports.is_waiting());
-                    save(link, task.fence, file.path(), &mut known).await;
+                    save_checkpoint(link, task.fence, file.path(), &mut last_checkpoint).await;
                 }
             }
         }
@@ -111,9 +112,9 @@ pub(super) async fn run(
     }
     // The next attempt may follow a stop soon, so the checkpoint goes before the rest of the log.
     if ended.is_err() {
-        let saved = save(link, task.fence, file.path(), &mut known);
+        let saved = save_checkpoint(link, task.fence, file.path(), &mut last_checkpoint);
         // After a stop, the node may be lost.
-        let limit = if stop.is_cancelled() { LAST_CHECKPOINT } else { Duration::MAX };
+        let limit = if stop.is_cancelled() { LAST_CHECKPOINT_TIMEOUT } else { Duration::MAX };
         let _ = tokio::time::timeout(limit, saved).await;
     }
     if !outage.is_zero() && !output.is_terminated() {
@@ -161,7 +162,7 @@ async fn confirm_stop(link: &WorkerLink, task: &PolledTask) {
 async fn release(link: &WorkerLink, fence: u64, why: &str) -> Result<(), Diagnostic> {
     let mut release = ReleaseAttempt::default();
     (release.fence, release.message) = (fence, why.to_owned());
-    link.ask(workers::RELEASE, &release).await.map(drop)
+    link.call(workers::RELEASE, &release).await.map(drop)
 }
 
 /// Returns the time for which an attempt keeps running without a lease (`--survive-outage`).
@@ -188,7 +189,7 @@ async fn stalled(link: &WorkerLink, running: &RunningAttempts, reports: &Program
 async fn report_wait(link: &WorkerLink, fence: u64, awaited: Option<TaskId>) -> Result<(), Diagnostic> {
     let mut wait = AttemptWait::default();
     (wait.fence, wait.task) = (fence, awaited.map(|task| task.to_string()));
-    link.ask(workers::WAIT, &wait).await.map(drop)
+    link.call(workers::WAIT, &wait).await.map(drop)
 }
 
 /// Sends the output of a program to the node, for the log of the attempt, until the program has ended.
@@ -203,7 +204,7 @@ async fn send_output(link: &WorkerLink, task: &PolledTask, reports: &ProgramRepo
             }
             let (output, output_encoding) = encoded(&bytes);
             let new = NewOutput { fence, offset: Some(offset), output: output.unwrap_or_default(), output_encoding };
-            match link.ask(workers::LOG, &new).await {
+            match link.call(workers::LOG, &new).await {
                 Ok(_) => position = offset + bytes.len() as u64,
                 Err(error) if error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
                 // The node does not know the attempt any more, or is of an older release.
@@ -214,41 +215,41 @@ async fn send_output(link: &WorkerLink, task: &PolledTask, reports: &ProgramRepo
         }
         // Many programs write line by line. One request takes several lines.
         if bytes.len() < OUTPUT_MIN {
-            tokio::time::sleep(OUTPUT_EVERY).await;
+            tokio::time::sleep(OUTPUT_INTERVAL).await;
         }
     }
 }
 
 /// Creates the file with the last checkpoint, which the program can replace.
-fn checkpoint_file(known: &[u8]) -> io::Result<NamedTempFile> {
+fn checkpoint_file(last_checkpoint: &[u8]) -> io::Result<NamedTempFile> {
     let mut file = NamedTempFile::with_prefix("tenure-checkpoint-")?;
-    file.write_all(known)?;
+    file.write_all(last_checkpoint)?;
     file.flush()?;
     Ok(file)
 }
 
 /// Stores the checkpoint if the program has changed it. The next call tries again if this fails.
-async fn save(link: &WorkerLink, fence: u64, path: &Path, known: &mut Vec<u8>) {
+async fn save_checkpoint(link: &WorkerLink, fence: u64, path: &Path, last_checkpoint: &mut Vec<u8>) {
     let mut written = Vec::new();
     let is_file = std::fs::metadata(path).is_ok_and(|about| about.is_file());
     let is_read =
         is_file && File::open(path).and_then(|file| file.take(CHECKPOINT_MAX + 1).read_to_end(&mut written)).is_ok();
     // A program empties the file before it writes the next checkpoint.
-    if !is_read || written.is_empty() || written == *known {
+    if !is_read || written.is_empty() || written == *last_checkpoint {
         return;
     }
     if written.len() as u64 > CHECKPOINT_MAX {
-        if known.len() as u64 <= CHECKPOINT_MAX {
+        if last_checkpoint.len() as u64 <= CHECKPOINT_MAX {
             link.output
                 .note(format!("a checkpoint is not stored: it has more than {CHECKPOINT_MAX} bytes (fence {fence})"));
         }
-        *known = written;
+        *last_checkpoint = written;
         return;
     }
     let (checkpoint, checkpoint_encoding) = encoded(&written);
     let new = NewCheckpoint { fence, checkpoint: checkpoint.unwrap_or_default(), checkpoint_encoding };
-    if link.ask(workers::CHECKPOINT, &new).await.is_ok() {
-        *known = written;
+    if link.call(workers::CHECKPOINT, &new).await.is_ok() {
+        *last_checkpoint = written;
     }
 }
 
@@ -258,16 +259,16 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 const STALLED: &str = "the worker stops, and the awaited task does not start";
 
 /// Time for sending the checkpoint of a program that was stopped.
-const LAST_CHECKPOINT: Duration = Duration::from_secs(2);
+const LAST_CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Time for telling the node that a stopped program has ended.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between two reads of the checkpoint of a program.
-const CHECKPOINT_EVERY: Duration = Duration::from_millis(500);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Pause after a request with little output of a program.
-const OUTPUT_EVERY: Duration = Duration::from_millis(100);
+const OUTPUT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Size of a piece of output, in bytes, from which on the next request follows without that pause.
 const OUTPUT_MIN: usize = 64 * 1024;

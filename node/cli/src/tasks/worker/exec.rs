@@ -83,7 +83,7 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
         ..NewWorker::default()
     };
     let mut interrupts = Interrupts::listen();
-    let mut is_known = false;
+    let mut has_registered = false;
     loop {
         let link = tokio::select! {
             link = WorkerLink::open(&cluster, &new, frame.timeout.unwrap_or(START_TIMEOUT), &frame.output) => link,
@@ -91,16 +91,16 @@ pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnosti
         };
         match link {
             Ok(link) => {
-                is_known = true;
+                has_registered = true;
                 frame.output.note(format!("runs tasks of kind `{}` for the node at {}", new.kinds[0], link.node()));
                 let (link, program, running) = (Arc::new(link), program.clone(), RunningAttempts::default());
-                let mut worker = ExecWorker { link, program, running, attempts: JoinSet::new(), answers: 0 };
+                let mut worker = ExecWorker { link, program, running, attempts: JoinSet::new(), responses: 0 };
                 if let Some(exit) = worker.serve(slots as usize, &mut interrupts).await {
                     return Ok(exit);
                 }
             }
             // The cluster was there before, so it is expected to come back.
-            Err(error) if is_known && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
+            Err(error) if has_registered && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
             Err(error) => return Err(error),
         }
     }
@@ -114,7 +114,7 @@ struct ExecWorker {
     attempts: JoinSet<()>,
     /// The number of responses to polls that were read. As the idempotency key of a poll, it tells the node if a
     /// response was lost.
-    answers: u64,
+    responses: u64,
 }
 
 impl ExecWorker {
@@ -122,7 +122,7 @@ impl ExecWorker {
     /// register anew.
     async fn serve(&mut self, slots: usize, interrupts: &mut Interrupts) -> Option<Exit> {
         let (link, running) = (self.link.clone(), self.running.clone());
-        let mut lease = pin!(link.keep(&running).fuse());
+        let mut lease = pin!(link.keep_lease(&running).fuse());
         // A poll is never cancelled for another event, because a response with attempts may be in flight.
         let mut polling = pin!(Fuse::terminated());
         let (mut is_ending, mut is_leaving, mut has_told_of_parents) = (false, false, false);
@@ -138,7 +138,7 @@ impl ExecWorker {
                 link.output.note(if link.knows_parents() { TAKES_CHILDREN } else { TAKES_NO_CHILDREN });
             }
             if (is_taking || needs_children) && self.attempts.len() < slots + parents && polling.is_terminated() {
-                polling.set(poll(&link, &running, (slots, self.answers), std::mem::take(&mut pause)).fuse());
+                polling.set(poll(&link, &running, (slots, self.responses), std::mem::take(&mut pause)).fuse());
             }
             tokio::select! {
                 exit = interrupts.next() => {
@@ -189,7 +189,7 @@ impl ExecWorker {
 
     /// Starts the attempts of a response. Returns true if this process should end its registration.
     async fn accept(&mut self, polled: PolledTasks) -> bool {
-        self.answers += 1;
+        self.responses += 1;
         let mut is_stuck = false;
         for task in polled.tasks {
             is_stuck |= !self.start(task);
@@ -210,7 +210,7 @@ impl ExecWorker {
             error.message
         ));
         // For a poll with a new key, the node ends the attempts that the worker does not hold.
-        self.answers += 1;
+        self.responses += 1;
         self.attempts.is_empty()
     }
 
@@ -252,7 +252,7 @@ impl ExecWorker {
 
     /// Tells the node that this worker is gone. Otherwise, the node notices it later.
     async fn leave(&self) {
-        let _ = self.link.ask(workers::REMOVE, &()).await;
+        let _ = self.link.call(workers::REMOVE, &()).await;
     }
 }
 

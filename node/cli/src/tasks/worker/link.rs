@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * [`WorkerLink::keep`] lets no program run beyond the lease, except for tasks that survive outages.
+//! * [`WorkerLink::keep_lease`] lets no program run beyond the lease, except for tasks that survive outages.
 //! * The response to a poll counts only if no move has begun since it was sent.
 
 use std::convert::Infallible;
@@ -121,13 +121,13 @@ impl WorkerLink {
     }
 
     /// Returns the grace period of a program that is told to stop.
-    pub(super) fn last_words(&self) -> Duration {
+    pub(super) fn grace_period(&self) -> Duration {
         let has_time = self.can_move() && !self.has_lapsed.load(Ordering::Relaxed);
-        if has_time { LAST_WORDS } else { self.last_words_without_lease() }
+        if has_time { GRACE_PERIOD } else { self.grace_period_without_lease() }
     }
 
     /// Calls an endpoint for this worker.
-    pub(super) async fn ask<I: Input, A: DeserializeOwned>(
+    pub(super) async fn call<I: Input, A: DeserializeOwned>(
         &self,
         endpoint: Endpoint<Name, I, A>,
         input: &I::Sent,
@@ -163,14 +163,14 @@ impl WorkerLink {
     ///
     /// The report is a second poll. It takes no attempts and has no `held`, so the open poll stays valid. The node
     /// believes the request that arrives last, which may be a delayed one. So loans are repeated while they last.
-    async fn report_loans(&self, running: &RunningAttempts, mut told: Vec<u64>) -> Infallible {
-        let mut told_at = Instant::now();
+    async fn report_loans(&self, running: &RunningAttempts, mut reported: Vec<u64>) -> Infallible {
+        let mut reported_at = Instant::now();
         while running.has_resources() {
             sleep(LOAN_CHECK).await;
             let waiting = running.waiting();
-            let is_due = waiting != told || (!waiting.is_empty() && told_at.elapsed() >= LOAN_REPEAT);
-            if is_due && self.ask(workers::POLL, &self.lending(&waiting)).await.is_ok() {
-                (told, told_at) = (waiting, Instant::now());
+            let is_due = waiting != reported || (!waiting.is_empty() && reported_at.elapsed() >= LOAN_REPEAT);
+            if is_due && self.call(workers::POLL, &self.lending(&waiting)).await.is_ok() {
+                (reported, reported_at) = (waiting, Instant::now());
             }
         }
         std::future::pending().await
@@ -185,7 +185,7 @@ impl WorkerLink {
     /// Tells the node to send only children. No heartbeat is sent meanwhile, so this must not take long.
     pub(super) async fn drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
-        let _ = timeout(self.ttl / 4, self.ask(workers::DRAIN, &())).await;
+        let _ = timeout(self.ttl / 4, self.call(workers::DRAIN, &())).await;
     }
 
     /// Returns true if this worker is ending and has a free slot, and yet no worker runs this task.
@@ -199,13 +199,13 @@ impl WorkerLink {
     }
 
     /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when all must stop.
-    pub(super) async fn keep(&self, running: &RunningAttempts) {
+    pub(super) async fn keep_lease(&self, running: &RunningAttempts) {
         let mut renewed = Some(self.registered);
-        let lease = shortened(self.ttl) - self.last_words_without_lease();
+        let lease = shortened(self.ttl) - self.grace_period_without_lease();
         while let Some(at) = renewed {
             renewed = match timeout_at(at + lease, self.renew(running, at + lease)).await {
                 Ok(renewed) => renewed,
-                Err(_) if self.can_move() => self.outlast(running, at + lease).await,
+                Err(_) if self.can_move() => self.resume_after_outage(running, at + lease).await,
                 Err(_) => None,
             };
         }
@@ -213,7 +213,7 @@ impl WorkerLink {
     }
 
     /// Tries to resume after the end of the lease, while an attempt survives. Returns the time at which a new lease began.
-    async fn outlast(&self, running: &RunningAttempts, since: Instant) -> Option<Instant> {
+    async fn resume_after_outage(&self, running: &RunningAttempts, since: Instant) -> Option<Instant> {
         self.has_lapsed.store(true, Ordering::Relaxed);
         loop {
             let has_stopped = running.give_up(since.elapsed());
@@ -221,12 +221,12 @@ impl WorkerLink {
             self.place.send_modify(|place| place.is_settled = false);
             if has_stopped {
                 // A move hands these attempts back, so their programs must have ended.
-                sleep(self.last_words_without_lease() + PAUSE).await;
+                sleep(self.grace_period_without_lease() + PAUSE).await;
             }
-            match timeout_at(until, self.move_on(running, until)).await {
-                Ok(Ok(asked)) => {
+            match timeout_at(until, self.move_to_any_node(running, until)).await {
+                Ok(Ok(sent_at)) => {
                     self.has_lapsed.store(false, Ordering::Relaxed);
-                    return Some(asked);
+                    return Some(sent_at);
                 }
                 Ok(Err(Code::NotFound | Code::Unauthorized)) => return None,
                 Ok(Err(_)) => sleep(PAUSE).await,
@@ -239,14 +239,14 @@ impl WorkerLink {
     async fn renew(&self, running: &RunningAttempts, lease_end: Instant) -> Option<Instant> {
         // The present node renews the lease until another one takes over, so the search must not use the lease up.
         if self.should_move.swap(false, Ordering::Relaxed)
-            && let Ok(asked) = self.move_on(running, Instant::now() + self.ttl / 4).await
+            && let Ok(sent_at) = self.move_to_any_node(running, Instant::now() + self.ttl / 4).await
         {
-            return Some(asked);
+            return Some(sent_at);
         }
         loop {
-            let asked = Instant::now();
+            let sent_at = Instant::now();
             // After a slow move, little of the new lease is left.
-            let wait = (self.ttl / 10).min(lease_end.saturating_duration_since(asked) / 4);
+            let wait = (self.ttl / 10).min(lease_end.saturating_duration_since(sent_at) / 4);
             let body = WorkerHeartbeat {
                 held: running.unstopped(),
                 stopping: Vec::new(),
@@ -254,17 +254,17 @@ impl WorkerLink {
                 progress: running.progress(),
             };
             let heartbeat = self.send(workers::HEARTBEAT.request(&self.worker, &body), wait);
-            let patience = if self.can_move() { wait + self.ttl / 5 } else { self.ttl };
-            match timeout(patience, heartbeat).await {
+            let heartbeat_timeout = if self.can_move() { wait + self.ttl / 5 } else { self.ttl };
+            match timeout(heartbeat_timeout, heartbeat).await {
                 Ok(Ok(orders)) => {
                     running.stop(&orders.stop);
                     let should_move = orders.is_leaving || !self.place.borrow().is_settled;
                     self.should_move.store(should_move && self.can_move(), Ordering::Relaxed);
-                    return Some(asked);
+                    return Some(sent_at);
                 }
                 Ok(Err(error)) if matches!(error.code, Code::NotFound | Code::Unauthorized) => return None,
-                _ if self.can_move() => match self.move_on(running, lease_end).await {
-                    Ok(asked) => return Some(asked),
+                _ if self.can_move() => match self.move_to_any_node(running, lease_end).await {
+                    Ok(sent_at) => return Some(sent_at),
                     Err(Code::NotFound | Code::Unauthorized) => return None,
                     Err(_) => sleep(PAUSE.min(wait)).await,
                 },
@@ -277,7 +277,7 @@ impl WorkerLink {
     ///
     /// A move needs a commit, and a new try would need another one. So a node that passes the probe before `search_end`
     /// gets all the time that the caller allows.
-    async fn move_on(&self, running: &RunningAttempts, search_end: Instant) -> Result<Instant, Code> {
+    async fn move_to_any_node(&self, running: &RunningAttempts, search_end: Instant) -> Result<Instant, Code> {
         let present = self.node();
         let mut nodes: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
         let random = RandomState::new();
@@ -287,7 +287,7 @@ impl WorkerLink {
                 continue;
             }
             self.place.send_modify(|place| (place.moves, place.is_settled) = (place.moves + 1, false));
-            let (asked, moves, (held, last_fence)) = (Instant::now(), self.place.borrow().moves, running.held());
+            let (sent_at, moves, (held, last_fence)) = (Instant::now(), self.place.borrow().moves, running.held());
             let resume = Some(ResumedWorker { worker: self.worker.clone(), moves, held, last_fence });
             // This request is not marked as repeatable, because the node would then get only a part of the time.
             let request =
@@ -301,7 +301,7 @@ impl WorkerLink {
                     if self.is_draining.load(Ordering::Relaxed) {
                         self.drain().await;
                     }
-                    return Ok(asked);
+                    return Ok(sent_at);
                 }
                 Err(error) if matches!(error.code, Code::NotFound | Code::Unauthorized) => return Err(error.code),
                 Err(_) => {}
@@ -318,8 +318,8 @@ impl WorkerLink {
         !reply.is_err_and(|error| error.code.is_retryable())
     }
 
-    fn last_words_without_lease(&self) -> Duration {
-        LAST_WORDS.min(self.ttl / 6)
+    fn grace_period_without_lease(&self) -> Duration {
+        GRACE_PERIOD.min(self.ttl / 6)
     }
 
     /// Sends a request whose response may take as long as `wait`. A move ends it with a retryable error.
@@ -400,7 +400,7 @@ const PROXY_RETRIES: u32 = 3;
 const MESSAGE_MAX: usize = 256;
 
 /// The grace period of a program that is told to stop. The node waits a little longer.
-const LAST_WORDS: Duration = Duration::from_millis(1_500);
+const GRACE_PERIOD: Duration = Duration::from_millis(1_500);
 
 #[cfg(test)]
 mod tests {
@@ -414,13 +414,13 @@ mod tests {
     async fn an_unchanged_loan_is_reported_again_because_a_delayed_request_may_have_ended_it() {
         let node = MockNode::bind();
         let (cluster, output) = (Cluster::new([node.address()]), Output::new(Format::Table, Color::Never, true, true));
-        let (told, twice) = tokio::sync::oneshot::channel();
+        let (reported, twice) = tokio::sync::oneshot::channel();
         std::thread::spawn(move || {
             node.receive("}").answer("201 Created", r#"{"schema":"tenure/v1","worker":"w","ttl_ms":300000}"#);
             for _ in 0..2 {
                 node.receive(r#"{"max":0,"waiting":[7]}"#).answer("200 OK", r#"{"schema":"tenure/v1","tasks":[]}"#);
             }
-            told.send(())
+            reported.send(())
         });
         let link = WorkerLink::open(&cluster, &NewWorker::default(), cluster.call_timeout(), &output).await.unwrap();
         let running = RunningAttempts::default();

@@ -87,14 +87,14 @@ impl RunningAttempts {
 
     /// Returns true if a program has resources.
     pub(super) fn has_resources(&self) -> bool {
-        self.attempts.lock().running.values().any(|one| one.has_resources)
+        self.attempts.lock().running.values().any(|attempt| attempt.has_resources)
     }
 
     /// Returns true if the program of an attempt with a lower fencing token still has one of these GPUs.
     pub(super) fn is_any_taken(&self, gpu_ids: &[String], fence: u64) -> bool {
         let attempts = self.attempts.lock();
-        let holders = || attempts.running.range(..fence).filter(|(_, one)| one.since.is_some());
-        gpu_ids.iter().any(|id| holders().any(|(_, one)| one.gpu_ids.contains(id)))
+        let holders = || attempts.running.range(..fence).filter(|(_, attempt)| attempt.since.is_some());
+        gpu_ids.iter().any(|id| holders().any(|(_, attempt)| attempt.gpu_ids.contains(id)))
     }
 
     pub(super) fn set_progress(&self, fence: u64, progress: Option<TaskProgress>) {
@@ -114,7 +114,7 @@ impl RunningAttempts {
 
     /// Returns the attempts that wait for other tasks.
     pub(super) fn waiting(&self) -> Vec<u64> {
-        self.attempts.lock().running.iter().filter(|(_, one)| one.is_waiting).map(|(&fence, _)| fence).collect()
+        self.attempts.lock().running.iter().filter(|(_, attempt)| attempt.is_waiting).map(|(&fence, _)| fence).collect()
     }
 
     /// Waits until an attempt lends its slot.
@@ -142,7 +142,7 @@ impl RunningAttempts {
             gpu_ids: attempt.gpu_ids.clone(),
         };
         // The next node would give away the resources of an attempt that is left out.
-        let named = attempts.running.iter().filter(|(_, one)| one.survives.is_some() || one.has_resources);
+        let named = attempts.running.iter().filter(|(_, attempt)| attempt.survives.is_some() || attempt.has_resources);
         (named.map(held).collect(), attempts.last_fence)
     }
 
@@ -152,7 +152,7 @@ impl RunningAttempts {
             .lock()
             .running
             .iter()
-            .filter(|(_, one)| !one.stop.is_cancelled())
+            .filter(|(_, attempt)| !attempt.stop.is_cancelled())
             .map(|(&fence, _)| fence)
             .collect()
     }

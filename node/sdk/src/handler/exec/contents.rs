@@ -31,7 +31,7 @@ pub(super) struct DirectoryContents {
     /// The sent files below these paths.
     sent: HashMap<PathBuf, SentFile>,
     /// The names at the top level of the directory.
-    top: BTreeSet<OsString>,
+    top_level_names: BTreeSet<OsString>,
     /// The state of each name that is linked to another name on the client (see [`Unpacked::link_groups`]).
     linked: HashMap<PathBuf, Option<ContentStamp>>,
     pub(super) unpacked: Arc<Unpacked>,
@@ -62,7 +62,7 @@ impl DirectoryContents {
             unpacker.add(archive, sent.as_ref().map(label_of).unwrap_or_default())?;
         }
         let unpacked = Arc::new(unpacker.finish()?);
-        returned.iter().zip(&names).try_for_each(|(path, name)| prepare(root, path, name))?;
+        returned.iter().zip(&names).try_for_each(|(path, name)| create_parent_directory(root, path, name))?;
         // The files are older than any write of the command, so even a coarse clock shows a change.
         let hashed = unpacked.files.iter().filter_map(|(name, file)| Some((name, file.sha256?)));
         let sent = hashed
@@ -70,7 +70,14 @@ impl DirectoryContents {
             .collect::<io::Result<_>>()?;
         let linked =
             unpacked.link_groups.iter().flatten().map(|name| (name.clone(), stamp_at(&root.join(name)))).collect();
-        Ok(Self { root: root.to_owned(), sent, linked, returned: names, top: names_in(root).collect(), unpacked })
+        Ok(Self {
+            root: root.to_owned(),
+            sent,
+            linked,
+            returned: names,
+            top_level_names: names_in(root).collect(),
+            unpacked,
+        })
     }
 
     pub(super) fn returns_any(&self) -> bool {
@@ -106,7 +113,8 @@ impl DirectoryContents {
     /// Returns a name that the command has added to the directory.
     pub(super) fn first_new_name(&self) -> Option<OsString> {
         let is_returned = |name: &OsString| self.returned.iter().any(|path| Path::new(name).starts_with(path));
-        names_in(&self.root).find(|name| !self.top.contains(name) && !is_returned(name) && !is_litter(name))
+        names_in(&self.root)
+            .find(|name| !self.top_level_names.contains(name) && !is_returned(name) && !is_hidden_or_cache(name))
     }
 }
 
@@ -136,7 +144,7 @@ fn name_of(Word(returned): &Word) -> io::Result<PathBuf> {
 }
 
 /// Creates the directory that contains a returned path. A path that ends with `/` is such a directory itself.
-fn prepare(root: &Path, Word(path): &Word, name: &Path) -> io::Result<()> {
+fn create_parent_directory(root: &Path, Word(path): &Word, name: &Path) -> io::Result<()> {
     let directory = if path.as_bytes().ends_with(b"/") { Some(name) } else { name.parent() };
     directory.map_or(Ok(()), |directory| fs::create_dir_all(root.join(directory)))
 }
@@ -158,7 +166,7 @@ fn names_in(directory: &Path) -> impl Iterator<Item = OsString> + use<> {
 }
 
 /// Returns true for hidden files and caches, which programs create as a side effect.
-fn is_litter(name: &OsStr) -> bool {
+fn is_hidden_or_cache(name: &OsStr) -> bool {
     name.as_bytes().starts_with(b".") || is_cache(name)
 }
 

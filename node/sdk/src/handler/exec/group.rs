@@ -104,7 +104,7 @@ impl ProcessGroup {
             never = self.kill_after(meter.watch(self.leader.id(), self.leader.mark(), &log)) => match never {},
             never = self.kill_after(dropped.cancelled()) => match never {},
         };
-        if let (Cause::Itself, Some(excess)) = (end.cause, meter.excess()) {
+        if let (Cause::Exited, Some(excess)) = (end.cause, meter.excess()) {
             end.cause = Cause::OutOfMemory(excess);
             log.write(format!("[tenure: {excess}]\n").as_bytes()).await;
         }
@@ -113,11 +113,11 @@ impl ProcessGroup {
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
-        for removal in self.place.targets.settle(end.cause != Cause::Itself).await {
+        for removal in self.place.targets.settle(end.cause != Cause::Exited).await {
             log.write(format!("[tenure: {removal}]\n").as_bytes()).await;
         }
         let status = self.leader.status()?;
-        if let Some(loss) = self.place.loss().await {
+        if let Some(loss) = self.place.lost_files_warning().await {
             log.write(loss.as_bytes()).await;
             // The last line of a failed command is the message of its task.
             if status.0 == Some(0) {
@@ -125,8 +125,8 @@ impl ProcessGroup {
             }
         }
         end.printed = written.finish(status, meter.usage(self.leader.id()), &mut end.cut).await;
-        if self.background == Background::Kept && end.cause == Cause::Itself {
-            tokio::spawn(self.keep(outputs));
+        if self.background == Background::Kept && end.cause == Cause::Exited {
+            tokio::spawn(self.await_background(outputs));
         } else {
             self.finish().await;
         }
@@ -172,7 +172,7 @@ impl ProcessGroup {
             end = end => end,
             never = feed => never,
         };
-        self.await_holders(log).await;
+        self.await_resource_holders(log).await;
         self.leader.ended().await;
         end
     }
@@ -183,7 +183,7 @@ impl ProcessGroup {
         if self.background == Background::Awaited && self.leader.runs() {
             log.write_now(b"[tenure: the task keeps its resources until the programs in the background have ended]\n");
             while self.leader.runs() {
-                sleep(LOOK_AT_HOLDERS).await;
+                sleep(RESOURCE_HOLDER_POLL_INTERVAL).await;
             }
         }
     }
@@ -222,7 +222,7 @@ impl ProcessGroup {
     async fn finished(&self, open: &OpenStreams) {
         closed(open).await;
         while self.has_leftovers() {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -242,7 +242,7 @@ impl ProcessGroup {
             self.leader.terminate();
             self.leader.ended().await;
             while self.leader.runs() {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let _ = timeout(grace, ended).await;
@@ -252,30 +252,30 @@ impl ProcessGroup {
     async fn kill(&self, open: &OpenStreams) {
         let ended = async {
             while self.leader.kill() {
-                sleep(LOOK).await;
+                sleep(POLL_INTERVAL).await;
             }
             closed(open).await;
         };
         // A daemon may keep a pipe open for ever, and a killed process may hang in the kernel.
-        let _ = timeout(KILL_MAX, ended).await;
+        let _ = timeout(KILL_TIMEOUT, ended).await;
     }
 
     /// Waits for killed processes that still hold resources. The kernel can take long to free a GPU or much memory, and
     /// a process of another user cannot be killed. There is no time limit, because a GPU could otherwise be assigned to
     /// a second task while it is still in use.
-    async fn await_holders(&self, log: &AttemptLog) {
+    async fn await_resource_holders(&self, log: &AttemptLog) {
         let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
         let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
         tracing::warn!("{text}");
         log.write_now(format!("[tenure: {text}]\n").as_bytes());
         while self.leader.kill() || self.leader.member().is_some() {
-            sleep(LOOK_AT_HOLDERS).await;
+            sleep(RESOURCE_HOLDER_POLL_INTERVAL).await;
         }
     }
 
     /// Waits until the kept background processes have ended. Their output is read and discarded, because a write to a
     /// closed pipe would kill them.
-    async fn keep(self, OutputPipes { mut stdout, mut stderr }: OutputPipes) {
+    async fn await_background(self, OutputPipes { mut stdout, mut stderr }: OutputPipes) {
         let listen = async {
             let (mut sink, mut other_sink) = (tokio::io::sink(), tokio::io::sink());
             let _ =
@@ -284,7 +284,7 @@ impl ProcessGroup {
         };
         let ended = async {
             while self.leader.runs() {
-                tokio::time::sleep(LOOK_AT_KEPT).await;
+                tokio::time::sleep(BACKGROUND_POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -323,7 +323,7 @@ pub(super) struct GroupEnd {
 pub(super) enum Cause {
     /// The command exited on its own.
     #[default]
-    Itself,
+    Exited,
     /// The attempt was told to stop, or its stdout could not be stored.
     Stopped,
     /// The command ran for longer than `timeout_ms`.
@@ -345,16 +345,16 @@ pub(super) async fn stop(timeout: Duration, stopped: oneshot::Receiver<Duration>
 }
 
 /// Interval between two checks of a group that was told to stop.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Interval between two checks of background processes that outlive their attempt.
-const LOOK_AT_KEPT: Duration = Duration::from_secs(5);
+const BACKGROUND_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Interval between two checks of the processes for which an attempt keeps its resources.
-const LOOK_AT_HOLDERS: Duration = Duration::from_millis(500);
+const RESOURCE_HOLDER_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time limit for killed processes to end, and for the rest of their output to be read.
-const KILL_MAX: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A duration that stands for "no timeout".
 pub(super) const FOREVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);

@@ -59,7 +59,7 @@ pub(super) struct ReportFiles {
     waiting: PathBuf,
     /// The directory of these files. It is removed when this is dropped, with any other files that the command has put
     /// there.
-    folder: ScratchDirectory,
+    directory: ScratchDirectory,
 }
 
 impl ExecHandler {
@@ -113,7 +113,7 @@ impl ExecHandler {
         command
             .set(self.http.iter().map(|http| ("TENURE_NODES", http)))
             .set(exec.env.iter().map(|(name, value)| (name, &value.0)));
-        variables.tell_resources(&mut command, exec);
+        variables.set_resource_variables(&mut command, exec);
         command
             .set(variables.into_pairs())
             .set([("TENURE_EFFECTS", &files.effects), ("TENURE_PROGRESS", &files.progress)])
@@ -122,7 +122,7 @@ impl ExecHandler {
     }
 
     /// Adds the name of this node to the reason for which it declines a command.
-    fn naming_node(&self, error: TaskError) -> TaskError {
+    fn with_node_name(&self, error: TaskError) -> TaskError {
         let Some(node) = self.runner.node.get().filter(|_| error.decline().is_some()) else { return error };
         let message = format!("{node}: {error}");
         error.with_message(message)
@@ -137,7 +137,9 @@ impl ExecHandler {
         cx.need_time();
         let files = tokio::select! {
             biased;
-            files = AttemptFiles::create(self.data.clone()) => files.map_err(|error| pass_on(error, may_pass_on))?,
+            files = AttemptFiles::create(self.data.clone()) => {
+                files.map_err(|error| decline_if_unprepared(error, may_pass_on))?
+            }
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };
         let result = self.run_command(cx, exec, files.get(), may_pass_on).await;
@@ -161,7 +163,7 @@ impl ExecHandler {
         let workspace = tokio::select! {
             biased;
             workspace = self.workspaces.prepare(&mut exec, self.store.as_deref(), cx) => {
-                workspace.map_err(|error| pass_on(self.naming_node(error), may_pass_on))?
+                workspace.map_err(|error| decline_if_unprepared(self.with_node_name(error), may_pass_on))?
             }
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };
@@ -176,13 +178,13 @@ impl ExecHandler {
         let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
         let work = self.runner.execute(exec, command, io, stop);
         let end = tokio::select! {
-            end = reporting(work, files, cx) => end?,
+            end = with_progress_reports(work, files, cx) => end?,
             never = lend_slot(files) => match never {},
         };
-        let gathered = gather(&files.effects, cx.effects());
+        let effects_read = read_effects(&files.effects, cx.effects());
         // Checked afterwards, because the files may be evicted while they are read.
         files.check_intact()?;
-        gathered?;
+        effects_read?;
         match workspace {
             Some(workspace) => Box::pin(workspace.finish(end.printed, self.store.as_ref(), cx)).await,
             None => Ok(end.printed.result),
@@ -216,25 +218,25 @@ impl ReportFiles {
         platform::conditions::delay_command_files();
         let mut builder = tempfile::Builder::new();
         builder.prefix(spare::REPORT_PREFIX).permissions(fs::Permissions::from_mode(0o700));
-        let folder = match data.map(|data| data.join(spare::REPORTS)) {
-            Some(folder) => builder.tempdir_in(&folder).or_else(|_| {
+        let directory = match data.map(|data| data.join(spare::REPORTS)) {
+            Some(directory) => builder.tempdir_in(&directory).or_else(|_| {
                 // This is the first command, or a cleaner of temporary files has removed the directory.
-                fs::create_dir_all(&folder).and_then(|()| builder.tempdir_in(&folder))
+                fs::create_dir_all(&directory).and_then(|()| builder.tempdir_in(&directory))
             })?,
             None => builder.tempdir()?,
         };
-        let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| folder.path().join(name));
+        let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| directory.path().join(name));
         File::create(&effects)?;
         File::create(&progress)?;
         // No command writes to this file, so it can also carry the locks of waiting processes (see `waiting`).
-        let waiting = folder.path().join(spare::INTACT);
+        let waiting = directory.path().join(spare::INTACT);
         File::create(&waiting)?;
-        Ok(Self { effects, progress, waiting, folder: folder.into() })
+        Ok(Self { effects, progress, waiting, directory: directory.into() })
     }
 
     /// Returns an error if files of the command were emptied, so that its result may be wrong.
     fn check_intact(&self) -> Result<(), TaskError> {
-        if self.folder.path().join(spare::INTACT).exists() {
+        if self.directory.path().join(spare::INTACT).exists() {
             return Ok(());
         }
         Err(TaskError::retry(
@@ -272,16 +274,16 @@ impl ReportFiles {
 
 /// Declines the attempt if this node has failed to prepare the command, for example because its disk is full. The
 /// command has not started, so the fault of one node need not cost a retry.
-fn pass_on(error: TaskError, may_pass_on: bool) -> TaskError {
+fn decline_if_unprepared(error: TaskError, may_pass_on: bool) -> TaskError {
     if may_pass_on && error.is_retryable() && error.decline().is_none() { error.declining(true) } else { error }
 }
 
 /// Waits for the end of a command, and forwards its progress reports meanwhile.
-async fn reporting<T>(work: impl Future<Output = T> + Send, files: &ReportFiles, cx: &TaskCx) -> T {
+async fn with_progress_reports<T>(work: impl Future<Output = T> + Send, files: &ReportFiles, cx: &TaskCx) -> T {
     let mut work = pin!(work);
     let mut known = None;
     loop {
-        if let Ok(end) = tokio::time::timeout(PROGRESS_EVERY, &mut work).await {
+        if let Ok(end) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
             return end;
         }
         let now = files.progress();
@@ -296,7 +298,7 @@ async fn reporting<T>(work: impl Future<Output = T> + Send, files: &ReportFiles,
 async fn lend_slot(files: &ReportFiles) -> Infallible {
     let mut _lent = None;
     loop {
-        tokio::time::sleep(WAITING_EVERY).await;
+        tokio::time::sleep(WAITING_INTERVAL).await;
         // The next wait begins before the last one ends, so the slot stays lent.
         _lent = files.is_waiting().then(|| Slot::lend_current(files.awaited()));
     }
@@ -305,7 +307,7 @@ async fn lend_slot(files: &ReportFiles) -> Infallible {
 /// Reads the effects that a command wrote into its file: one JSON object per line, `{"put":"key","value":"text"}`,
 /// `{"delete":"key"}` or `{"add":"counter","by":1}`. A value that is not text is written in base64, with
 /// `"value_encoding":"base64"`.
-fn gather(path: &Path, effects: &Effects) -> Result<(), TaskError> {
+fn read_effects(path: &Path, effects: &Effects) -> Result<(), TaskError> {
     let text = written(path).map_err(|error| {
         let why = format!("TENURE_EFFECTS is not readable: {error}");
         // A failing disk is the node's fault, and another attempt may run elsewhere.
@@ -381,10 +383,10 @@ const EFFECTS_MAX: u64 = spare::REPORT_MAX;
 const PROGRESS_MAX: u64 = 4 * 1024;
 
 /// Interval between two reads of a command's progress file.
-const PROGRESS_EVERY: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Interval between two checks whether a command waits for other tasks.
-const WAITING_EVERY: Duration = Duration::from_millis(250);
+const WAITING_INTERVAL: Duration = Duration::from_millis(250);
 
 #[cfg(test)]
 mod tests {
@@ -398,12 +400,12 @@ mod tests {
     #[tokio::test]
     async fn the_files_of_a_command_go_with_it_also_those_that_it_has_added() {
         let data = tempfile::tempdir().unwrap();
-        let folder = data.path().join(spare::REPORTS);
+        let directory = data.path().join(spare::REPORTS);
         let handler = ExecHandler::new(false, None, Some(data.path().to_owned())).unwrap();
         let script = r#"echo draft > "$TENURE_EFFECTS.new" && echo "$TENURE_EFFECTS""#;
         let report = handler.run(&cx(CancellationToken::new()), shell(script).payload()).await.unwrap();
-        assert!(String::from_utf8_lossy(&report).contains(folder.to_str().unwrap()));
-        assert_eq!(fs::read_dir(&folder).unwrap().count(), 0);
+        assert!(String::from_utf8_lossy(&report).contains(directory.to_str().unwrap()));
+        assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
     }
 
     #[tokio::test]
@@ -418,7 +420,7 @@ mod tests {
     #[cfg(target_os = "linux")]
     fn only_an_io_error_in_the_effects_is_retried() {
         let context = cx(CancellationToken::new());
-        let is_retried = |path: &str| gather(Path::new(path), context.effects()).unwrap_err().is_retryable();
+        let is_retried = |path: &str| read_effects(Path::new(path), context.effects()).unwrap_err().is_retryable();
         // No process has memory at address zero, so reading this file fails with EIO.
         assert!(is_retried("/proc/self/mem"));
         assert!(!is_retried("/proc/self/missing"));

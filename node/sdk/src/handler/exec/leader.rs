@@ -35,7 +35,7 @@ pub(super) struct GroupLeader {
     janitor: Option<Arc<Janitor>>,
     /// The inode of the pipe that is its stdin.
     input_pipe: u64,
-    is_collected: bool,
+    is_reaped: bool,
     /// The inner sessions that were found so far.
     inner: Mutex<BTreeSet<InnerSession>>,
     /// The mark of its processes, if they hold resources.
@@ -70,7 +70,7 @@ impl GroupLeader {
         match WatchedProcess::numbered(id.as_raw()) {
             Ok(process) => {
                 let (process, inner) = (Arc::new(process), Mutex::default());
-                Ok((Self { id, process, janitor, input_pipe, is_collected: false, inner, mark }, stdin.1, outputs))
+                Ok((Self { id, process, janitor, input_pipe, is_reaped: false, inner, mark }, stdin.1, outputs))
             }
             Err(error) => {
                 ProcessSession::led_by(id).kill();
@@ -154,13 +154,13 @@ impl GroupLeader {
     /// Reaps a child that has ended.
     pub(super) fn collect(mut self) {
         collect(self.id, self.janitor.as_deref());
-        self.is_collected = true;
+        self.is_reaped = true;
     }
 }
 
 impl Drop for GroupLeader {
     fn drop(&mut self) {
-        if self.is_collected {
+        if self.is_reaped {
             return;
         }
         self.kill();

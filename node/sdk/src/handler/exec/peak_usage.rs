@@ -36,8 +36,8 @@ pub(super) struct PeakUsage {
 
 impl PeakUsage {
     /// Creates the meter for a task that requested these resources.
-    pub(super) fn new(asked: &Resources) -> Self {
-        let limit = (asked.memory > 0).then_some(asked.memory);
+    pub(super) fn new(requested: &Resources) -> Self {
+        let limit = (requested.memory > 0).then_some(requested.memory);
         Self { limit, cpu_time: None, peak_memory: 0, begun: SystemTime::now(), has_hidden: false }
     }
 
@@ -51,7 +51,7 @@ impl PeakUsage {
         if platform::is_portable() {
             return std::future::pending().await;
         }
-        let pacer = if self.limit.is_some() { &LIMITED } else { &UNLIMITED };
+        let pacer = if self.limit.is_some() { &LIMITED_PACER } else { &UNLIMITED_PACER };
         let mut pause = FIRST_PAUSE;
         while self.excess().is_none() {
             sleep(pause).await;
@@ -61,7 +61,7 @@ impl PeakUsage {
             if self.limit.is_some() && after.has_hidden && !before.has_hidden {
                 log.write_now(b"[tenure: /proc hides a process of this command, so its memory is not limited]\n");
             }
-            pause = (pause * 3 / 2).min(pacer.interval).max(cost * pacer.rest);
+            pause = (pause * 3 / 2).min(pacer.interval).max(cost * pacer.pause_factor);
         }
     }
 
@@ -92,7 +92,7 @@ impl PeakUsage {
             self.peak_memory = self.peak_memory.max(sample.memory_of_largest);
         }
         // The exact amount is expensive. It matters only if it may exceed the limit, or be clearly above the peak.
-        let threshold = (self.peak_memory + self.peak_memory / 32 + NEGLIGIBLE).min(limit);
+        let threshold = (self.peak_memory + self.peak_memory / 32 + PEAK_TOLERANCE).min(limit);
         if sample.memory_max > threshold {
             let own = system().own_memory(&sample.processes, self.begun);
             self.peak_memory = self.peak_memory.max(own.unwrap_or_default());
@@ -122,7 +122,7 @@ struct Pacer {
     /// The usual time between two samples of a command.
     interval: Duration,
     /// The pause after a sample, as a multiple of its CPU time.
-    rest: u32,
+    pause_factor: u32,
 }
 
 impl Pacer {
@@ -140,7 +140,7 @@ impl Pacer {
             drop(next);
             return work.await.ok();
         };
-        result.ok().inspect(|(_, cost)| *next = Some(Instant::now() + *cost * self.rest))
+        result.ok().inspect(|(_, cost)| *next = Some(Instant::now() + *cost * self.pause_factor))
     }
 }
 
@@ -150,10 +150,12 @@ fn thread_time() -> Duration {
 }
 
 /// The queue of the commands with a limit.
-static LIMITED: Pacer = Pacer { next: Mutex::const_new(None), interval: Duration::from_millis(100), rest: 10 };
+static LIMITED_PACER: Pacer =
+    Pacer { next: Mutex::const_new(None), interval: Duration::from_millis(100), pause_factor: 10 };
 
 /// The queue of the other commands, whose samples are not urgent.
-static UNLIMITED: Pacer = Pacer { next: Mutex::const_new(None), interval: Duration::from_secs(1), rest: 100 };
+static UNLIMITED_PACER: Pacer =
+    Pacer { next: Mutex::const_new(None), interval: Duration::from_secs(1), pause_factor: 100 };
 
 /// Time before the first sample. A command that ends sooner is never sampled.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
@@ -162,4 +164,4 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const SLOW_SAMPLE: Duration = Duration::from_millis(100);
 
 /// The amount by which a reported peak may be too low, in bytes. It covers a shell around the main program.
-const NEGLIGIBLE: u64 = 2 << 20;
+const PEAK_TOLERANCE: u64 = 2 << 20;

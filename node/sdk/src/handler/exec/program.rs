@@ -132,7 +132,7 @@ impl Program {
         reports: &ProgramReports,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<CompleteAttempt, FailAttempt> {
-        let result = self.succeed(task, node, checkpoint, reports, stop).await;
+        let result = self.try_run(task, node, checkpoint, reports, stop).await;
         reports.log.close();
         result.map_err(|error| {
             let (message, retry) = (error.message().to_owned(), Some(error.is_retryable()));
@@ -142,7 +142,7 @@ impl Program {
         })
     }
 
-    async fn succeed(
+    async fn try_run(
         &self,
         task: &PolledTask,
         node: &str,
@@ -161,7 +161,7 @@ impl Program {
             env: env.map(|(name, value)| (name.to_owned(), Word(value))).collect(),
             ..ExecPayload::default()
         };
-        let command = self.handler.command(&exec, Variables::outside(task), files)?;
+        let command = self.handler.command(&exec, Variables::at_external_worker(task), files)?;
         let input = decoded(task.payload.as_deref(), task.payload_encoding.as_ref()).unwrap_or_default();
         let meter = PeakUsage::new(&task.resources.iter().map(|(name, amount)| (name, *amount)).collect());
         let io = Io {
@@ -181,10 +181,11 @@ impl Program {
         }
         // Many scripts leave a program behind that prints nothing, so this is no failure.
         let warning = end.cut.stdout_open.then(|| format!("the output is cut: {}", end.cut));
-        let wrong = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
-        let effects = files.effects().map_err(|error| wrong(error.to_string()))?;
+        let invalid_effects = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
+        let effects = files.effects().map_err(|error| invalid_effects(error.to_string()))?;
         let lines = effects.lines().filter(|line| !line.trim().is_empty()).map(serde_json::from_str);
-        let effects: Vec<Value> = lines.collect::<Result<_, _>>().map_err(|error| wrong(error.to_string()))?;
+        let effects: Vec<Value> =
+            lines.collect::<Result<_, _>>().map_err(|error| invalid_effects(error.to_string()))?;
         let (output, output_encoding) = encoded(&end.printed.report.stdout);
         let (attempt, fence, output) = (task.attempt.clone(), task.fence, output.unwrap_or_default());
         Ok(CompleteAttempt { attempt, fence, output, output_encoding, effects, warning })

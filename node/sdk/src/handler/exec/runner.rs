@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::group::{self, Background, Cause, FOREVER, GroupEnd, Io, ProcessGroup, StopRequest};
 use super::leader::{GroupLeader, OutputPipes};
-use super::working_directory::Grounds;
+use super::working_directory::NodeDirectories;
 use super::{ExecPayload, Report};
 use crate::handler::janitor::Janitor;
 use crate::handler::task_error::TaskError;
@@ -46,7 +46,7 @@ pub(super) struct CommandRunner {
     /// The name of the node, for messages.
     pub(super) node: OnceLock<String>,
     /// Initialised when the first command starts, because the data directory exists by then.
-    grounds: OnceLock<Grounds>,
+    directories: OnceLock<NodeDirectories>,
     /// Ends the commands if the node is killed. It is started with the first command, and only by the binary.
     janitor: Mutex<Option<Arc<Janitor>>>,
 }
@@ -58,7 +58,7 @@ impl CommandRunner {
     /// Starts the thread that supervises the commands.
     pub(super) fn new(is_binary: bool, data: Option<PathBuf>) -> io::Result<Self> {
         let mut builder = tokio::runtime::Builder::new_current_thread();
-        builder.thread_name("tenure-start").thread_keep_alive(FOREVER).max_blocking_threads(HANGING_MAX);
+        builder.thread_name("tenure-start").thread_keep_alive(FOREVER).max_blocking_threads(START_THREADS_MAX);
         let owned = builder.enable_all().build()?;
         let runtime = owned.handle().clone();
         {
@@ -68,9 +68,9 @@ impl CommandRunner {
         std::thread::Builder::new()
             .name("tenure-exec".into())
             .spawn(move || owned.block_on(std::future::pending::<()>()))?;
-        let starts = Semaphore::new(STARTS_AT_ONCE);
-        let (node, grounds) = (OnceLock::new(), OnceLock::new());
-        Ok(Self { runtime, starts, is_binary, data, node, grounds, janitor: Mutex::default() })
+        let starts = Semaphore::new(CONCURRENT_STARTS);
+        let (node, directories) = (OnceLock::new(), OnceLock::new());
+        Ok(Self { runtime, starts, is_binary, data, node, directories, janitor: Mutex::default() })
     }
 
     /// Runs a command, and returns its outcome if it has succeeded. Otherwise, the error has the report as its output.
@@ -99,7 +99,7 @@ impl CommandRunner {
         };
         let end = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
         // Many programs exit with 0 after SIGTERM, so the exit code alone does not prove success.
-        let has_succeeded = end.cause == Cause::Itself && end.printed.report.exit_code == Some(0);
+        let has_succeeded = end.cause == Cause::Exited && end.printed.report.exit_code == Some(0);
         if has_succeeded && end.printed.loss.is_none() { Ok(end) } else { Err(failure(end)) }
     }
 
@@ -159,8 +159,8 @@ impl CommandRunner {
         log: &AttemptLog,
         abort: Abort,
     ) -> Result<StartedCommand, TaskError> {
-        let grounds = || Grounds::around(self.data.as_deref()).on_node(self.node.get().cloned());
-        let place = self.grounds.get_or_init(grounds).place(exec)?;
+        let directories = || NodeDirectories::examine(self.data.as_deref()).on_node(self.node.get().cloned());
+        let place = self.directories.get_or_init(directories).place(exec)?;
         if place.lacks_preferred && may_pass_on {
             return Err(TaskError::retry("the preferred directory cannot be used on this node").declining(true));
         }
@@ -170,11 +170,11 @@ impl CommandRunner {
         }
         let (leader, input, outputs) =
             GroupLeader::start(command, has_resources, self.janitor(), abort).map_err(|error| {
-                let refusal = self.refusal(exec, &error, log);
+                let start_error = self.start_error(exec, &error, log);
                 if exec.folder.is_some() && !exec.has_workspace() && place.lacks_program(&exec.command[0]) {
-                    refusal.declining(false)
+                    start_error.declining(false)
                 } else {
-                    refusal
+                    start_error
                 }
             })?;
         let background = match (exec.keep_background, has_resources) {
@@ -186,7 +186,7 @@ impl CommandRunner {
     }
 
     /// Returns the failure of a command that could not be started.
-    fn refusal(&self, exec: &ExecPayload, error: &io::Error, log: &AttemptLog) -> TaskError {
+    fn start_error(&self, exec: &ExecPayload, error: &io::Error, log: &AttemptLog) -> TaskError {
         let program = exec.command[0].0.to_string_lossy();
         match exit_code_of(error) {
             exit_code @ Some(_) if self.is_binary => {
@@ -236,7 +236,7 @@ fn failure(GroupEnd { cause, printed, .. }: GroupEnd) -> TaskError {
             TaskError::retry(format!("timed out after {limit:?}")).because(FailureCause::TimedOut)
         }
         Cause::Stopped => TaskError::retry("stopped"),
-        Cause::Itself => TaskError::retry(printed.failure).because(FailureCause::Exited),
+        Cause::Exited => TaskError::retry(printed.failure).because(FailureCause::Exited),
         // Another attempt would have the same limit.
         Cause::OutOfMemory(excess) => TaskError::fatal(excess.to_string()),
     };
@@ -263,10 +263,10 @@ impl<F: Fn()> Drop for OnDrop<F> {
 }
 
 /// Number of commands that start concurrently, not counting slow starts. It keeps the number of threads small.
-const STARTS_AT_ONCE: usize = 4;
+const CONCURRENT_STARTS: usize = 4;
 
 /// Time after which a start counts as slow, and no longer delays the next one.
 const SLOW_START: Duration = Duration::from_millis(50);
 
 /// Maximum number of threads that start commands. If so many starts hang, further ones wait.
-const HANGING_MAX: usize = 4096;
+const START_THREADS_MAX: usize = 4096;

@@ -11,15 +11,15 @@ use platform::Command;
 use crate::handler::{allocation, gpus};
 
 /// Adds the settings that follow from an attempt's allocated resources, which are given as environment variables.
-pub(super) fn tell(command: &mut Command, allocation: &BTreeMap<String, String>) {
+pub(super) fn configure(command: &mut Command, allocation: &BTreeMap<String, String>) {
     let memory = allocation.get(allocation::MEMORY).and_then(|bytes| bytes.parse().ok());
     if let Some(bytes) = memory {
         command.advised_memory = Some(usable(bytes));
         set_default(command, "GOMEMLIMIT", &usable(bytes).to_string());
     }
-    tell_java(command, memory, allocation.get(allocation::CPUS).map(String::as_str));
+    configure_java(command, memory, allocation.get(allocation::CPUS).map(String::as_str));
     if let Some(ids) = allocation.get(gpus::VARIABLE) {
-        tell_gpus(command, ids, gpus::inherited().is_some_and(|ids| !ids.is_empty()));
+        configure_gpus(command, ids, gpus::inherited().is_some_and(|ids| !ids.is_empty()));
     }
 }
 
@@ -33,21 +33,21 @@ fn usable(memory: u64) -> u64 {
 ///
 /// If `JAVA_TOOL_OPTIONS` is set, Java prints it before anything else, which breaks launchers that parse Java's
 /// version. So an empty value removes the variable, and a request for CPUs alone does not create it.
-fn tell_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>) {
+fn configure_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>) {
     let given = command.variables.remove(OsStr::new(JAVA_OPTIONS));
     if given.as_ref().map_or(memory.is_none(), |given| given.is_empty()) {
         return;
     }
     // These options only change the default, which is a quarter of the machine. `-Xmx` would conflict with a larger
     // `-Xms`.
-    let heap = memory.map(|bytes| usable(bytes).saturating_sub(BESIDE_JAVA_HEAP).max(bytes / 2));
+    let heap = memory.map(|bytes| usable(bytes).saturating_sub(JAVA_NON_HEAP_BYTES).max(bytes / 2));
     let heap = heap.map(|bytes| format!("-XX:MaxRAMPercentage=100.0 -XX:ErgoHeapSizeLimit={bytes}"));
     let cpus = cpus.map(|count| format!("-XX:ActiveProcessorCount={count}"));
     let options = Vec::from_iter(heap.into_iter().chain(cpus).map(OsString::from).chain(given));
     command.set([(JAVA_OPTIONS, options.join(OsStr::new(" ")))]);
 }
 
-fn tell_gpus(command: &mut Command, ids: &str, has_inherited_ids: bool) {
+fn configure_gpus(command: &mut Command, ids: &str, has_inherited_ids: bool) {
     // By default, CUDA numbers GPUs from the fastest card, whereas `nvidia-smi` uses the order of the PCI bus.
     // Inherited ids must keep their meaning, so the order is only changed without them.
     if !has_inherited_ids {
@@ -66,7 +66,7 @@ fn set_default(command: &mut Command, name: &str, value: &str) {
 const JAVA_OPTIONS: &str = "JAVA_TOOL_OPTIONS";
 
 /// The bytes that are left for the classes, compiled code and stacks of Java.
-const BESIDE_JAVA_HEAP: u64 = 128 << 20;
+const JAVA_NON_HEAP_BYTES: u64 = 128 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -74,7 +74,7 @@ mod tests {
 
     fn java_options(given: Option<&str>, mib: Option<u64>, cpus: Option<&str>) -> Option<String> {
         let mut command = Command::default();
-        tell_java(command.set(given.map(|given| (JAVA_OPTIONS, given))), mib.map(|mib| mib << 20), cpus);
+        configure_java(command.set(given.map(|given| (JAVA_OPTIONS, given))), mib.map(|mib| mib << 20), cpus);
         command.variables.into_values().next().map(|options| options.into_string().unwrap())
     }
 
@@ -96,7 +96,7 @@ mod tests {
     #[test]
     fn inherited_gpus_keep_their_order() {
         let mut command = Command::default();
-        tell_gpus(&mut command, "1", true);
+        configure_gpus(&mut command, "1", true);
         assert!(command.variables.is_empty());
     }
 }

@@ -33,7 +33,7 @@ pub const WORKER_NODES: &str = "TENURE_WORKER_NODES";
 #[doc(hidden)]
 pub struct StepFiles {
     marker: File,
-    folder: TempDir,
+    directory: TempDir,
     /// A file that the node removes when it empties the attempt's other files to free disk space.
     intact: Option<PathBuf>,
 }
@@ -52,17 +52,17 @@ impl StepFiles {
 
     fn beside(intact: Option<PathBuf>, name: &str) -> io::Result<Option<Self>> {
         let shared = intact.as_deref().and_then(Path::parent);
-        let folder = shared.map_or_else(TempDir::new, TempDir::new_in)?;
-        let Some(marker) = marker(&shared.unwrap_or(folder.path()).join(MARKERS), name)? else { return Ok(None) };
-        File::create(folder.path().join(spare::EFFECTS))?;
-        Ok(Some(Self { marker, folder, intact }))
+        let directory = shared.map_or_else(TempDir::new, TempDir::new_in)?;
+        let Some(marker) = marker(&shared.unwrap_or(directory.path()).join(MARKERS), name)? else { return Ok(None) };
+        File::create(directory.path().join(spare::EFFECTS))?;
+        Ok(Some(Self { marker, directory, intact }))
     }
 
     /// Returns the path of the file for the effects of the step.
     #[doc(hidden)]
     #[must_use]
     pub fn effects_path(&self) -> PathBuf {
-        self.folder.path().join(spare::EFFECTS)
+        self.directory.path().join(spare::EFFECTS)
     }
 
     /// Reads the effects that the command has written.
@@ -97,10 +97,10 @@ impl StepFiles {
 }
 
 /// Opens and locks the marker of a name. Returns `None` if the name is in use.
-fn marker(folder: &Path, name: &str) -> io::Result<Option<File>> {
-    fs::create_dir_all(folder)?;
+fn marker(directory: &Path, name: &str) -> io::Result<Option<File>> {
+    fs::create_dir_all(directory)?;
     let hash = Sha256::digest(name.as_bytes()).iter().take(16).fold(0_u128, |sum, byte| (sum << 8) | u128::from(*byte));
-    let file = OpenOptions::new().write(true).create(true).truncate(false).open(folder.join(hash.to_string()))?;
+    let file = OpenOptions::new().write(true).create(true).truncate(false).open(directory.join(hash.to_string()))?;
     let is_running = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
     let is_free = !is_running && file.metadata()?.len() == 0;
     Ok(is_free.then_some(file))
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn a_name_is_in_use_while_its_step_runs_and_after_it_has_finished() {
-        let folder = tempfile::tempdir().unwrap();
-        let claim = |name: &str| StepFiles::beside(Some(folder.path().join(spare::INTACT)), name).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let claim = |name: &str| StepFiles::beside(Some(directory.path().join(spare::INTACT)), name).unwrap();
         let first = claim("../a").unwrap();
         assert!(claim("../a").is_none() && claim(&"ü".repeat(64)).is_some());
         first.finish();

@@ -37,7 +37,7 @@ impl Tail {
         leader: &GroupLeader,
     ) -> io::Result<()> {
         loop {
-            self.bytes.reserve(READ);
+            self.bytes.reserve(READ_BYTES);
             let known = self.bytes.len();
             if from.read_buf(&mut self.bytes).await? == 0 {
                 return Ok(());
@@ -80,11 +80,11 @@ impl Tail {
 
     /// Returns the end of the stream that fits into `size_max` bytes, and the number of bytes before it. If any are
     /// missing, the first line says so.
-    pub(super) fn within(&self, room: usize, stream: Stream) -> (Vec<u8>, u64) {
-        if self.earlier == 0 && self.bytes.len() <= room {
+    pub(super) fn within(&self, size_max: usize, stream: Stream) -> (Vec<u8>, u64) {
+        if self.earlier == 0 && self.bytes.len() <= size_max {
             return (self.bytes.clone(), 0);
         }
-        let end = &self.bytes[self.bytes.len().saturating_sub(room.saturating_sub(NOTE_MAX))..];
+        let end = &self.bytes[self.bytes.len().saturating_sub(size_max.saturating_sub(NOTE_MAX))..];
         // Removes a partial line at the beginning, unless the line is very long.
         let partial = end.iter().take(LINE_MAX.min(end.len() / 2)).position(|byte| *byte == b'\n');
         let end = &end[partial.map_or(0, |last| last + 1)..];
@@ -114,4 +114,4 @@ pub(super) const LINE_MAX: usize = 4 * 1024;
 const BUFFER_MAX: usize = 8 << 20;
 
 /// Number of bytes that are reserved for the next read.
-const READ: usize = 4 * 1024;
+const READ_BYTES: usize = 4 * 1024;

@@ -43,7 +43,7 @@ impl Variables {
         }
     }
 
-    pub(super) fn outside(task: &PolledTask) -> Self {
+    pub(super) fn at_external_worker(task: &PolledTask) -> Self {
         Self {
             task: task.id.clone(),
             attempt: task.attempt.clone(),
@@ -60,9 +60,9 @@ impl Variables {
 
     /// Tells a command its resources, except in variables that the task sets itself. A task cannot choose its GPUs,
     /// because other attempts may hold them.
-    pub(super) fn tell_resources(&self, command: &mut Command, exec: &ExecPayload) {
+    pub(super) fn set_resource_variables(&self, command: &mut Command, exec: &ExecPayload) {
         command.set(self.allocation.iter().filter(|&(name, _)| name == gpus::VARIABLE || !exec.env.contains_key(name)));
-        runtimes::tell(command, &self.allocation);
+        runtimes::configure(command, &self.allocation);
     }
 
     /// Returns the variables that do not describe resources. A missing fact is an empty string, so that the command

@@ -45,10 +45,10 @@ impl WaitGuard {
 
 /// Creates and locks a file whose name is the number of a task, a dot and random letters.
 fn marker(task: TaskId) -> Option<NamedTempFile> {
-    let folder = Path::new(&std::env::var_os(VARIABLE)?).with_file_name(MARKERS);
+    let directory = Path::new(&std::env::var_os(VARIABLE)?).with_file_name(MARKERS);
     // An earlier wait may have created it.
-    let _ = fs::create_dir(&folder);
-    let file = NamedTempFile::with_prefix_in(format!("{}.", task.0), folder).ok()?;
+    let _ = fs::create_dir(&directory);
+    let file = NamedTempFile::with_prefix_in(format!("{}.", task.0), directory).ok()?;
     file.as_file().lock_shared().is_ok().then_some(file)
 }
 

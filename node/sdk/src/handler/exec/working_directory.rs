@@ -22,13 +22,13 @@ use crate::handler::word::Word;
 
 /// The facts about a node's own directories that are needed to keep commands out of its data directory.
 #[derive(Debug, Default)]
-pub(super) struct Grounds {
+pub(super) struct NodeDirectories {
     /// The data directory, without symbolic links.
     data: Option<PathBuf>,
     /// True if the node itself runs in the data directory.
     runs_in_data: bool,
     /// True if the node's `HOME` is in the data directory.
-    lives_in_data: bool,
+    has_home_in_data: bool,
     /// The name of the node, for messages.
     node: Option<String>,
 }
@@ -49,12 +49,12 @@ pub(super) struct WorkingDirectory {
     pub(super) targets: OpenTargets,
 }
 
-impl Grounds {
+impl NodeDirectories {
     /// Examines the directories of this process. The data directory must exist.
-    pub(super) fn around(data: Option<&Path>) -> Self {
-        let grounds = Self { data: data.and_then(|data| data.canonicalize().ok()), ..Self::default() };
-        let lives_in_data = std::env::home_dir().is_some_and(|home| grounds.is_data(&home));
-        Self { runs_in_data: grounds.is_data(Path::new(".")), lives_in_data, ..grounds }
+    pub(super) fn examine(data: Option<&Path>) -> Self {
+        let directories = Self { data: data.and_then(|data| data.canonicalize().ok()), ..Self::default() };
+        let has_home_in_data = std::env::home_dir().is_some_and(|home| directories.is_data(&home));
+        Self { runs_in_data: directories.is_data(Path::new(".")), has_home_in_data, ..directories }
     }
 
     /// Sets the name by which messages refer to the node.
@@ -66,15 +66,15 @@ impl Grounds {
     pub(super) fn place(&self, exec: &ExecPayload) -> Result<WorkingDirectory, TaskError> {
         let mut place = WorkingDirectory::default();
         place.home = match &exec.home {
-            Some(home) => Some(self.if_usable(home, &mut place)?),
-            None if self.lives_in_data && !exec.env.contains_key("HOME") => Some(self.substitute(&mut place)?),
+            Some(home) => Some(self.usable_or_substitute(home, &mut place)?),
+            None if self.has_home_in_data && !exec.env.contains_key("HOME") => Some(self.substitute(&mut place)?),
             None => None,
         };
         place.folder = match (&exec.folder, &exec.preferred_folder) {
             (Some(folder), _) => Some(PathBuf::from(&local_name(folder, exec).0)),
             (None, Some(preferred)) => {
                 let preferred = local_name(preferred, exec);
-                let folder = self.if_usable(preferred, &mut place)?;
+                let folder = self.usable_or_substitute(preferred, &mut place)?;
                 place.lacks_preferred = folder.as_os_str() != preferred.0;
                 Some(folder)
             }
@@ -107,7 +107,7 @@ impl Grounds {
     }
 
     /// Returns a directory, or the substitute if a command cannot start there.
-    fn if_usable(&self, Word(folder): &Word, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
+    fn usable_or_substitute(&self, Word(folder): &Word, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
         let folder = Path::new(folder);
         let is_data = || self.is_data(folder).then(|| "it is inside the node's data directory".to_owned());
         let Some(why) = why_unusable(folder).or_else(is_data) else { return Ok(folder.to_owned()) };
@@ -124,14 +124,14 @@ impl Grounds {
     fn substitute(&self, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
         let folder = match place.substitute.take() {
             Some(folder) => folder,
-            None => self.empty_folder().map_err(|error| {
+            None => self.create_empty_directory().map_err(|error| {
                 TaskError::retry(format!("cannot create a temporary working directory for the command: {error}"))
             })?,
         };
         Ok(place.substitute.insert(folder).path().to_owned())
     }
 
-    fn empty_folder(&self) -> io::Result<ScratchDirectory> {
+    fn create_empty_directory(&self) -> io::Result<ScratchDirectory> {
         let parent = Some(std::env::temp_dir()).filter(|parent| !self.is_data(parent));
         let parent = parent.unwrap_or_else(|| "/tmp".into());
         Ok(tempfile::Builder::new().prefix("tenure-command-").tempdir_in(parent)?.into())
@@ -164,7 +164,7 @@ impl WorkingDirectory {
     }
 
     /// Returns a warning if the command has run in the temporary directory, and has left a file there.
-    pub(super) async fn loss(&self) -> Option<String> {
+    pub(super) async fn lost_files_warning(&self) -> Option<String> {
         let temporary = self.substitute.as_ref()?.path();
         let folder = self.folder.clone().filter(|folder| folder == temporary)?;
         let first = tokio::task::spawn_blocking(move || fs::read_dir(folder).ok()?.next()?.ok()).await.ok()??;
@@ -282,17 +282,21 @@ mod tests {
     #[test]
     fn the_note_about_a_missing_directory_names_the_node() {
         let exec = ExecPayload { preferred_folder: word(Path::new("/no/such/directory")), ..ExecPayload::default() };
-        let note = Grounds::default().on_node(Some("n2".into())).place(&exec).unwrap().note.unwrap();
+        let note = NodeDirectories::default().on_node(Some("n2".into())).place(&exec).unwrap().note.unwrap();
         assert_eq!(note, "[tenure: `/no/such/directory` does not exist on n2; using an empty directory]\n");
     }
 
     #[test]
     fn a_node_in_its_data_folder_starts_commands_elsewhere() {
         let data = tempfile::tempdir().unwrap();
-        let grounds = Grounds { runs_in_data: true, lives_in_data: true, ..Grounds::around(Some(data.path())) };
-        let place = grounds.place(&ExecPayload::default()).unwrap();
+        let directories = NodeDirectories {
+            runs_in_data: true,
+            has_home_in_data: true,
+            ..NodeDirectories::examine(Some(data.path()))
+        };
+        let place = directories.place(&ExecPayload::default()).unwrap();
         assert!(is_empty_substitute(&place, place.folder.as_deref()) && place.home == place.folder, "{place:?}");
-        let named = grounds.place(&ExecPayload { folder: word(data.path()), ..ExecPayload::default() }).unwrap();
+        let named = directories.place(&ExecPayload { folder: word(data.path()), ..ExecPayload::default() }).unwrap();
         assert_eq!(named.folder.as_deref(), Some(data.path()));
     }
 
@@ -301,15 +305,15 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (data, link) = (folder.path().join("data"), folder.path().join("link"));
         fs::create_dir_all(data.join("below")).and_then(|()| std::os::unix::fs::symlink(&data, &link)).unwrap();
-        let grounds = Grounds::around(Some(&data));
+        let directories = NodeDirectories::examine(Some(&data));
         for wanted in [folder.path().join("missing"), data.join("below"), data, link] {
-            let place = grounds.place(&ExecPayload { home: word(&wanted), ..ExecPayload::default() }).unwrap();
+            let place = directories.place(&ExecPayload { home: word(&wanted), ..ExecPayload::default() }).unwrap();
             assert!(is_empty_substitute(&place, place.folder.as_deref()) && place.home == place.folder, "{place:?}");
             let place =
-                grounds.place(&ExecPayload { preferred_folder: word(&wanted), ..ExecPayload::default() }).unwrap();
+                directories.place(&ExecPayload { preferred_folder: word(&wanted), ..ExecPayload::default() }).unwrap();
             assert!(is_empty_substitute(&place, place.folder.as_deref()) && place.note.is_some(), "{place:?}");
         }
-        let place = grounds.place(&ExecPayload { home: word(folder.path()), ..ExecPayload::default() }).unwrap();
+        let place = directories.place(&ExecPayload { home: word(folder.path()), ..ExecPayload::default() }).unwrap();
         assert_eq!([place.folder.as_deref(), place.home.as_deref()], [Some(folder.path()); 2]);
     }
 }

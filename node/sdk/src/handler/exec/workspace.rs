@@ -57,9 +57,9 @@ impl Workspaces {
     ) -> Result<Option<Workspace>, TaskError> {
         let mut names: HashMap<_, _> = exec.send.iter().cloned().zip(std::mem::take(&mut exec.send_names)).collect();
         // A retry of a job may have added uploads. They come last, so their files replace the earlier ones.
-        let held = Vec::from_iter(cx.uploads.iter().map(|hash| hex(hash)));
-        exec.send.retain(|hash| !held.contains(hash));
-        exec.send.extend(held);
+        let task_uploads = Vec::from_iter(cx.uploads.iter().map(|hash| hex(hash)));
+        exec.send.retain(|hash| !task_uploads.contains(hash));
+        exec.send.extend(task_uploads);
         if !exec.has_workspace() {
             return Ok(None);
         }

@@ -84,8 +84,8 @@ impl Written {
     /// Returns the longest report that fits into the result of a member, beside the names of its files.
     fn small_report(&self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> Report {
         let shorter = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
-        for rooms in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shorter) {
-            let report = self.report(status, rooms, cut);
+        for stream_limits in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shorter) {
+            let report = self.report(status, stream_limits, cut);
             let files = usize::from(cut.stdout_bytes > 0) + usize::from(cut.stderr_bytes > 0);
             let limit = self.result_max() - files * FILE_FIELD_MAX;
             if report.to_output(*cut, usage, &OutputFiles::default(), limit).len() <= limit {

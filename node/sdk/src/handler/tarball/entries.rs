@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use tar::{Archive, EntryType};
 
 use super::note::{self, EntryNote};
-use super::{ENTRIES_MAX, MODE_BITS, about, inner_name};
+use super::{ENTRIES_MAX, MODE_BITS, inner_name, with_path};
 
 /// An entry of an archive. Its name is relative, and has no `..`.
 pub(super) enum TarEntry<'a> {
@@ -39,7 +39,7 @@ pub(super) fn for_each<R: Read>(
 ) -> io::Result<BufReader<R>> {
     let (allowance, mut count) = (Cell::new(HEADERS_MAX), 0);
     let mut archive =
-        Archive::new(LimitedReader { inner: BufReader::with_capacity(READ_BYTES, archive), left: &allowance });
+        Archive::new(LimitedReader { inner: BufReader::with_capacity(READ_BYTES, archive), remaining: &allowance });
     for (number, entry) in archive.entries()?.enumerate() {
         let mut entry = entry?;
         let (path, kind, bytes) = (entry.path()?.into_owned(), entry.header().entry_type(), entry.size());
@@ -48,11 +48,11 @@ pub(super) fn for_each<R: Read>(
             entry.read_to_end(&mut content)?;
             // Other global headers, such as the commit that `git archive` notes, mean nothing here.
             if let Some(replaced) = note::replaced_name(&content) {
-                visit(TarEntry::Replacement(checked(&replaced)?)).map_err(about(&replaced))?;
+                visit(TarEntry::Replacement(checked_name(&replaced)?)).map_err(with_path(&replaced))?;
             }
         } else {
             let (name, mode, note) =
-                (checked(&path)?, entry.header().mode()? & MODE_BITS, EntryNote::of(entry.header()));
+                (checked_name(&path)?, entry.header().mode()? & MODE_BITS, EntryNote::parse(entry.header()));
             allowance.set(bytes.saturating_add(HEADERS_MAX));
             count += 1;
             let visited = match kind {
@@ -65,7 +65,7 @@ pub(super) fn for_each<R: Read>(
                 EntryType::Link => Err(invalid("it is a hard link; pack the files with `tar --hard-dereference`")),
                 _ => Err(invalid("it is neither a file nor a directory")),
             };
-            visited.map_err(about(&path))?;
+            visited.map_err(with_path(&path))?;
         }
         allowance.set(HEADERS_MAX);
     }
@@ -83,11 +83,11 @@ impl EntryContent<'_> {
     }
 }
 
-fn checked(path: &Path) -> io::Result<PathBuf> {
-    inner_name(path).ok_or_else(|| about(path)(outside()))
+fn checked_name(path: &Path) -> io::Result<PathBuf> {
+    inner_name(path).ok_or_else(|| with_path(path)(outside_error()))
 }
 
-pub(super) fn outside() -> io::Error {
+pub(super) fn outside_error() -> io::Error {
     io::Error::new(ErrorKind::PermissionDenied, "it would be written outside the directory")
 }
 
@@ -99,14 +99,14 @@ fn invalid(why: &str) -> io::Error {
 /// memory.
 struct LimitedReader<'a, R> {
     inner: R,
-    left: &'a Cell<u64>,
+    remaining: &'a Cell<u64>,
 }
 
 impl<R: Read> Read for LimitedReader<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let length = self.inner.read(buffer)?;
-        let left = self.left.get().checked_sub(length as u64);
-        self.left.set(left.ok_or_else(|| invalid("a header of the archive is too long"))?);
+        let remaining = self.remaining.get().checked_sub(length as u64);
+        self.remaining.set(remaining.ok_or_else(|| invalid("a header of the archive is too long"))?);
         Ok(length)
     }
 }

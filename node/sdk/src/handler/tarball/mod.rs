@@ -42,7 +42,7 @@ pub fn inner_name(path: &Path) -> Option<PathBuf> {
 }
 
 /// Returns a function that adds a path to the message of an error.
-fn about(path: &Path) -> impl Fn(io::Error) -> io::Error {
+fn with_path(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("`{}`: {error}", api::escaping::line(&path.to_string_lossy())))
 }
 

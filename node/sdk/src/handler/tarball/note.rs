@@ -30,9 +30,9 @@ pub(super) struct EntryNote {
 }
 
 impl EntryNote {
-    pub(super) fn of(header: &Header) -> Option<Self> {
+    pub(super) fn parse(header: &Header) -> Option<Self> {
         let text = header.link_name_bytes()?;
-        let mut words = str::from_utf8(&text).ok()?.strip_prefix(MODIFIED)?.split(' ');
+        let mut words = str::from_utf8(&text).ok()?.strip_prefix(MODIFIED_PREFIX)?.split(' ');
         let modified_ns = words.next()?.parse().ok()?;
         let has = |flag: &str| words.clone().any(|word| word == flag);
         let number = |key: &str| words.clone().find_map(|word| word.strip_prefix(key)?.parse().ok());
@@ -41,7 +41,7 @@ impl EntryNote {
     }
 
     pub(super) fn add_to(self, header: &mut Header) -> io::Result<()> {
-        let mut words = vec![format!("{MODIFIED}{}", self.modified_ns)];
+        let mut words = vec![format!("{MODIFIED_PREFIX}{}", self.modified_ns)];
         words.extend(self.is_new.then(|| "new".to_owned()));
         words.extend(self.is_private.then(|| "private".to_owned()));
         words.extend(self.sent.map(|hash| format!("sent={hash}")));
@@ -52,7 +52,7 @@ impl EntryNote {
 
 /// Returns the content of the global header of an archive that replaces a name.
 pub(super) fn replacement(name: &Path) -> String {
-    let record = format!("{REPLACES}{}\n", hex(name.as_os_str().as_bytes()));
+    let record = format!("{REPLACES_PREFIX}{}\n", hex(name.as_os_str().as_bytes()));
     // A pax record begins with its length, which includes the digits of that length.
     let digits = (record.len() + record.len().to_string().len()).to_string().len();
     format!("{}{record}", record.len() + digits)
@@ -60,10 +60,10 @@ pub(super) fn replacement(name: &Path) -> String {
 
 /// Returns the name in a global header that [`replacement`] has written, or `None` for any other header.
 pub(super) fn replaced_name(content: &[u8]) -> Option<PathBuf> {
-    let (_, name) = str::from_utf8(content).ok()?.split_once(REPLACES)?;
+    let (_, name) = str::from_utf8(content).ok()?.split_once(REPLACES_PREFIX)?;
     Some(OsString::from_vec(from_hex(name.trim_end())?).into())
 }
 
-const MODIFIED: &str = "tenure-mtime=";
+const MODIFIED_PREFIX: &str = "tenure-mtime=";
 
-const REPLACES: &str = " comment=tenure-replaces:";
+const REPLACES_PREFIX: &str = " comment=tenure-replaces:";

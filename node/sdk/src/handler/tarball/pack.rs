@@ -15,8 +15,8 @@ use tar::{Builder, EntryType, Header};
 
 use super::note::{self, EntryNote};
 use super::{
-    BACKUPS, BLOCK, ENTRIES_MAX, MODE_BITS, STAGING_PREFIX, Unpacked, about, is_restricted, modified_ns, nanoseconds,
-    sent_tree, short_hash,
+    BACKUPS, BLOCK, ENTRIES_MAX, MODE_BITS, STAGING_PREFIX, Unpacked, is_restricted, modified_ns, nanoseconds,
+    sent_tree, short_hash, with_path,
 };
 
 /// The files and directories of an archive, in their order.
@@ -54,7 +54,7 @@ struct PackEntry {
 }
 
 /// A writer that passes all bytes to two others.
-struct Both<'a>(&'a mut dyn Write, &'a mut dyn Write);
+struct TeeWriter<'a>(&'a mut dyn Write, &'a mut dyn Write);
 
 /// A test of a file or a directory, given its name in the archive.
 type PathFilter<'a> = &'a dyn Fn(&Path, &fs::Metadata) -> bool;
@@ -124,11 +124,11 @@ impl PackList {
 
     /// Does the same as [`PackList::add`], but leaves out some files and directories.
     pub(crate) fn add_except(&mut self, source: &Path, name: &Path, is_left_out: PathFilter<'_>) -> io::Result<()> {
-        let found = fs::metadata(source).map_err(about(name_or(source, name)))?;
-        if !found.is_file() && !found.is_dir() {
-            return Err(about(name_or(source, name))(io::Error::other("it is neither a file nor a directory")));
+        let metadata = fs::metadata(source).map_err(with_path(name_or(source, name)))?;
+        if !metadata.is_file() && !metadata.is_dir() {
+            return Err(with_path(name_or(source, name))(io::Error::other("it is neither a file nor a directory")));
         }
-        self.visit(source, name, &found, is_left_out, &mut Vec::new())
+        self.visit(source, name, &metadata, is_left_out, &mut Vec::new())
     }
 
     /// Writes the archive. Fails if the length of a file has changed since it was listed.
@@ -153,16 +153,16 @@ impl PackList {
         let link_groups = self.link_groups();
         for entry in &self.entries {
             let note = entry.note(&self.notes, link_groups.get(&entry.identity).copied());
-            let headers = entry.headers(None).map_err(about(&entry.name))?;
+            let headers = entry.headers(None).map_err(with_path(&entry.name))?;
             plain.write_all(&headers)?;
             out.write_all(&note.map_or(Ok(headers), |note| entry.headers(Some(note)))?)?;
-            entry.write_content(&mut Both(out, plain))?;
+            entry.write_content(&mut TeeWriter(out, plain))?;
         }
-        Both(out, plain).write_all(&[0; 2 * BLOCK])?;
+        TeeWriter(out, plain).write_all(&[0; 2 * BLOCK])?;
         if let EntryNotes::Returned(directory) = &self.notes {
             out.write_all(&sent_tree::trailer(&directory.trees)?)?;
         }
-        Both(out, plain).flush()
+        TeeWriter(out, plain).flush()
     }
 
     /// Finds the entries that links make the same file or directory. Maps each shared device and inode to the position
@@ -182,31 +182,31 @@ impl PackList {
         &mut self,
         source: &Path,
         name: &Path,
-        found: &fs::Metadata,
+        metadata: &fs::Metadata,
         is_left_out: PathFilter<'_>,
         ancestors: &mut Vec<(u64, u64)>,
     ) -> io::Result<()> {
-        let identity = (found.dev(), found.ino());
+        let identity = (metadata.dev(), metadata.ino());
         if ancestors.contains(&identity) {
-            return Err(about(name)(io::Error::other("it is a link to a directory that contains it")));
+            return Err(with_path(name)(io::Error::other("it is a link to a directory that contains it")));
         }
-        if is_left_out(name, found) {
+        if is_left_out(name, metadata) {
             return Ok(());
         }
         if !name.as_os_str().is_empty() {
-            self.push(PackEntry::new(source, name, found))?;
+            self.push(PackEntry::new(source, name, metadata))?;
         }
-        if found.is_file() {
+        if metadata.is_file() {
             return Ok(());
         }
         ancestors.push(identity);
-        for child in children(source).map_err(about(name_or(source, name)))? {
+        for child in children(source).map_err(with_path(name_or(source, name)))? {
             let (source, name) = (source.join(&child), name.join(&child));
             match fs::metadata(&source) {
-                Ok(found) if found.is_file() || found.is_dir() => {
-                    self.visit(&source, &name, &found, is_left_out, ancestors)?
+                Ok(metadata) if metadata.is_file() || metadata.is_dir() => {
+                    self.visit(&source, &name, &metadata, is_left_out, ancestors)?
                 }
-                Err(error) if error.kind() != ErrorKind::NotFound => return Err(about(&name)(error)),
+                Err(error) if error.kind() != ErrorKind::NotFound => return Err(with_path(&name)(error)),
                 // Sockets, pipes and dangling links, such as the locks of editors, mean nothing on another machine.
                 _ => {}
             }
@@ -230,15 +230,15 @@ impl PackList {
 }
 
 impl PackEntry {
-    fn new(source: &Path, name: &Path, found: &fs::Metadata) -> Self {
+    fn new(source: &Path, name: &Path, metadata: &fs::Metadata) -> Self {
         Self {
             source: source.to_owned(),
             name: name.to_owned(),
-            identity: (found.dev(), found.ino()),
-            mode: found.mode() & MODE_BITS,
-            bytes: found.is_file().then_some(found.len()),
-            modified_ns: modified_ns(found),
-            changed_ns: nanoseconds(found.ctime(), found.ctime_nsec()),
+            identity: (metadata.dev(), metadata.ino()),
+            mode: metadata.mode() & MODE_BITS,
+            bytes: metadata.is_file().then_some(metadata.len()),
+            modified_ns: modified_ns(metadata),
+            changed_ns: nanoseconds(metadata.ctime(), metadata.ctime_nsec()),
         }
     }
 
@@ -270,10 +270,10 @@ impl PackEntry {
 
     fn write_content(&self, out: &mut dyn Write) -> io::Result<()> {
         let Some(bytes) = self.bytes else { return Ok(()) };
-        let mut content = File::open(&self.source).map_err(about(&self.name))?.take(bytes);
+        let mut content = File::open(&self.source).map_err(with_path(&self.name))?.take(bytes);
         io::copy(&mut content, out)?;
         if content.limit() > 0 || content.get_ref().metadata()?.len() != bytes {
-            return Err(about(&self.name)(io::Error::other("it has changed while it was read")));
+            return Err(with_path(&self.name)(io::Error::other("it has changed while it was read")));
         }
         out.write_all(&[0; BLOCK][..(bytes.next_multiple_of(BLOCK as u64) - bytes) as usize])
     }
@@ -286,7 +286,7 @@ fn new_header(kind: EntryType, bytes: u64, mode: u32) -> Header {
     header.set_mode(mode);
     header.set_uid(0);
     header.set_gid(0);
-    header.set_mtime(MODIFIED);
+    header.set_mtime(FIXED_MTIME);
     header
 }
 
@@ -302,7 +302,7 @@ fn blocks(mut header: Header, name: impl AsRef<Path>, content: &[u8]) -> io::Res
     Ok(std::mem::take(builder.get_mut()))
 }
 
-impl Write for Both<'_> {
+impl Write for TeeWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.0.write_all(bytes).and_then(|()| self.1.write_all(bytes)).map(|()| bytes.len())
     }
@@ -333,4 +333,4 @@ fn name_or<'a>(source: &'a Path, name: &'a Path) -> &'a Path {
 const CLOCK_TICK_MAX: Duration = Duration::from_secs(2);
 
 /// The modification time in all headers, 2000-01-01, in seconds. GNU tar warns of zero.
-const MODIFIED: u64 = 946_684_800;
+const FIXED_MTIME: u64 = 946_684_800;

@@ -18,13 +18,13 @@ use std::time::Duration;
 use platform::files::sync_directory;
 use tempfile::TempDir;
 
-use super::entries::{self, EntryContent, TarEntry, outside};
+use super::entries::{self, EntryContent, TarEntry, outside_error};
 use super::hashing::{HashingWriter, sha256_of};
 use super::note::EntryNote;
 use super::sent_tree::{self, SentTree};
 use super::{
-    BACKUPS, EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, about, is_restricted, modified_ns, resolution_ns,
-    set_modified,
+    BACKUPS, EXECUTE_BITS, MODE_BITS, OWNER_BITS, STAGING_PREFIX, is_restricted, modified_ns, resolution_ns,
+    set_modified, with_path,
 };
 
 /// The content of an archive, in a hidden directory below its destination. That directory is removed when this is
@@ -158,9 +158,9 @@ impl Staging {
         // The file may come from a directory that is closed to other users.
         create_inside(&self.root, Path::new(BACKUPS), OWNER_BITS)
             .and_then(|()| name.parent().map_or(Ok(()), |parent| create_inside(&self.root, parent, MODE_BITS)))
-            .map_err(about(&name))?;
+            .map_err(with_path(&name))?;
         let (local, backup) = (self.root.join(&file.name), self.root.join(&name));
-        fs::hard_link(&local, &backup).or_else(|_| fs::copy(&local, &backup).map(drop)).map_err(about(&name))?;
+        fs::hard_link(&local, &backup).or_else(|_| fs::copy(&local, &backup).map(drop)).map_err(with_path(&name))?;
         Ok(name)
     }
 
@@ -187,16 +187,16 @@ impl Staging {
         let missing = self.directories.keys().map(PathBuf::as_path).filter(|name| !self.root.join(name).is_dir());
         for name in BTreeSet::from_iter(missing.chain(parents)) {
             let mode = self.directories.get(name).map_or(MODE_BITS, |directory| directory.mode);
-            create_inside(&self.root, name, mode).map_err(about(name))?;
+            create_inside(&self.root, name, mode).map_err(with_path(name))?;
         }
         for file in files {
             if let Some(note) = file.note {
                 // Some shared file systems refuse this. The content matters more.
-                let _ = set_modified(&file.draft, new_times.of(note).unwrap_or(note.modified_ns));
+                let _ = set_modified(&file.draft, new_times.local_time(note).unwrap_or(note.modified_ns));
             }
-            file.adapt_to(&self.root.join(&file.name)).map_err(about(&file.name))?;
+            file.adapt_to(&self.root.join(&file.name)).map_err(with_path(&file.name))?;
         }
-        files.iter().try_for_each(|file| file.move_to(&self.root.join(&file.name)).map_err(about(&file.name)))?;
+        files.iter().try_for_each(|file| file.move_to(&self.root.join(&file.name)).map_err(with_path(&file.name)))?;
         let root = self.root.canonicalize()?;
         for (path, time) in times {
             if path.canonicalize().is_ok_and(|path| path.starts_with(&root)) {
@@ -244,7 +244,7 @@ impl Staging {
         let mut times = Vec::new();
         for (name, directory) in &self.directories {
             let Some(note) = directory.note else { continue };
-            let (path, new) = (self.root.join(name), new_times.of(note));
+            let (path, new) = (self.root.join(name), new_times.local_time(note));
             let old = fs::metadata(&path).ok().map(|found| modified_ns(&found));
             let time = if is_whole { new.or(old) } else { old.or(new) };
             times.push((path, time.unwrap_or(note.modified_ns)));
@@ -255,7 +255,7 @@ impl Staging {
 
 impl NewTimes {
     /// Returns the local time of a file or a directory, if the command has written it and not dated it back.
-    fn of(&self, note: EntryNote) -> Option<u64> {
+    fn local_time(&self, note: EntryNote) -> Option<u64> {
         self.0.get(&note.modified_ns).copied().filter(|_| note.is_new)
     }
 }
@@ -334,7 +334,7 @@ fn create_inside(root: &Path, name: &Path, mode: u32) -> io::Result<()> {
             Ok(()) => continue,
         }
         if path.is_symlink() && !path.canonicalize()?.starts_with(root.canonicalize()?) {
-            return Err(outside());
+            return Err(outside_error());
         }
         if !path.is_dir() {
             return Err(ErrorKind::NotADirectory.into());

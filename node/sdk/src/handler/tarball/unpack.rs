@@ -17,8 +17,8 @@ use super::entries::{self, EntryContent, TarEntry};
 use super::hashing::HashingWriter;
 use super::note::EntryNote;
 use super::{
-    EXECUTE_BITS, MODE_BITS, OWNER_BITS, SECOND_NS, SentTree, about, close_everywhere, inner_name, modified_ns,
-    resolution_ns, set_modified,
+    EXECUTE_BITS, MODE_BITS, OWNER_BITS, SECOND_NS, SentTree, close_everywhere, inner_name, modified_ns, resolution_ns,
+    set_modified, with_path,
 };
 use crate::handler::word::Word;
 
@@ -30,7 +30,7 @@ pub(crate) struct Unpacker<'a> {
     unpacked: Unpacked,
     /// The top-level names that were sent separately, and not as a part of `.`. They stay when `.` is replaced by a
     /// version without them.
-    own_names: BTreeSet<OsString>,
+    separately_sent: BTreeSet<OsString>,
     /// The directories that were sent with a modification time.
     directories: BTreeMap<PathBuf, u64>,
     /// The sent paths whose times are known, by their names.
@@ -75,14 +75,14 @@ impl<'a> Unpacker<'a> {
     /// Begins to fill a directory that was just created, with all permissions that the umask allows. Hashes the
     /// files at or below the names in `hashed`.
     pub(crate) fn new(root: &'a Path, hashed: &'a [PathBuf]) -> io::Result<Self> {
-        let found = fs::metadata(root)?;
-        let (created_ns, allowed) = (modified_ns(&found), found.mode() & MODE_BITS);
+        let metadata = fs::metadata(root)?;
+        let (created_ns, allowed) = (modified_ns(&metadata), metadata.mode() & MODE_BITS);
         let unpacked = Unpacked { created_ns, allowed, ..Unpacked::default() };
         Ok(Self {
             root,
             hashed,
             unpacked,
-            own_names: BTreeSet::new(),
+            separately_sent: BTreeSet::new(),
             directories: BTreeMap::new(),
             trees: BTreeMap::new(),
         })
@@ -91,7 +91,7 @@ impl<'a> Unpacker<'a> {
     /// Unpacks one archive. If it replaces a name, the earlier version of that name is removed first. Also records
     /// which names are links to each other, and the newest modification time of the sent path.
     pub(crate) fn add(&mut self, archive: impl Read, label: Label<'_>) -> io::Result<()> {
-        let (mut replaced, mut tops) = (None::<PathBuf>, BTreeSet::new());
+        let (mut replaced, mut top_level_names) = (None::<PathBuf>, BTreeSet::new());
         let (mut newest_ns, mut link_groups) = (None, BTreeMap::<u64, Vec<PathBuf>>::new());
         let (time_of, future_ns) = (
             |note: Option<EntryNote>| note.map(|note| note.modified_ns).or(label.modified_ns),
@@ -104,14 +104,14 @@ impl<'a> Unpacker<'a> {
                     link_groups.entry(group).or_default().push(name.clone());
                 }
                 if let Some(top) = name.iter().next()
-                    && tops.insert(top.to_owned())
+                    && top_level_names.insert(top.to_owned())
                     && replaced.as_ref().is_some_and(|name| name.as_os_str().is_empty())
                 {
                     self.remove(Path::new(top))?;
                 }
             }
             match entry {
-                TarEntry::Replacement(name) => self.make_way(replaced.insert(name)),
+                TarEntry::Replacement(name) => self.remove_earlier_version(replaced.insert(name)),
                 TarEntry::Directory { name, mode, note } => {
                     self.create_directory(&name, mode)?;
                     self.directories.extend(note.map(|note| (name, note.modified_ns)));
@@ -120,8 +120,8 @@ impl<'a> Unpacker<'a> {
                 TarEntry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
             }
         })?;
-        if replaced.is_none() && label.name.map_or(tops.len() == 1, |name| name != Path::new(".")) {
-            self.own_names.extend(tops);
+        if replaced.is_none() && label.name.map_or(top_level_names.len() == 1, |name| name != Path::new(".")) {
+            self.separately_sent.extend(top_level_names);
         }
         self.unpacked.link_groups.extend(link_groups.into_values());
         if let Some((name, newest_ns)) = replaced.or_else(|| inner_name(label.name?)).zip(newest_ns) {
@@ -145,21 +145,21 @@ impl<'a> Unpacker<'a> {
             later = *time;
         }
         for (name, time) in sent_times {
-            set_modified(&self.root.join(name), times[time]).map_err(about(name))?;
+            set_modified(&self.root.join(name), times[time]).map_err(with_path(name))?;
         }
         Ok(Unpacked { trees: self.trees.into_values().collect(), ..self.unpacked })
     }
 
     /// Removes the earlier version of a name. The empty name stands for `.`.
-    fn make_way(&mut self, name: &Path) -> io::Result<()> {
+    fn remove_earlier_version(&mut self, name: &Path) -> io::Result<()> {
         let Some(top) = name.iter().next() else {
             let names = fs::read_dir(self.root)?.map(|entry| Ok(entry?.file_name()));
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
-            names.retain(|name| !self.own_names.contains(name));
+            names.retain(|name| !self.separately_sent.contains(name));
             return names.iter().try_for_each(|name| self.remove(Path::new(name)).map(drop));
         };
         if !self.has(top) {
-            self.own_names.insert(top.to_owned());
+            self.separately_sent.insert(top.to_owned());
         }
         if !self.remove(name)? {
             self.unpacked.additions.push(name.to_owned());
@@ -177,7 +177,7 @@ impl<'a> Unpacker<'a> {
         match fs::metadata(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(error),
-            Ok(found) if found.is_dir() => {
+            Ok(metadata) if metadata.is_dir() => {
                 fs::remove_dir_all(path)?;
                 self.directories.retain(|directory, _| !directory.starts_with(name));
             }
@@ -212,7 +212,7 @@ impl<'a> Unpacker<'a> {
             content.copy_to(&mut file)?;
             None
         };
-        let time_ns = time_ns.map_or_else(|| file.metadata().map(|found| modified_ns(&found)), Ok)?;
+        let time_ns = time_ns.map_or_else(|| file.metadata().map(|metadata| modified_ns(&metadata)), Ok)?;
         if mode & EXECUTE_BITS != 0 {
             close_everywhere(file, &path)?;
         }

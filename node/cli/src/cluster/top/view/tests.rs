@@ -120,7 +120,7 @@ fn tasks_are_sorted_selected_and_scrolled_into_view() {
 #[test]
 fn the_view_says_that_another_node_answers_or_none() {
     let mut view = TopView::new(snapshot("a:1", 10));
-    view.take(ViewUpdate::Silence(Diagnostic::new(Code::Unreachable, "no node was reached")));
+    view.take(ViewUpdate::Unreachable(Diagnostic::new(Code::Unreachable, "no node was reached")));
     let text = |view: &TopView| view.lines(Some(40), &output()).join("\n");
     assert!(text(&view).contains("trying again: no node was reached"), "{}", text(&view));
     assert_eq!(shown(&view, Some(40)), ["t3", "t5", "t7"], "the last view stays");

@@ -6,8 +6,8 @@ use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 /// Finds an encoding by its name. It must be UTF-16, or an encoding in which the bytes of CR and LF always end a line.
 pub(super) fn find(name: &str) -> Result<&'static Encoding, &'static str> {
     let bare = name.to_ascii_lowercase().replace(['-', '_', ' '], "");
-    let page = ["cp", "windows", "win", "ms"].iter().find_map(|prefix| bare.strip_prefix(prefix)).unwrap_or(&bare);
-    [name, &name.replace('_', "-"), &bare, label_of(page), &format!("windows-{page}")]
+    let code_page = ["cp", "windows", "win", "ms"].iter().find_map(|prefix| bare.strip_prefix(prefix)).unwrap_or(&bare);
+    [name, &name.replace('_', "-"), &bare, label_of(code_page), &format!("windows-{code_page}")]
         .iter()
         .find_map(|label| Encoding::for_label(label.as_bytes()))
         .filter(|encoding| encoding.is_ascii_compatible() || [UTF_16LE, UTF_16BE].contains(encoding))

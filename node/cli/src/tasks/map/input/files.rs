@@ -20,7 +20,7 @@ use crate::tasks::sending::{CommandFiles, FileOptions, Packed, SentPath, Source,
 /// The paths of `--send` and `--return`.
 pub(super) struct LineFiles {
     shared: SharedFiles,
-    own: Template,
+    per_line: Template,
     returned: Template,
     /// The paths that earlier lines have sent, each with the fingerprint that its files had.
     known: RefCell<HashMap<OsString, (u64, SentPath)>>,
@@ -51,19 +51,19 @@ impl LineFiles {
             let words = Vec::from_iter(paths.into_iter().map(OsString::from));
             Template::of_words(&words, args.syntax(), args.line_numbers, header)
         };
-        let own = template(options.send.iter().filter(|path| has_braces(path)).collect())?;
-        Ok(Self { shared, own, returned: template(options.returned.iter().collect())?, known: RefCell::default() })
+        let per_line = template(options.send.iter().filter(|path| has_braces(path)).collect())?;
+        Ok(Self { shared, per_line, returned: template(options.returned.iter().collect())?, known: RefCell::default() })
     }
 
     /// Returns a note about text in a path that looks like a placeholder and is none.
     pub(super) fn hint(&self) -> Option<&String> {
-        self.own.hint.as_ref().or(self.returned.hint.as_ref())
+        self.per_line.hint.as_ref().or(self.returned.hint.as_ref())
     }
 
     /// Reads the files of a line. Returns them with the fields of its command, or the reason why it cannot run.
     pub(super) fn of(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<SentPath>, CommandFiles), String> {
         let mut sent = self.shared.paths.clone();
-        for Word(path) in self.own.command(line, cells)? {
+        for Word(path) in self.per_line.command(line, cells)? {
             // The command names the file by this path, so the file must arrive under it.
             if path.is_empty() || tarball::inner_name(Path::new(&path)).is_none() {
                 return Err(format!("cannot send `{}`: list relative paths below the current directory", shown(&path)));

@@ -43,7 +43,7 @@ pub(crate) struct Input {
     args: InputArgs,
     source: Box<dyn Read + Send>,
     /// The fields that all commands share. Tasks of another type have none.
-    order: Option<ExecPayload>,
+    exec: Option<ExecPayload>,
     /// The files that all commands receive.
     shared: SharedFiles,
     output: Output,
@@ -69,20 +69,20 @@ impl Input {
         let source = lines::open(args.input.as_deref())?;
         let options = &args.command_options;
         let folder = (args.kind.is_none() && !options.files.is_used()).then(|| options.folder()).transpose()?;
-        let order = args.kind.is_none().then(|| ExecPayload { folder, env: options.env(), ..ExecPayload::default() });
+        let exec = args.kind.is_none().then(|| ExecPayload { folder, env: options.env(), ..ExecPayload::default() });
         let shared = files::read_shared(&options.files)?;
-        Ok(Self { args, source, order, shared, output: output.clone() })
+        Ok(Self { args, source, exec, shared, output: output.clone() })
     }
 
     /// Adds the fields that depend on the settings of the tasks and on the cluster.
     pub(crate) async fn complete(mut self, settings: &NewTask, cluster: &Cluster) -> Result<Self, Diagnostic> {
         self.shared.are_named = self.args.command_options.files.check(cluster).await?;
-        if let Some(order) = &mut self.order {
-            order.env = self.args.command_options.whole_env(&settings.resources);
-            if let Some(real) = order.folder.as_ref().and_then(real_folder)
+        if let Some(exec) = &mut self.exec {
+            exec.env = self.args.command_options.whole_env(&settings.resources);
+            if let Some(real) = exec.folder.as_ref().and_then(real_folder)
                 && KnownFields::of(cluster).await.is_ok_and(|known| known.paths)
             {
-                order.real_folder = Some(real);
+                exec.real_folder = Some(real);
             }
         }
         Ok(self)
@@ -90,7 +90,7 @@ impl Input {
 
     /// Lets the commands keep their large outputs out of the log.
     pub(crate) fn with_short_results(self) -> Self {
-        Self { order: self.order.map(|order| ExecPayload { short_result: true, ..order }), ..self }
+        Self { exec: self.exec.map(|exec| ExecPayload { short_result: true, ..exec }), ..self }
     }
 
     /// Returns true if the commands receive files.
@@ -118,8 +118,7 @@ impl Input {
     /// not part of it.
     pub(crate) fn signature(&self) -> String {
         let mut hash = Sha256::new().chain_update([self.args.syntax() as u8]).chain_update(self.kind());
-        for word in self.order.iter().flat_map(|order| &order.folder).map(|folder| &folder.0).chain(&self.args.command)
-        {
+        for word in self.exec.iter().flat_map(|exec| &exec.folder).map(|folder| &folder.0).chain(&self.args.command) {
             hash.update(b"\0");
             hash.update(word.as_bytes());
         }
@@ -145,9 +144,9 @@ impl Input {
     /// Passes each item to `take`, as long as it returns true. For a table, it skips repeated headers, and warns once
     /// of each kind of suspicious row.
     fn for_each(self, mut take: impl FnMut(InputItem) -> bool) -> Result<(), Diagnostic> {
-        let Self { args, source, order, shared, output } = self;
+        let Self { args, source, exec, shared, output } = self;
         let Some(dialect) = args.dialect() else {
-            let payloads = payloads(&args, order, shared, &[], &output)?;
+            let payloads = payloads(&args, exec, shared, &[], &output)?;
             let take =
                 |line: InputLine| take(InputItem::new(InputRow { cells: vec![line.text.clone()], line }, &payloads));
             return lines::for_each(source, args.null, |text| output.warning(text), take);
@@ -156,7 +155,7 @@ impl Input {
         if args.header && !table.read_header()? {
             return Ok(());
         }
-        let (payloads, mut has_warned) = (payloads(&args, order, shared, &table.header, &output)?, false);
+        let (payloads, mut has_warned) = (payloads(&args, exec, shared, &table.header, &output)?, false);
         let (mut joins, mut reported) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
         let mut has_padding = false;
         while let Some(row) = table.next_row()? {
@@ -205,17 +204,17 @@ impl InputItem {
 /// Chooses the payloads, and prints a hint if the command seems to lack a flag.
 fn payloads(
     args: &InputArgs,
-    order: Option<ExecPayload>,
+    exec: Option<ExecPayload>,
     shared: SharedFiles,
     header: &[String],
     output: &Output,
 ) -> Result<PayloadFormat, Diagnostic> {
-    match (order, args.syntax()) {
-        (Some(order), syntax) => {
+    match (exec, args.syntax()) {
+        (Some(exec), syntax) => {
             let template = Template::parse(&args.command, syntax, args.line_numbers, header)?;
             let files = Box::new(LineFiles::new(args, shared, header)?);
             template.hint.as_ref().or(files.hint()).into_iter().for_each(|hint| output.note(hint));
-            Ok(PayloadFormat::Command { template, order: Box::new(order), files })
+            Ok(PayloadFormat::Command { template, exec: Box::new(exec), files })
         }
         (None, Syntax::Line | Syntax::Paths) => Ok(PayloadFormat::Line),
         (None, Syntax::Numbers) => Ok(PayloadFormat::Array),

@@ -13,7 +13,7 @@ use crate::tasks::sending::SentPath;
 /// The way in which cells become the input of a task.
 pub(super) enum PayloadFormat {
     /// A command for the task type `exec`. `exec` has the fields that all lines share.
-    Command { template: Template, order: Box<ExecPayload>, files: Box<LineFiles> },
+    Command { template: Template, exec: Box<ExecPayload>, files: Box<LineFiles> },
     /// The unchanged line.
     Line,
     /// A JSON array of strings.
@@ -36,24 +36,24 @@ impl PayloadFormat {
     /// the line cannot run.
     pub(super) fn of(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<SentPath>), String> {
         let (json, sent) = match self {
-            Self::Command { template, order, files } => {
-                let ExecPayload { folder, real_folder, env, short_result, .. } = &**order;
-                let mut order = json!({ "command": template.command(line, cells)? });
+            Self::Command { template, exec, files } => {
+                let ExecPayload { folder, real_folder, env, short_result, .. } = &**exec;
+                let mut exec = json!({ "command": template.command(line, cells)? });
                 if folder.is_some() {
-                    order["folder"] = json!(folder);
+                    exec["folder"] = json!(folder);
                 }
                 if real_folder.is_some() {
-                    order["real_folder"] = json!(real_folder);
+                    exec["real_folder"] = json!(real_folder);
                 }
                 if !env.is_empty() {
-                    order["env"] = json!(env);
+                    exec["env"] = json!(env);
                 }
                 if *short_result {
-                    order["short_result"] = Value::Bool(true);
+                    exec["short_result"] = Value::Bool(true);
                 }
                 let (sent, files) = files.of(line, cells)?;
-                files.add_to_json(&mut order);
-                (order, sent)
+                files.add_to_json(&mut exec);
+                (exec, sent)
             }
             Self::Line => return Ok((cells.concat(), Vec::new())),
             Self::Array => (Value::Array(strings(cells)?), Vec::new()),

@@ -70,16 +70,16 @@ impl<'a> Attachment<'a> {
         let JobHandle { name, cluster, output, .. } = self.job;
         let (awaited, reported, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
         self.printer.outputs.keep_receipts(self.job.identity());
-        let deliveries = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
+        let acknowledgements = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
         let printed = tokio::select! {
-            printed = self.print_all(&deliveries, &awaited, &reported) => printed,
-            () = deliveries.keep_sending() => unreachable!("it never ends"),
+            printed = self.print_all(&acknowledgements, &awaited, &reported) => printed,
+            () = acknowledgements.keep_sending() => unreachable!("it never ends"),
             exit = unread() => return Ok(exit),
             () = progress::follow(cluster.clone(), &awaited, &reported, output) => unreachable!("it never ends"),
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
         let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
-        deliveries.finish().await;
+        acknowledgements.finish().await;
         self.printer.warn_of_other_files(self.from);
         let exit = self.counts.finish(output);
         view::note_retry(&job, self.job).await;
@@ -95,7 +95,7 @@ impl<'a> Attachment<'a> {
     /// task's progress from `reported`.
     async fn print_all(
         &mut self,
-        deliveries: &PendingAcknowledgements<'_>,
+        acknowledgements: &PendingAcknowledgements<'_>,
         awaited: &OpenTasks,
         reported: &RefCell<Option<String>>,
     ) -> Result<Job, Diagnostic> {
@@ -103,10 +103,10 @@ impl<'a> Attachment<'a> {
         let (job, from) = (self.job, self.from);
         let (mut saver, wait) =
             if self.printer.folder.is_some() { (Some(Saver::new()), Saver::WAIT) } else { (None, LONG_POLL) };
-        self.next.number = job.answer(|| numbering::first_from(job, from)).await?;
+        self.next.number = job.with_retries(|| numbering::first_from(job, from)).await?;
         loop {
             let page = self.job.ended_tasks(self.next.number, wait).await?;
-            let is_printed = self.print_page(&page, deliveries).await?;
+            let is_printed = self.print_page(&page, acknowledgements).await?;
             if is_printed && page.next.is_none() {
                 return Ok(page.job);
             }
@@ -114,18 +114,24 @@ impl<'a> Attachment<'a> {
             let first = reported.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
             line.show(&(view::progress(&page.job) + &first), &self.job.output);
             if let Some(saver) = saver.as_mut().filter(|_| page.tasks.is_empty()) {
-                saver.save_from(self.next.number, job, &page.job, |task| self.save_early(task, deliveries)).await?;
+                saver
+                    .save_from(self.next.number, job, &page.job, |task| self.save_early(task, acknowledgements))
+                    .await?;
             }
         }
     }
 
     /// Saves the output of a line before the earlier lines have finished. An error that concerns only this line is
     /// ignored, because it recurs and is handled when the line is printed.
-    async fn save_early(&self, task: types::Task, deliveries: &PendingAcknowledgements<'_>) -> Result<(), Diagnostic> {
+    async fn save_early(
+        &self,
+        task: types::Task,
+        acknowledgements: &PendingAcknowledgements<'_>,
+    ) -> Result<(), Diagnostic> {
         if numbering::line_of(&task).number < self.from || check_visible(&task).is_err() {
             return Ok(());
         }
-        let (mut ended, fetched) = fetch(&task, self.printer, deliveries).await;
+        let (mut ended, fetched) = fetch(&task, self.printer, acknowledgements).await;
         ended.note(fetched)
     }
 
@@ -133,7 +139,7 @@ impl<'a> Attachment<'a> {
     async fn print_page(
         &mut self,
         page: &JobTasks,
-        deliveries: &PendingAcknowledgements<'_>,
+        acknowledgements: &PendingAcknowledgements<'_>,
     ) -> Result<bool, Diagnostic> {
         let (job, printer) = (self.job, self.printer);
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
@@ -142,7 +148,7 @@ impl<'a> Attachment<'a> {
         self.next.number += unwanted as u64;
         let tasks = &page.tasks[unwanted..];
         tasks.iter().try_for_each(check_visible)?;
-        let mut lines = stream::iter(tasks).map(|task| fetch(task, printer, deliveries)).buffered(FETCHES_MAX);
+        let mut lines = stream::iter(tasks).map(|task| fetch(task, printer, acknowledgements)).buffered(FETCHES_MAX);
         for task in tasks {
             let (mut ended, fetched) = lines.next().await.expect("one for each task");
             let number = self.next.number;
@@ -157,7 +163,7 @@ impl<'a> Attachment<'a> {
                 let later = tasks.iter().filter(|task| task.number > Some(number) && !task.is_delivered);
                 let mut missing = retry::missing(later, &printer.outputs, printer.folder.as_ref()).await?;
                 missing.push(task);
-                job.answer(|| job.retry(retry::naming(&missing, RetryJob::default()))).await?;
+                job.with_retries(|| job.retry(retry::naming(&missing, RetryJob::default()))).await?;
                 self.next.remakes += 1;
                 return Ok(false);
             }
@@ -174,18 +180,18 @@ impl<'a> Attachment<'a> {
         fetched: Result<(), OutputError>,
         may_remake: bool,
     ) -> Result<Option<Diagnostic>, Diagnostic> {
-        let mut settle = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
+        let mut check_transfer = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
             Err(OutputError::Missing(why)) if may_remake => Ok(Some(why)),
             transfer => {
                 self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
                 ended.note(transfer).map(|()| None)
             }
         };
-        if let Some(why) = settle(ended, fetched)? {
+        if let Some(why) = check_transfer(ended, fetched)? {
             return Ok(Some(why));
         }
         let printed = self.printer.print(ended, &mut self.next.copied).await;
-        let missing = settle(ended, printed)?;
+        let missing = check_transfer(ended, printed)?;
         if missing.is_none() {
             self.printer.report(ended, &mut self.counts);
         }
@@ -196,12 +202,12 @@ impl<'a> Attachment<'a> {
 async fn fetch(
     task: &types::Task,
     printer: &LinePrinter,
-    deliveries: &PendingAcknowledgements<'_>,
+    acknowledgements: &PendingAcknowledgements<'_>,
 ) -> (EndedLine, Result<(), OutputError>) {
     let mut ended = EndedLine::new(SubmittedLine { line: numbering::line_of(task), id: task.id.clone() }, task);
     let fetched = if is_unstarted(task) { Ok(()) } else { printer.fetch(&mut ended).await };
     if fetched.is_ok() {
-        deliveries.add(task).await;
+        acknowledgements.add(task).await;
     }
     (ended, fetched)
 }

@@ -41,7 +41,7 @@ impl JobHandle {
     /// Looks a job up. Waits for a master, but fails if no node is reached, because the address may be wrong.
     pub(super) async fn find(name: &str, frame: &Frame) -> Result<Self, Diagnostic> {
         let cluster = frame.cluster()?.timeout(TIMEOUT);
-        Self::new(&first_answer(&frame.output, || cluster.fetch(jobs::GET.at(name))).await?, frame)
+        Self::new(&first_response(&frame.output, || cluster.fetch(jobs::GET.at(name))).await?, frame)
     }
 
     /// Returns a string that distinguishes this job from all others, except from the same work in another cluster.
@@ -50,7 +50,7 @@ impl JobHandle {
     }
 
     /// Repeats a request until the cluster responds.
-    pub(super) async fn answer<T, F>(&self, request: impl Fn() -> F) -> Result<T, Diagnostic>
+    pub(super) async fn with_retries<T, F>(&self, request: impl Fn() -> F) -> Result<T, Diagnostic>
     where
         F: Future<Output = Result<T, Diagnostic>>,
     {
@@ -64,7 +64,7 @@ impl JobHandle {
         let mut wait = None;
         loop {
             let query = JobQuery { id: Some(self.id), wait: wait.replace(LONG_POLL) };
-            let job = self.answer(|| self.cluster.poll(jobs::GET.request(&self.name, &query), LONG_POLL)).await?;
+            let job = self.with_retries(|| self.cluster.poll(jobs::GET.request(&self.name, &query), LONG_POLL)).await?;
             if job.has_ended {
                 return Ok(job);
             }
@@ -77,7 +77,7 @@ impl JobHandle {
     /// Returns a page of the tasks from a number on, up to the first that has not ended. Waits for one.
     pub(super) async fn ended_tasks(&self, from: u64, wait: Duration) -> Result<JobTasks, Diagnostic> {
         let query = JobTasksQuery { ended: true, wait: Some(wait), ..self.query(from, PAGE) };
-        self.answer(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), wait)).await
+        self.with_retries(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), wait)).await
     }
 
     /// Returns the tasks from a number on, in any state. It does not wait for the cluster.
@@ -92,12 +92,12 @@ impl JobHandle {
         loop {
             let so_far = format!("{} will run again", counted(retried, "task"));
             progress.show(&so_far, &self.output);
-            let answer = self.cluster.poll(jobs::RETRY.request(&self.name, &request), LONG_POLL).await;
+            let response = self.cluster.poll(jobs::RETRY.request(&self.name, &request), LONG_POLL).await;
             // A node of release 0.8.0 takes only the numbers.
-            if answer.as_ref().is_err_and(api::compat::is_unknown_field) && request.tasks.take().is_some() {
+            if response.as_ref().is_err_and(api::compat::is_unknown_field) && request.tasks.take().is_some() {
                 continue;
             }
-            let portion = match answer {
+            let portion = match response {
                 Err(error) if retried > 0 => return Err(error.cause(format!("{so_far}; retry again for the others"))),
                 portion => portion?,
             };
@@ -114,7 +114,7 @@ impl JobHandle {
 }
 
 /// Repeats the first request of a command until the cluster responds, unless no node is reached at all.
-pub(super) async fn first_answer<T, F>(output: &Output, request: impl Fn() -> F) -> Result<T, Diagnostic>
+pub(super) async fn first_response<T, F>(output: &Output, request: impl Fn() -> F) -> Result<T, Diagnostic>
 where
     F: Future<Output = Result<T, Diagnostic>>,
 {
@@ -122,7 +122,7 @@ where
         Err(error) if error.code.is_retryable() && error.code != Code::Unreachable => {
             reconnecting(None, output, request).await
         }
-        answer => answer,
+        response => response,
     }
 }
 

@@ -17,7 +17,7 @@ use protocol::wire::MAX_VALUE;
 use sdk::tasks::jobs::weight_of;
 use sha2::{Digest as _, Sha256};
 
-use super::handle::{JobHandle, PAGE, TIMEOUT, first_answer};
+use super::handle::{JobHandle, PAGE, TIMEOUT, first_response};
 use super::settings;
 use super::spool::LineSpool;
 use crate::shell::frame::Frame;
@@ -47,18 +47,18 @@ impl<'a> JobInput<'a> {
         let (sends_files, packed) = (input.sends_files(), input.packed());
         let (mut items, mut spool, mut bytes) = (input.read(), LineSpool::create()?, 0);
         while let Some(item) = items.recv().await.transpose()? {
-            let unfit = |why: String| {
+            let invalid_line = |why: String| {
                 Diagnostic::new(Code::Usage, format!("line {} cannot run: {why}", item.number))
                     .hint("correct or remove the line; nothing was sent")
             };
             if let Some(why) = item.refusal.clone() {
-                return Err(unfit(why));
+                return Err(invalid_line(why));
             }
             if item.payload.len() > MAX_VALUE {
-                return Err(unfit(format!("the input of its task is larger than {MAX_VALUE} bytes")));
+                return Err(invalid_line(format!("the input of its task is larger than {MAX_VALUE} bytes")));
             }
             let line = source_line(&item);
-            bytes += line.weight() + weight_of(&item.task(&task)).map_err(|error| unfit(error.message))?;
+            bytes += line.weight() + weight_of(&item.task(&task)).map_err(|error| invalid_line(error.message))?;
             spool.push(&line, &item.payload, &item.sent)?;
         }
         let signature = [command, hash_of_options(&task), spool.hashes().join(":")].join(":");
@@ -78,7 +78,7 @@ impl<'a> JobInput<'a> {
         let cluster = frame.cluster()?.timeout(TIMEOUT);
         let NewJob { settings, after, any_end, .. } = wanted;
         (self.job.settings, self.job.after, self.job.any_end) = (settings.clone(), after, any_end);
-        let opened = first_answer(&frame.output, || cluster.call(jobs::OPEN, name, &self.job)).await;
+        let opened = first_response(&frame.output, || cluster.call(jobs::OPEN, name, &self.job)).await;
         let job = match opened {
             Err(error) if error.code == Code::Conflict => return Err(self.difference().await.unwrap_or(error)),
             opened => opened.map_err(settings::with_upgrade_hint)?,
@@ -86,7 +86,7 @@ impl<'a> JobInput<'a> {
         let (handle, id) = (JobHandle::new(&job, frame)?, Some(job.id));
         if !settings::is_empty(&settings) {
             let change = ConfigureJob { id, set: settings, clear: Vec::new() };
-            handle.answer(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
+            handle.with_retries(|| cluster.call(jobs::CONFIGURE, name, &change)).await?;
         }
         if job.has_ended && job.is_closed {
             frame.output.warning(&already_ended(&job));
@@ -98,7 +98,7 @@ impl<'a> JobInput<'a> {
         if let Err(error) = self.add(&handle, job.total + 1..=total, Some(&uploader)).await {
             return Err(if remove_if_empty(&handle).await { error } else { error.cause(RESUME) });
         }
-        let job = handle.answer(|| cluster.call(jobs::CLOSE, name, &CloseJob { id, total })).await?;
+        let job = handle.with_retries(|| cluster.call(jobs::CLOSE, name, &CloseJob { id, total })).await?;
         Ok((handle, job))
     }
 
@@ -112,7 +112,7 @@ impl<'a> JobInput<'a> {
     ) -> Result<(), Diagnostic> {
         let mut batch = NewJobTasks { id: Some(job.id), first: *numbers.start(), ..NewJobTasks::default() };
         let (last, mut size, mut progress) = (*numbers.end(), 0, ProgressLine::default());
-        let around = self.task.definition()?.size() + ADDED_BYTES;
+        let task_overhead = self.task.definition()?.size() + ADDED_BYTES;
         let (mut lines, mut files) = ((1..=last).zip(self.spool.read()?).peekable(), Vec::new());
         while let Some((number, entry)) = lines.next() {
             let (line, payload, sent) = entry?;
@@ -120,7 +120,7 @@ impl<'a> JobInput<'a> {
                 continue;
             }
             files.extend(sent);
-            size += line.size() + payload.len() + around;
+            size += line.size() + payload.len() + task_overhead;
             let (text, text_encoding) = encoded(&line.text);
             batch.lines.push(NewJobLine { number: line.number, text: text.unwrap_or_default(), text_encoding });
             // Only the first line is refused if no worker handles its task type, which reveals a misspelt name. The
@@ -132,10 +132,10 @@ impl<'a> JobInput<'a> {
             if !next_fits || batch.tasks.len() == PAGE as usize {
                 if let Some(uploader) = uploader {
                     let paths = Vec::from_iter(&files);
-                    job.answer(|| uploader.ensure(&paths)).await?;
+                    job.with_retries(|| uploader.ensure(&paths)).await?;
                 }
                 files.clear();
-                job.answer(|| job.cluster.call(jobs::ADD, &job.name, &batch)).await?;
+                job.with_retries(|| job.cluster.call(jobs::ADD, &job.name, &batch)).await?;
                 progress.show(&format!("{number} of {last} lines sent"), &job.output);
                 (batch.first, batch.tasks, batch.lines, size) = (number + 1, Vec::new(), Vec::new(), 0);
             }

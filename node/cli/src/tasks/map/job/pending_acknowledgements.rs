@@ -22,22 +22,22 @@ use crate::tasks::outputs::{CommandOutput, ResultsDirectory};
 /// The saved tasks that the cluster must still be told of.
 pub(super) struct PendingAcknowledgements<'a> {
     job: &'a JobHandle,
-    folder: Option<&'a ResultsDirectory>,
+    directory: Option<&'a ResultsDirectory>,
     unsent: RefCell<VecDeque<Saved>>,
 }
 
 impl<'a> PendingAcknowledgements<'a> {
-    pub(super) fn new(job: &'a JobHandle, folder: Option<&'a ResultsDirectory>) -> Self {
-        Self { job, folder, unsent: RefCell::default() }
+    pub(super) fn new(job: &'a JobHandle, directory: Option<&'a ResultsDirectory>) -> Self {
+        Self { job, directory, unsent: RefCell::default() }
     }
 
     /// Notes that the output of a task was fetched. It is only reported if there is a results directory, and if the
     /// nodes store files for it.
     pub(super) async fn add(&self, task: &Task) {
-        let Some(folder) = self.folder.filter(|_| !task.is_delivered) else { return };
+        let Some(directory) = self.directory.filter(|_| !task.is_delivered) else { return };
         let (line, output) = (numbering::line_of(task).number, CommandOutput::of(task));
         if output.has_files()
-            && let Some(files) = folder.whole_files(line, task.state == TaskState::Done, &output).await
+            && let Some(files) = directory.whole_files(line, task.state == TaskState::Done, &output).await
             && self.unsent.borrow().len() < UNSENT_MAX
         {
             self.unsent.borrow_mut().push_back(Saved { task: task.id.clone(), files });
@@ -59,14 +59,14 @@ impl<'a> PendingAcknowledgements<'a> {
 
     /// Sends batches while the cluster responds. Cancellation safe.
     async fn send(&self) {
-        let Some(folder) = self.folder else { return };
+        let Some(directory) = self.directory else { return };
         let batches = self.unsent.borrow().len().div_ceil(BATCH_MAX);
         for _ in 0..batches {
             let batch = Vec::from_iter(self.unsent.borrow().iter().take(BATCH_MAX).cloned());
             let (count, mut request) = (batch.len(), DeliverJobTasks::default());
             request.tasks = sync_tasks(batch).await;
             request.id = Some(self.job.id);
-            if sync(vec![folder.path.clone()]).await
+            if sync(vec![directory.path.clone()]).await
                 && let Err(error) = self.job.cluster.call(jobs::DELIVER, &self.job.name, &request).await
                 && error.code.is_retryable()
             {

@@ -54,40 +54,40 @@ pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
     let numbers = numbers_to_retry(&named, args.lost)?;
     let send = sent_files::upload_replacements(&files, &named, &handle).await?;
     let wanted = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
-    let mut answer = RetriedJob { job, ..RetriedJob::default() };
+    let mut response = RetriedJob { job, ..RetriedJob::default() };
     let left_out = if args.missing {
-        let folder = args.results.as_deref().map(ResultsDirectory::open).transpose()?;
-        let left_out = retry_missing(&handle, &wanted, folder.as_ref(), &mut answer).await;
+        let directory = args.results.as_deref().map(ResultsDirectory::open).transpose()?;
+        let left_out = retry_missing(&handle, &wanted, directory.as_ref(), &mut response).await;
         left_out
-            .map_err(|error| error.cause(format!("retried before this error: {}", counted(answer.retried, "task"))))?
+            .map_err(|error| error.cause(format!("retried before this error: {}", counted(response.retried, "task"))))?
     } else if args.lines.is_empty() {
-        answer = handle.retry(wanted).await?;
-        if args.lost { 0 } else { answer.job.lost }
+        response = handle.retry(wanted).await?;
+        if args.lost { 0 } else { response.job.lost }
     } else {
-        answer = handle.retry(RetryJob { numbers: Some(numbers), ..wanted }).await?;
+        response = handle.retry(RetryJob { numbers: Some(numbers), ..wanted }).await?;
         0
     };
     match output.format() {
-        Format::Json | Format::Jsonl => output.json(&answer),
+        Format::Json | Format::Jsonl => output.json(&response),
         Format::Name => output.line(&args.name),
         Format::Table | Format::Wide => {
-            output.line(format!("{}: {} will run again", args.name, counted(answer.retried, "task")))
+            output.line(format!("{}: {} will run again", args.name, counted(response.retried, "task")))
         }
     }
-    if has_changes && answer.retried == 0 && answer.job.waiting > 0 {
+    if has_changes && response.retried == 0 && response.job.waiting > 0 {
         output
             .warning("only finished tasks get the new options; to change waiting tasks, use `tenure job cancel` first");
-    } else if files.is_used() && answer.job.waiting + answer.job.running > answer.retried {
+    } else if files.is_used() && response.job.waiting + response.job.running > response.retried {
         output.warning("only the retried lines get the new files; the unfinished lines keep the earlier ones");
     }
-    if answer.retried > 0 && !files.is_used() && sends_files(&handle).await {
+    if response.retried > 0 && !files.is_used() && sends_files(&handle).await {
         output.note("the lines run with the files as they were sent; `tenure job retry --send PATH` replaces one");
     }
-    if answer.retried > 0 && files.is_used() {
+    if response.retried > 0 && files.is_used() {
         output
             .note(format!("`tenure job attach {}` prints the outputs, and fetches returned files", quoted(&args.name)));
     }
-    warn_if_stuck(&answer.job, &handle.cluster, output).await;
+    warn_if_stuck(&response.job, &handle.cluster, output).await;
     if left_out > 0 {
         let tasks = counted(left_out, "at-most-once task");
         output.warning(&format!(
@@ -116,7 +116,7 @@ fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> 
 async fn retry_missing(
     job: &JobHandle,
     wanted: &RetryJob,
-    folder: Option<&ResultsDirectory>,
+    directory: Option<&ResultsDirectory>,
     sum: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
     let outputs = OutputFetcher::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
@@ -124,7 +124,7 @@ async fn retry_missing(
     while let Some(from) = next {
         let (page, mut tasks) = (job.tasks(from, PAGE).await?, Vec::new());
         job.output.status(&format!("checking the outputs: {from} of {}", page.job.total));
-        for task in missing(page.tasks.iter(), &outputs, folder).await? {
+        for task in missing(page.tasks.iter(), &outputs, directory).await? {
             if wanted.lost || may_run_twice(job, &task.id).await? {
                 tasks.push(task);
             } else {
@@ -151,12 +151,12 @@ pub(super) fn naming(tasks: &[&Task], wanted: RetryJob) -> RetryJob {
 pub(super) async fn missing<'a>(
     tasks: impl Iterator<Item = &'a Task>,
     outputs: &OutputFetcher,
-    folder: Option<&ResultsDirectory>,
+    directory: Option<&ResultsDirectory>,
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {
         let output = CommandOutput::of(task);
-        if let Some(folder) = folder.filter(|_| !output.has_returned_files() || task.is_delivered)
-            && folder.has_result(numbering::line_of(task).number, &output).await
+        if let Some(directory) = directory.filter(|_| !output.has_returned_files() || task.is_delivered)
+            && directory.has_result(numbering::line_of(task).number, &output).await
         {
             return (task, Ok(()));
         }

@@ -45,8 +45,8 @@ impl Saver {
         while wanted > 0
             && let Some((first, _)) = self.range_from(from)
         {
-            let mut page = handle.answer(|| handle.tasks(first.max(from), PAGE)).await?;
-            page.tasks.retain(|task| task.is_final && task.number.is_some_and(|number| self.see(number)));
+            let mut page = handle.with_retries(|| handle.tasks(first.max(from), PAGE)).await?;
+            page.tasks.retain(|task| task.is_final && task.number.is_some_and(|number| self.mark_seen(number)));
             wanted = wanted.saturating_sub(page.tasks.len() as u64);
             stream::iter(page.tasks).map(&save).buffer_unordered(FETCHES_MAX).try_collect::<()>().await?;
             let Some(next) = page.next else { break };
@@ -56,7 +56,7 @@ impl Saver {
     }
 
     /// Notes that a task has ended. Returns false if that was known.
-    fn see(&mut self, number: u64) -> bool {
+    fn mark_seen(&mut self, number: u64) -> bool {
         let Some((first, last)) = self.range_from(number).filter(|(first, _)| *first <= number) else { return false };
         self.unseen.remove(&last);
         self.unseen.extend((first < number).then(|| (number - 1, first)));
@@ -87,7 +87,7 @@ mod tests {
             let mut saver = Saver::new();
             for seen in 1..11_u64 {
                 let number = seen * step % 11;
-                assert_eq!([saver.see(number), saver.see(number)], [true, false]);
+                assert_eq!([saver.mark_seen(number), saver.mark_seen(number)], [true, false]);
                 assert_eq!(saver.count_unseen(1, 10), 10 - seen);
             }
             assert_eq!((saver.unseen.len(), saver.count_unseen(12, 20)), (1, 9));

@@ -46,15 +46,15 @@ pub(super) async fn upload_replacements(
         return Ok(Vec::new());
     }
     let commands = if named.is_empty() { sample(job).await? } else { named.iter().filter_map(command_of).collect() };
-    let are_private = !commands.is_empty() && commands.iter().all(ExecPayload::has_workspace);
+    let have_workspaces = !commands.is_empty() && commands.iter().all(ExecPayload::has_workspace);
     // Nodes refuse a replacement for commands without files, but release 0.10.0 does not, so it is checked here.
-    if !are_private && !files.check(&job.cluster).await? {
+    if !have_workspaces && !files.check(&job.cluster).await? {
         return Err(nothing_to_replace(&job.name));
     }
     let names = commands.iter().flat_map(|command| &command.send_names);
     let names = BTreeSet::from_iter(names.filter_map(|sent| tarball::inner_name(Path::new(&sent.name.0))));
     let sources = files.send.iter().map(|path| source_of(path, &names)).collect::<Result<Vec<_>, _>>()?;
-    if are_private && commands.iter().all(|command| command.send.len() == command.send_names.len()) {
+    if have_workspaces && commands.iter().all(|command| command.send.len() == command.send_names.len()) {
         for source in sources.iter().filter(|source| !overlaps(&source.name(), &names)) {
             job.output.warning(&replaces_nothing(source, &commands[0]));
         }

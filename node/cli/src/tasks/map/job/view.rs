@@ -217,7 +217,7 @@ fn describe(
         ("submitter", job.submitter.clone()),
         ("settings", Some(settings(job))),
         ("asks for", asked(job, usage)),
-        ("outputs", outputs.and_then(endangered)),
+        ("outputs", outputs.and_then(outputs_at_risk)),
         ("created", job.created_at.clone()),
         ("stopped", job.message.clone()),
         ("ended", job.ended_at.clone()),
@@ -251,7 +251,7 @@ fn asked(job: &Job, usage: &JobUsage) -> Option<String> {
 }
 
 /// Returns the numbers of outputs with one copy or none, if there are any.
-fn endangered(outputs: &JobOutputs) -> Option<String> {
+fn outputs_at_risk(outputs: &JobOutputs) -> Option<String> {
     let counts = [(outputs.missing, "missing"), (outputs.one_copy, "with one copy")];
     let parts = Vec::from_iter(
         counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")),

@@ -66,7 +66,7 @@ pub(super) async fn run(
     let mut relayed = tokio::task::spawn_blocking(move || relay(reader, |bytes| printer.try_bytes(bytes)));
     let (exit, interrupt) = wait(&mut child, interrupts).await?;
     if let Some(interrupt) = interrupt {
-        let _ = timeout(LAST_OUTPUT, relayed).await;
+        let _ = timeout(LAST_OUTPUT_TIMEOUT, relayed).await;
         // Many programs exit with 0 when they were asked to end.
         return Ok(ChildEnd::Stopped(if exit == Exit::OK { interrupt } else { exit }));
     }
@@ -80,7 +80,7 @@ pub(super) async fn run(
                 let end = if exit == Exit::OK { ChildEnd::Succeeded(printed) } else { ChildEnd::Failed(exit, printed) };
                 return Ok(end);
             }
-            () = sleep(QUIET), if !is_noted => {
+            () = sleep(NOTE_AFTER), if !is_noted => {
                 is_noted = true;
                 output.note(STILL_OPEN);
             }
@@ -147,8 +147,8 @@ fn relay(mut source: impl Read, mut print: impl FnMut(&[u8]) -> io::Result<()>) 
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
-        let room = MAX_STEP_VALUE + 1 - printed.kept.len();
-        printed.kept.extend_from_slice(&part[..part.len().min(room)]);
+        let capacity = MAX_STEP_VALUE + 1 - printed.kept.len();
+        printed.kept.extend_from_slice(&part[..part.len().min(capacity)]);
         if printed.write_error.is_none() {
             printed.write_error = print(part).err();
         }
@@ -160,10 +160,10 @@ fn relay(mut source: impl Read, mut print: impl FnMut(&[u8]) -> io::Result<()>) 
 const PART_MAX: usize = 64 * 1024;
 
 /// Time for passing on the rest of the output of a command that was told to stop.
-const LAST_OUTPUT: Duration = Duration::from_millis(500);
+const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time after the end of a command at which the user is told why the step has not finished.
-const QUIET: Duration = Duration::from_secs(5);
+const NOTE_AFTER: Duration = Duration::from_secs(5);
 
 const STILL_OPEN: &str = "the command of the step has exited, but its stdout is still open: \
                           a background program holds it, or the reader is slow";

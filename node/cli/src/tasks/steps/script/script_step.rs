@@ -46,7 +46,8 @@ impl<'a> ScriptStep<'a> {
     /// Returns the step with this name, if an attempt has reached it.
     async fn read(&self, name: &str) -> Result<Option<Step>, Diagnostic> {
         let query = StepsQuery { name: Some(name.to_owned()), ..StepsQuery::default() };
-        let page = self.ask(Some(BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await;
+        let page =
+            self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await;
         // A signal or skip that was sent early under this name is ignored, because the step replaces it.
         Ok(page.map_err(with_token_hint)?.steps.pop().filter(|step| step.is_reached))
     }
@@ -70,7 +71,8 @@ impl<'a> ScriptStep<'a> {
     pub(super) async fn follows_failure(&self) -> Result<bool, Diagnostic> {
         let mut query = StepsQuery { values: Some(false), ..StepsQuery::default() };
         for _ in 0..MAX_TASK_STEPS {
-            let page = self.ask(Some(BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await?;
+            let page =
+                self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await?;
             for failed in page.steps.iter().filter(|step| step.state == StepState::Failed) {
                 if self.read(&failed.name).await?.as_ref().and_then(Failure::of).is_some() {
                     return Ok(true);
@@ -87,25 +89,27 @@ impl<'a> ScriptStep<'a> {
         let mut blame = BlameStep::default();
         (blame.fence, blame.name) = (self.scope.fence, self.name.to_owned());
         let request = BLAME.request(&self.scope.task, &blame);
-        let limit = self.frame.timeout.or(Some(BEFORE_COMMAND));
+        let limit = self.frame.timeout.or(Some(TIMEOUT_BEFORE_COMMAND));
         match reconnecting(limit, &self.frame.output, || self.cluster.fetch(request.clone())).await {
             // The replays of an older cluster run all failed steps again.
             Err(error) if is_too_early(&error) || is_unknown_path(&error) => Ok(()),
-            Err(error) if is_cluster_full(&error) => self.ask(limit, request).await.map(drop),
-            answer => answer.map(drop),
+            Err(error) if is_cluster_full(&error) => self.request_with_retries(limit, request).await.map(drop),
+            response => response.map(drop),
         }
     }
 
     /// Reads the settings with which the task was submitted.
     pub(super) async fn declared(&self) -> Result<Declared, Diagnostic> {
         let id = self.scope.task.to_string();
-        let found = self.ask(Some(BEFORE_COMMAND), task::GET.request(&id, &TaskQuery::default())).await?;
+        let found = self
+            .request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), task::GET.request(&id, &TaskQuery::default()))
+            .await?;
         let unreadable = || Diagnostic::new(Code::Internal, format!("cannot read the settings of {id}"));
         let needs = found.options.ok_or_else(unreadable)?.needs;
         if found.kind != KIND {
             return Ok(Declared { order: ExecPayload::default(), needs });
         }
-        let stored = self.ask(Some(BEFORE_COMMAND), description::INPUT.at(&id)).await?;
+        let stored = self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), description::INPUT.at(&id)).await?;
         let payload = decoded(stored.input.as_deref(), stored.input_encoding.as_ref()).unwrap_or_default();
         Ok(Declared { order: ExecPayload::of_task(KIND, &payload).ok_or_else(unreadable)?, needs })
     }
@@ -113,7 +117,8 @@ impl<'a> ScriptStep<'a> {
     pub(super) async fn add_undo(&self, task: NewTask) -> Result<(), Diagnostic> {
         let mut undo = NewStepUndo::default();
         (undo.fence, undo.name, undo.task) = (self.scope.fence, self.name.to_owned(), task);
-        let added = self.ask(Some(BEFORE_COMMAND), UNDO.request(&self.scope.task, &undo)).await;
+        let added =
+            self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), UNDO.request(&self.scope.task, &undo)).await;
         added.map(drop).map_err(unrecorded)
     }
 
@@ -125,9 +130,9 @@ impl<'a> ScriptStep<'a> {
             Success::Whole(value, effects) => {
                 let mut whole = store.clone();
                 ((whole.output, whole.output_encoding), whole.effects) = (shown(value), effects);
-                match self.ask(None, STORE.request(&self.scope.task, &whole)).await {
+                match self.request_with_retries(None, STORE.request(&self.scope.task, &whole)).await {
                     Ok(changed) => return Ok(changed.step),
-                    Err(error) if error.code.is_retryable() || awaited(&error).is_some() => {
+                    Err(error) if error.code.is_retryable() || awaited_remedy(&error).is_some() => {
                         return Err(unstored(error));
                     }
                     Err(error) if error.code == Code::Internal => return Err(unstored(error)),
@@ -136,7 +141,7 @@ impl<'a> ScriptStep<'a> {
             }
         };
         store.error = Some(format!("its command has succeeded, but {why}"));
-        let failed = self.ask(None, STORE.request(&self.scope.task, &store)).await;
+        let failed = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
         failed.map(|changed| changed.step).map_err(unstored)
     }
 
@@ -145,10 +150,10 @@ impl<'a> ScriptStep<'a> {
         let mut store = self.outcome(took);
         store.error = Some(format!("its command has exited with {}", failure.exit_code));
         store.error_detail = Some(failure.detail());
-        let mut stored = self.ask(None, STORE.request(&self.scope.task, &store)).await;
+        let mut stored = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
         if stored.as_ref().is_err_and(is_unknown_field) {
             store.error_detail = None;
-            stored = self.ask(None, STORE.request(&self.scope.task, &store)).await;
+            stored = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
         }
         let unkept = "the failure of the step may not be stored, so the next attempt may run it again";
         stored.map(|changed| changed.step).map_err(|error| error.cause(unkept))
@@ -163,7 +168,7 @@ impl<'a> ScriptStep<'a> {
 
     /// Repeats a request while the cluster does not respond, is full or is too old. The worker stops this process when
     /// the attempt may run no longer, so a request needs no limit of its own. `--timeout` sets one.
-    async fn ask<A: Clone + DeserializeOwned>(
+    async fn request_with_retries<A: Clone + DeserializeOwned>(
         &self,
         limit: Option<Duration>,
         request: Request<A>,
@@ -173,9 +178,9 @@ impl<'a> ScriptStep<'a> {
         loop {
             let error = match reconnecting(timeout.or(limit), output, || self.cluster.fetch(request.clone())).await {
                 Err(error) if timeout.is_none_or(|timeout| begin.elapsed() < timeout) => error,
-                answer => return answer,
+                response => return response,
             };
-            let Some(remedy) = awaited(&error) else { return Err(error) };
+            let Some(remedy) = awaited_remedy(&error) else { return Err(error) };
             if !std::mem::replace(&mut is_noted, true) {
                 output.note(format!("step `{}` waits for {remedy}: {}", self.name, error.message));
             }
@@ -191,7 +196,7 @@ pub(super) fn used_twice(name: &str) -> Diagnostic {
 }
 
 /// Returns what a step must wait for (free quota or an upgrade), if this refusal is temporary.
-fn awaited(error: &Diagnostic) -> Option<&'static str> {
+fn awaited_remedy(error: &Diagnostic) -> Option<&'static str> {
     if is_cluster_full(error) {
         return Some("room");
     }
@@ -217,7 +222,7 @@ fn with_token_hint(error: Diagnostic) -> Diagnostic {
 
 /// Time without a response after which a step fails, if its command has not run yet. Its process may be unable to reach
 /// a node.
-const BEFORE_COMMAND: Duration = Duration::from_secs(60);
+const TIMEOUT_BEFORE_COMMAND: Duration = Duration::from_secs(60);
 
 /// Pause before a request is sent again to a cluster that is full or too old.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
