@@ -47,7 +47,7 @@ pub(crate) enum Item {
         /// The encoded tags.
         tags: Bytes,
     },
-    /// The leave message of a node. If lost, the others take its end for a crash. A repetition changes nothing.
+    /// The leave message of a node. If lost, the others mistake its shutdown for a crash. A repetition changes nothing.
     Leave {
         /// The node that leaves.
         node: NodeId,
@@ -81,7 +81,7 @@ pub(crate) struct Broadcasts {
     pub(crate) backlog: usize,
     /// True if a new item was not passed on since the engine last read this flag.
     pub(crate) has_withheld: bool,
-    /// The absent nodes that are not listed.
+    /// The tombstones of absent nodes that the member table no longer lists.
     pub(crate) tombstones: Tombstones,
     /// The tags that the engines of a simulation share.
     pub(crate) interner: Option<Arc<Interner<Bytes, Tagged>>>,
@@ -309,17 +309,17 @@ pub(crate) fn encode_tags(tags: &Tags) -> Result<Bytes, WireError> {
     wire::encode(tags, MAX_TAGS).map(Bytes::from)
 }
 
-/// Maximum size of an encoded item in bytes: the longest tags and the fields around them. foca would keep an item for
-/// ever, and never send it, if it were too long for a packet. This limit is far below that.
+/// Maximum size of an encoded item in bytes: the longest tags and the fields around them. foca would keep an item
+/// forever, and never send it, if it were too long for a packet. This limit is far below that.
 const MAX_ITEM: usize = MAX_TAGS + 64;
 
 /// Maximum number of nodes whose tags are stored, and of nodes with a leave message.
 const MAX_OWNERS: usize = 16_384;
 
-/// Length of foca's queue from which the tags of members without the log are not passed on.
+/// The length of foca's queue at which the tags of members without the log are no longer passed on.
 pub(crate) const TAGS_BACKLOG: usize = 24;
 
-/// Length of foca's queue from which only the master is passed on.
+/// The length of foca's queue at which only the master is still passed on.
 const MAX_BACKLOG: usize = 256;
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ pub(crate) enum CodecError {
     /// A tag or flag has no meaning.
     #[error("byte {0} has no meaning here")]
     Unknown(u8),
-    /// The packet has no room for the value.
+    /// The packet has no space left for the value.
     #[error("the packet is full")]
     Full,
 }

@@ -21,8 +21,8 @@ use crate::timing::Timing;
 pub struct Config {
     /// This node.
     pub node: NodeId,
-    /// The number of this process. It must be greater than that of every earlier process with the same data folder.
-    /// Otherwise the other nodes ignore this one.
+    /// The number of this process. It must be greater than the number of every earlier process with the same data
+    /// directory. Otherwise the other nodes ignore this one.
     pub incarnation: Incarnation,
     /// The cluster's name. Datagrams of another name are counted and dropped.
     pub cluster: String,
@@ -39,7 +39,7 @@ pub struct Config {
     pub timing: Timing,
     /// The tags of this node, at most [`crate::MAX_TAGS`] bytes when encoded.
     pub tags: BTreeMap<String, String>,
-    /// The keys that encrypt all datagrams. Without them, datagrams are open.
+    /// The keys that encrypt all datagrams. Without them, datagrams are not encrypted.
     pub keyring: Option<Arc<Keyring>>,
     /// Allows addresses outside loopback although datagrams are not encrypted.
     pub insecure: bool,

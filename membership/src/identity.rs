@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! * The order of the identities of one node is total and agrees with equality. If neither of two unequal identities
-//!   won, foca would switch between them for ever.
+//!   won, foca would switch between them forever.
 //! * `incarnation` changes only when the process restarts, `bump` only in `renew`.
 
 use std::net::SocketAddr;

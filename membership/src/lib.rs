@@ -3,7 +3,7 @@
 //! Every node probes random other nodes, suspects a node that does not answer, and attaches its news to the probes. The
 //! cost per node at rest does not grow with the cluster. In a small cluster, all nodes know of a crash within one or
 //! two seconds, and this time grows with the logarithm of the size. The result is a hint. It can start an election
-//! early and helps to choose places for work, but only a quorum decides about rights.
+//! early and helps to place work, but only a quorum decides about locks and leadership.
 //!
 //! [`Membership`] is the handle to a thread that owns the socket and the timers. The thread makes no decisions. They
 //! are made in [`engine`], which a simulator can drive as well. The library foca implements the core of the protocol,

@@ -1,6 +1,6 @@
 //! Members of the cluster as one node sees them, and the events that change this view.
 //!
-//! The view is a hint. It triggers work and helps to choose places, but it never decides who holds a right.
+//! The view is a hint. It triggers work and helps to place it, but it never decides who holds a lock.
 //!
 //! # Invariants
 //!
@@ -53,7 +53,7 @@ pub struct Member {
 pub enum MemberState {
     /// The member answers probes.
     Alive,
-    /// A node got no answer from the member, but the member has not been declared down.
+    /// A node got no response from the member, but the member has not been declared down.
     Suspect,
     /// The member was declared down without a leave message.
     Unreachable,
@@ -101,7 +101,7 @@ pub enum Event {
     Snapshot(Arc<View>),
     /// A member that was not known before.
     Joined(Member),
-    /// A node got no answer from this member.
+    /// A node got no response from this member.
     Suspected(NodeId),
     /// The suspected member is alive.
     Refuted(NodeId),
@@ -122,7 +122,7 @@ pub enum Event {
     TagsChanged(Member),
     /// The member is not listed any more: it was absent for long, or it is absent and an operator has removed it.
     Forgotten(NodeId),
-    /// A master was announced whose epoch is higher than that of the known master.
+    /// A master was announced whose epoch is higher than the known master's.
     Master {
         /// Its epoch.
         epoch: Epoch,
@@ -134,8 +134,8 @@ pub enum Event {
     /// The first other member is active.
     Connected,
     /// Another process uses this node's identity with a higher incarnation. Either it runs on a copy of the data
-    /// folder, or the other nodes have given up this process. The event is repeated while messages of the other process
-    /// arrive.
+    /// directory, or the other nodes have given up this process. The event is repeated while messages of the other
+    /// process arrive.
     DuplicateNode(NodeId),
     /// Other nodes had declared this node down. It joins again under a renewed identity, with the same incarnation.
     SelfDeclaredDown,

@@ -26,7 +26,7 @@ use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 
 /// A handle to a running membership. It is cheap to clone.
 ///
-/// When the last handle is dropped, the node stops without a leave message, and the others take that for a crash.
+/// When the last handle is dropped, the node stops without a leave message, and the others mistake that for a crash.
 /// [`Membership::leave`] is the graceful shutdown.
 ///
 /// ```
@@ -195,7 +195,7 @@ impl Drop for Inner {
 
 fn bind(addr: SocketAddr) -> std::io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, None)?;
-    // Room for the answers of a large cluster that arrive at the same time. A smaller buffer works too.
+    // Buffer space for the responses of a large cluster that arrive at the same time. A smaller buffer works too.
     let _ = socket.set_recv_buffer_size(1 << 20);
     socket.bind(&addr.into())?;
     Ok(socket.into())

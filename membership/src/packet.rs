@@ -36,8 +36,8 @@ pub(crate) enum Message {
         /// The nodes that the tags describe.
         nodes: Vec<NodeId>,
     },
-    /// Items that gossip carries too: the answer to [`Message::WantTags`], or a leave message. If lost, gossip delivers
-    /// the same items. A repetition is recognised by its version.
+    /// Items that gossip carries too: the response to [`Message::WantTags`], or a leave message. If lost, gossip
+    /// delivers the same items. A repetition is recognised by its version.
     Items {
         /// The items, each encoded on its own.
         items: Vec<Bytes>,
@@ -91,7 +91,7 @@ pub(crate) struct Entry {
 pub(crate) enum EntryState {
     /// The member answers probes.
     Alive,
-    /// A node got no answer from the member.
+    /// A node got no response from the member.
     Suspect,
     /// The member was declared down.
     Down,

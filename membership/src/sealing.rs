@@ -1,7 +1,7 @@
 //! Encryption of datagrams, between the socket and the engine.
 //!
-//! A node with a secret encrypts every datagram, and accepts only those of nodes with the same secret. All others are
-//! dropped before anything of them is decoded or answered.
+//! A node with a secret encrypts every datagram, and accepts only datagrams from nodes with the same secret. All others
+//! are dropped before anything of them is decoded or answered.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,7 +44,7 @@ impl Sealing {
             },
         };
         self.dropped += 1;
-        // Any sender can forge the name of a secret, so another name is no new reason.
+        // Any sender can forge the name of a secret, so a different name does not cause a new warning.
         let reason = if is_other_secret { "another secret" } else { why.as_str() };
         if self.warnings.is_new(Instant::now(), from.ip(), reason) {
             // Logs of this crate are normally hidden, so this line has another target.

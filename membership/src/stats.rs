@@ -20,7 +20,7 @@ pub struct Stats {
     /// Datagrams that a rule forbids to receive or send, for example because of an address outside loopback or a full
     /// member table.
     pub refused: u64,
-    /// Probes without an answer in time.
+    /// Probes without a response in time.
     pub failed_probes: u64,
     /// Suspicions that were refuted before they expired.
     pub stale_suspicions: u64,

@@ -1,7 +1,7 @@
 //! Tombstones: the last identities of absent nodes that are not listed.
 //!
-//! A node that was frozen or cut off still reports such a member as alive. The tombstone keeps that report out. A
-//! member that does live returns with a greater identity.
+//! A node that was frozen or cut off still reports such a member as alive. The tombstone makes the engine ignore that
+//! report. A member that really is alive returns with a greater identity.
 //!
 //! # Invariants
 //!

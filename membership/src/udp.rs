@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Datagrams that have arrived are handled before timers. So a process that was stalled sees the answers to its
+//! * Datagrams that have arrived are handled before timers. So a process that was stalled sees the responses to its
 //!   probes first.
 //! * The view is published before the events that led to it are queued.
 //! * The thread never waits for a reader. If the event queue is full, it drops events and sends a snapshot later.
@@ -138,7 +138,7 @@ impl UdpDriver {
         }
     }
 
-    /// Returns true if the caller should receive again at once after this error.
+    /// Returns true if the caller should receive again immediately after this error.
     fn on_error(&self, error: &io::Error) -> bool {
         match error.kind() {
             io::ErrorKind::Interrupted => true,
@@ -152,7 +152,7 @@ impl UdpDriver {
         }
     }
 
-    /// Carries out the commands of the handles. Returns true if the thread should end at once.
+    /// Carries out the commands of the handles. Returns true if the thread should end immediately.
     fn obey(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut Effects) -> bool {
         loop {
             let input = match self.commands.try_recv() {
@@ -221,8 +221,8 @@ impl EventQueue {
         }
     }
 
-    /// Sends a snapshot to a reader that has missed events, as soon as half of the queue is free. With less, the
-    /// queue would overflow again at once, and fill with snapshots.
+    /// Sends a snapshot to a reader that has missed events, as soon as half of the queue is free. With less, the queue
+    /// would overflow again immediately, and fill with snapshots.
     fn catch_up(&mut self, shown: &PublishedView) {
         let is_free = self.events.capacity() * 2 >= self.events.max_capacity();
         if self.is_behind && is_free && self.events.try_send(Event::Snapshot(shown.view())).is_ok() {

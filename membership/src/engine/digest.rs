@@ -1,7 +1,10 @@
-//! Comparison of large tables by checksums.
+//! The comparison of large member tables by checksums, so that two nodes exchange only the parts that differ.
 //!
-//! 1. A node sends one checksum of its table. At rest, the receiver has the same, and the comparison ends.
-//! 2. Otherwise the receiver answers with a checksum for each part.
+//! A table is divided into parts by the hashes of the node ids.
+//!
+//! 1. A node sends one checksum of its table. In a quiet cluster, the receiver has the same checksum, and the
+//!    comparison ends.
+//! 2. Otherwise the receiver responds with a checksum for each part.
 //! 3. The first node sends the entries of the parts that differ, and then its own checksums.
 //! 4. The receiver sends the entries of the parts that still differ.
 //!

@@ -64,7 +64,7 @@ fn foca_tells_a_member_that_refuted_that_it_is_down() {
     assert!(said(&outbox).contains(&Message::TurnUndead), "D1 is fixed upstream: {:?}", said(&outbox));
 }
 
-/// foca keeps an item for ever, and never sends it, if it fits no packet. `MAX_ITEM` in `broadcasts.rs` prevents this.
+/// foca keeps an item forever, and never sends it, if it fits no packet. `MAX_ITEM` in `broadcasts.rs` prevents this.
 #[test]
 fn foca_keeps_an_item_for_ever_that_fits_no_packet() {
     let (mut foca, mut outbox) = raw();

@@ -1,4 +1,7 @@
-//! Removal of absent members from the table.
+//! The removal of absent members from the table.
+//!
+//! A member is *absent* if it is down or has left. It stays listed for a while, and is then forgotten. Another node may
+//! still report it as alive, so the engine keeps a *tombstone*, its last identity, and ignores such reports.
 //!
 //! # Invariants
 //!
@@ -34,11 +37,11 @@ impl Engine {
         is_adopted
     }
 
-    /// Returns true if a message of `sender` is handled. A forgotten member is told to renew its identity first, so
-    /// that it passes the tombstones of all nodes.
+    /// Returns true if a message of `sender` is handled. A forgotten member is told to renew its identity first,
+    /// because a newer identity is not covered by any node's tombstone.
     pub(super) fn admit_sender(&mut self, sender: Identity, from: SocketAddr, effects: &mut Effects) -> bool {
         let tombstone = self.broadcasts.lock().tombstones.covering(&sender);
-        // The tombstone of a later process may stem from a copy of the data folder, and no renewal would pass it.
+        // The tombstone of a later process may come from a copy of the data directory, and no renewal would exceed it.
         let tombstone = tombstone.filter(|tombstone| tombstone.incarnation == sender.incarnation);
         if tombstone.is_some_and(|tombstone| !tombstone.has_left) {
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
@@ -106,5 +109,6 @@ impl Engine {
 /// Maximum number of absent members that are listed.
 const MAX_ABSENT: usize = 4096;
 
-/// Time for which tags wait for their member. Gossip about them ends earlier, so they do not return as news.
+/// The time for which the tags of an unlisted member are kept. Gossip about them ends earlier, so they do not return as
+/// news.
 const UNLISTED_TAGS: Duration = Duration::from_secs(120);

@@ -17,7 +17,7 @@ use crate::timing::Timing;
 pub struct Setup {
     /// This node.
     pub node: NodeId,
-    /// The number of this process. It must be greater than that of every earlier process of the node.
+    /// The number of this process. It must be greater than the number of every earlier process of the node.
     pub incarnation: Incarnation,
     /// The cluster's name.
     pub cluster: String,

@@ -76,7 +76,8 @@ impl Engine {
         }
     }
 
-    /// Updates the view from foca's table and reports the changes. Returns true if a change should be spread at once.
+    /// Updates the view from foca's table and reports the changes. Returns true if a change should be spread
+    /// immediately.
     pub(super) fn refresh(&mut self, now: Nanos, effects: &mut Effects) -> bool {
         let me = self.me().node;
         let mut compared = std::mem::take(&mut self.compared);
@@ -138,7 +139,7 @@ impl Engine {
                 continue;
             };
             // The leave message of another process does not count for this one. It may come from a copy of the data
-            // folder.
+            // directory.
             if self.broadcasts.lock().has_left(node, name.incarnation) {
                 self.declare_down(name);
             }
@@ -185,8 +186,8 @@ impl Engine {
             peer.rtt_us = old.rtt_us;
             peer.was_active |= old.was_active;
             if old.is_active() || !state.is_active() {
-                // Changed tags of an active member have their own event. Those of an absent member are reported when it
-                // returns.
+                // Changed tags of an active member have their own event. The tags of an absent member are reported when
+                // it returns.
                 peer.tags = old.tags.clone();
             }
             peer.since = if old.state == state { old.since } else { now };

@@ -4,7 +4,7 @@
 //! foca implements the core of the protocol. The engine adds rules for problems that tests of foca have shown:
 //!
 //! * A refuted suspicion is not passed on (`suspicion`).
-//! * A node without an answer continues to contact others, and member tables are compared from time to time
+//! * A node that gets no response continues to contact others, and member tables are compared from time to time
 //!   (`sync`, `digest`).
 //! * Changes that foca does not report are found by comparing its table with the view (`member_view`).
 //! * A stall of this process does not make it suspect the other members.
@@ -12,12 +12,17 @@
 //! * Voters relay probes (`relay`).
 //! * Absent members are forgotten and not learned again (`forgetting`).
 //!
+//! # Identities
+//!
+//! In SWIM, a suspected member *refutes* the suspicion by gossiping that it is alive. A member that was declared down
+//! cannot do that. It must *renew* its identity, that is, join again with a higher `bump` (see `identity`).
+//!
 //! # Invariants
 //!
 //! * The same inputs at the same times with the same seed give the same outputs.
 //! * No input causes a panic, and every table and queue has a bound.
 //! * After its leave message, the engine ignores everything that arrives. Otherwise foca would join the cluster again.
-//! * The node renews its identity only if another node holds the old one to be down.
+//! * The node renews its identity only if another node considers the old one down.
 
 mod digest;
 mod forgetting;
@@ -85,7 +90,7 @@ pub struct Engine {
     doubted: BTreeMap<NodeId, bool>,
     /// The identities that the engines of a simulation share.
     interner: Option<Arc<Interner<Identity, Identity>>>,
-    /// The tags of all members whose own have not arrived.
+    /// The empty tags that stand in for a member's own until these have arrived.
     no_tags: Arc<Tags>,
 
     cluster: u64,
@@ -103,7 +108,7 @@ pub struct Engine {
     is_joined: bool,
     /// The connection state that the application was told last.
     is_connected: bool,
-    /// The latest direct probe: its target, number and time. The answer gives the round-trip time.
+    /// The latest direct probe: its target, number and time. The response gives the round-trip time.
     ping: Option<(Identity, u8, Nanos)>,
     /// Recent times at which another process with this node's identity was seen.
     doubles: VecDeque<Nanos>,
@@ -120,7 +125,7 @@ pub struct Engine {
     slow_until: Nanos,
     /// Number of entries that were sent from a large table since the last maintenance.
     sent_entries: usize,
-    /// Number of probes with a relayed answer since a worker last answered directly.
+    /// The number of probes that were answered through a relay since a worker last responded directly.
     relayed_probes: u8,
 
     version: u64,
@@ -280,7 +285,7 @@ impl Engine {
         if !self.admit_sender(header.src, from, effects) {
             return;
         }
-        // foca drops the reports in a packet for another identity, and those of a sender that is down.
+        // foca drops the reports in a packet for another identity, and in a packet of a sender that is down.
         let is_outdated = |peer: &MemberRecord| *peer.id > header.src || (*peer.id == header.src && !peer.is_active());
         let is_valid = header.dst == *self.me() && !self.peers.get(header.src.node).is_some_and(is_outdated);
         self.load(header.src.node);
@@ -373,7 +378,7 @@ impl Engine {
         self.gossip_now(now, effects);
     }
 
-    /// Replaces the seeds. A node that has not joined contacts the new ones at once.
+    /// Replaces the seeds. A node that has not joined contacts the new ones immediately.
     fn on_seeds(&mut self, now: Nanos, seeds: Vec<SocketAddr>, effects: &mut Effects) {
         self.seeds = checked(seeds, self.me().addr);
         let at_seeds = self.peers.all().filter(|peer| peer.is_active() && self.seeds.contains(&peer.id.addr));
@@ -398,7 +403,7 @@ impl Engine {
         self.settle(now, effects);
     }
 
-    /// Sends news at once instead of in the next round of gossip.
+    /// Sends news immediately instead of in the next round of gossip.
     fn gossip_now(&mut self, now: Nanos, effects: &mut Effects) {
         for _ in 0..2 {
             let outcome = self.foca.gossip(&mut self.outbox);
@@ -480,7 +485,8 @@ impl Engine {
         self.announce(&Item::Tags { node: me.node, incarnation: me.incarnation, version, tags: encoded }, effects);
     }
 
-    /// Gossips an item of this node, and sends it to a relay, which the gossip of a confined node may miss.
+    /// Gossips an item of this node, and sends it to a relay, which the gossip of a confined node (see `relay`) may
+    /// miss.
     fn announce(&mut self, item: &Item, effects: &mut Effects) {
         self.add_item(item);
         if let (Some(relay), Ok(bytes)) = (self.choose_relay(self.me().node), broadcasts::item(item)) {

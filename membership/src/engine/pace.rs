@@ -1,7 +1,8 @@
 //! Timers that follow the size of the cluster and the health of this node.
 //!
-//! News needs a number of rounds that grows with the logarithm of the size, and so does the time to refute. A node that
-//! is slow itself probes less often and waits longer for answers, as in Lifeguard (Dadgar et al., 2018).
+//! News needs a number of rounds that grows with the logarithm of the size, and so does the time that a member needs to
+//! refute a suspicion. A node that is slow itself probes less often and waits longer for responses, as in Lifeguard
+//! (Dadgar et al., 2018).
 //!
 //! # Invariants
 //!
@@ -16,7 +17,7 @@ use protocol::Nanos;
 use super::{Engine, Identity};
 
 impl Engine {
-    /// Returns the factor of the timers: 1 for up to 16 nodes, and one more for each doubling.
+    /// Returns the factor by which the timers are stretched: 1 for up to 16 nodes, and one more for each doubling.
     pub(super) fn scale(&self) -> u32 {
         self.peers.active().len().max(8).ilog2() - 2
     }
@@ -35,9 +36,9 @@ impl Engine {
 
     /// Returns the duration of a timer for which foca has asked `after`.
     pub(super) fn stretch(&self, now: Nanos, timer: &Timer<Identity>, after: Duration) -> Duration {
-        // The voters relay nearly every probe of a confined node.
+        // The voters relay nearly every probe of a confined node (see `relay`), so it probes less often.
         let probes_less = self.is_slow(now) || (self.is_large() && self.is_confined());
-        // Beside the long suspicion of a large cluster, frequent probes would save little time.
+        // A large cluster has a long suspicion time, so frequent probes would detect a failure hardly any sooner.
         let factor = self.scale().div_ceil(2).min(SLOWDOWN) * if probes_less { SLOWDOWN } else { 1 };
         match timer {
             Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => after * factor,

@@ -1,8 +1,10 @@
 //! Probes through a voter, for workers with a firewall between them.
 //!
-//! foca asks random members for an indirect probe, and most of those are workers. So the engine also asks one voter.
-//! It uses foca's own messages, which every release relays. A node whose probes of workers succeed only indirectly is
-//! *confined*. Little gossip reaches it, so it compares its table with the voters.
+//! Suppose that workers can reach the voters, but not each other. When a direct probe fails, foca asks random members
+//! to probe indirectly, but most of those are workers, too, so healthy workers would be declared down. The engine
+//! therefore also asks one voter, the *relay*. It uses foca's own messages, which every release relays. A node whose
+//! probes of workers succeed only indirectly is *confined*. Little gossip reaches it, so it compares its table with the
+//! voters.
 
 use foca::{Header, Message};
 use protocol::NodeId;
@@ -33,7 +35,7 @@ impl Engine {
         relays.choose(&mut self.rng).copied()
     }
 
-    /// Asks a relay to probe `target` if the direct probe is still without an answer.
+    /// Asks a relay to probe `target` if the direct probe is still without a response.
     pub(super) fn relay_probe(&mut self, target: Identity, effects: &mut Effects) {
         let Some((_, probe_number, _)) = self.ping.filter(|(pinged, ..)| *pinged == target) else { return };
         // A suspected member gets its own probes.
@@ -45,7 +47,7 @@ impl Engine {
         }
     }
 
-    /// Handles a relayed answer. foca ignores relays that it has not chosen, so it gets the answer as a direct one.
+    /// Handles a relayed response. foca ignores relays that it has not chosen, so it gets the response as a direct one.
     pub(super) fn on_relayed_ack(&mut self, origin: Identity, number: u8) {
         if !self.is_present(&origin) {
             return;
@@ -83,5 +85,5 @@ impl Engine {
     }
 }
 
-/// Number of relayed answers without a direct answer of a worker, after which a node is confined.
+/// The number of relayed responses, without a direct one from a worker, after which a node counts as confined.
 const CONFINED_AFTER: u8 = 4;

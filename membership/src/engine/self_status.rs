@@ -1,11 +1,14 @@
 //! The status of this node in the cluster: joined, alone, declared down, left, or duplicated.
 //!
+//! A node is *duplicated* if two processes use its id, for example because one runs on a copy of its data directory. A
+//! node that the others have declared down *renews* its identity and joins again.
+//!
 //! # Invariants
 //!
 //! * A node contacts others until one of them knows it under its present identity.
 //! * After its leave message, the node ignores everything that arrives.
 //! * A later process of a node at another address is accepted only when the earlier process no longer answers. Until
-//!   then it counts as a process on a copy of the data folder, and its messages are ignored and not passed on.
+//!   then it counts as a process on a copy of the data directory, and its messages are ignored and not passed on.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -51,8 +54,8 @@ impl Engine {
         self.generation = 0;
         self.rejoin_at = now;
         self.tell(Event::SelfDeclaredDown, effects);
-        // This node may have missed departures. A relay corrects its table before newcomers, which have no tombstones,
-        // copy it.
+        // This node may have missed that members have left. Let a relay correct its table before new nodes copy it,
+        // because these have no tombstones.
         if let Some(relay) = self.choose_relay(self.me().node) {
             self.send_digest(relay.addr, effects);
         }
@@ -90,7 +93,7 @@ impl Engine {
 
     /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
     /// three within ten seconds are reported. This node cannot tell which of the two processes runs on the copy of the
-    /// data folder: it is the one with which no other node has a link.
+    /// data directory: it is the one with which no other node has a link.
     pub(super) fn on_double(&mut self, now: Nanos, effects: &mut Effects) {
         self.doubles.push_back(now);
         self.doubles.retain(|at| now.since(*at) <= DOUBLE_WINDOW);
@@ -104,7 +107,7 @@ impl Engine {
     }
 
     /// Returns true for an identity of this node that is greater than the present one. It belongs to a later process of
-    /// the node, or to a process on a copy of its data folder.
+    /// the node, or to a process on a copy of its data directory.
     pub(super) fn is_double(&self, name: &Identity) -> bool {
         name.node == self.me().node && name > self.me()
     }

@@ -1,8 +1,11 @@
 //! The end of a suspicion: the suspected member is declared down, or the suspicion is dropped.
 //!
-//! Two rules prevent false alarms. foca ends a suspicion after a fixed time and then tells the member that it is down,
-//! even if the member has refuted in the meantime. And a node whose own packets wait in a queue suspects all other
-//! members.
+//! Two rules prevent false alarms, which would otherwise have two causes. First, foca ends a suspicion after a fixed
+//! time and then tells the member that it is down, even if the member has refuted the suspicion meanwhile. Second, a
+//! node whose own packets wait in a queue suspects all other members.
+//!
+//! A member is *accused* if it has missed a probe of this node itself. It is *doubted* if another node has reported it
+//! as down, although it is active here.
 //!
 //! # Invariants
 //!
@@ -40,7 +43,7 @@ impl Engine {
         let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
         let Some(row) = accused.map(MemberRecord::row) else { return };
         let rows = [row];
-        // Any answer ends the accusation, so the number of the probe has no meaning.
+        // Any response ends the accusation, so the number of the probe has no meaning.
         self.send_packet(name, FocaMessage::Ping(0), &rows, effects);
         // The relays take turns, because one of them may be dead too.
         let mut relays = self.relays();

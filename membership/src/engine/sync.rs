@@ -1,7 +1,7 @@
 //! Push-pull: two nodes exchange their member tables.
 //!
 //! Gossip alone has gaps. A lost piece of news stays lost, late joiners never hear old news, and two halves of a
-//! cluster that hold each other to be down never speak again. So a node compares tables when it joins, from time to
+//! cluster that consider each other down never communicate again. So a node compares tables when it joins, from time to
 //! time with a random member, and with an absent node, which heals a partition in seconds. The same message is the
 //! first one to a seed, of which only the address is known.
 //!
@@ -10,8 +10,8 @@
 //!
 //! # Invariants
 //!
-//! * A node handles the entry about itself first. If another node holds it to be down, it renews its identity before it
-//!   answers.
+//! * A node handles the entry about itself first. If another node considers it down, it renews its identity before it
+//!   responds.
 //! * A member that is active here is not declared down only because another node says so; see `doubt`.
 //! * Each datagram is complete in itself. Any of them may be lost, repeated or late.
 
@@ -94,7 +94,7 @@ impl Engine {
             .collect()
     }
 
-    /// Merges the member table of another node into this one, and answers.
+    /// Merges the member table of another node into this one, and responds.
     pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut Effects) {
         let sender = sync.from;
         if sender.node == self.me().node {
@@ -115,7 +115,7 @@ impl Engine {
         self.mark_heard(now, &sender);
         self.ask_for_newer_tags(sync, from, effects);
         self.correct(&sync.entries, from, effects);
-        // If this node has just renewed its identity, the sender must learn it, even if it expects no answer.
+        // If this node has just renewed its identity, the sender must learn it, even if it expects no response.
         if sync.wants_reply || name != *self.me() {
             self.answer(sender.node, from, &sync.entries, effects);
         } else if self.peers.get(sender.node).is_some_and(|peer| *peer.id == sender && !peer.is_active()) {
@@ -123,7 +123,7 @@ impl Engine {
         }
     }
 
-    /// Renews this node's identity because another node holds it to be down, and sends the new one to that node.
+    /// Renews this node's identity because another node considers it down, and sends the new one to that node.
     pub(super) fn on_seen_down(&mut self, now: Nanos, from: SocketAddr, name: Identity, effects: &mut Effects) {
         if name != *self.me() {
             return;
@@ -154,7 +154,8 @@ impl Engine {
 
     /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut Effects) {
-        // Several items answer a request for tags. These are old, and a large cluster has too many to gossip.
+        // A message with several items is the response to a request for tags. Such tags are not news, and a large
+        // cluster has too many to gossip.
         let least = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
         for item in items {
             self.queue_item(item, self.foca.custom_broadcast_backlog().max(least));
@@ -252,7 +253,7 @@ impl Engine {
 
     /// Sends the table to `node`, which has sent `theirs`. The members with the log come first, with their tags.
     fn answer(&mut self, node: NodeId, to: SocketAddr, theirs: &[Entry], effects: &mut Effects) {
-        // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on for ever.
+        // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on forever.
         let mut holders: Vec<&MemberRecord> =
             self.peers.holders().filter(|peer| peer.was_active && peer.id.node != node).collect();
         holders.order_by_key(|peer| !peer.is_active());
@@ -292,7 +293,7 @@ impl Engine {
         self.send_entries(to, entries, false, effects);
     }
 
-    /// Sends entries in one or more datagrams. Only the last one asks for an answer.
+    /// Sends entries in one or more datagrams. Only the last one asks for a response.
     fn send_entries(&mut self, to: SocketAddr, entries: Vec<Entry>, wants_reply: bool, effects: &mut Effects) {
         let mut chunks = self.chunks(entries);
         let last = chunks.pop().expect("there is always a first datagram");
@@ -376,10 +377,10 @@ fn row(entry: &Entry) -> foca::Member<Identity> {
 /// sender (node, incarnation, bump, two IPv6 addresses), generation, flag, and two lengths.
 const HEAD: usize = 1 + 1 + (9 + 9 + 5 + 20 + 20) + 3 + 1 + 3 + 3;
 
-/// Number of known members that a node contacts at once to join again.
+/// The number of known members that a node contacts in one round to join again.
 const REJOIN_AT_ONCE: usize = 3;
 
-/// Number of seeds that a node contacts at once.
+/// The number of seeds that a node contacts in one round.
 const SEEDS_AT_ONCE: usize = 8;
 
 /// Maximum number of members in a table that is sent whole. They fit about one datagram.
@@ -388,8 +389,9 @@ const SHORT_TABLE: usize = 16;
 /// Maximum number of nodes in one request for tags.
 const WANTED_MAX: usize = 64;
 
-/// Number of entries between two rounds of maintenance after which answers are shortened: one table of full size.
+/// The number of entries that a node sends between two rounds of maintenance before it shortens its responses. It
+/// equals one table of full size.
 pub(super) const ENTRIES_PER_ROUND: usize = 4096;
 
-/// The same for answers to newcomers. They all ask the same few seeds, whose work would otherwise grow with N².
+/// The same for responses to newcomers. They all ask the same few seeds, whose work would otherwise grow with N².
 const NEWCOMER_ENTRIES_PER_ROUND: usize = 256;

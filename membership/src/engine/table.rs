@@ -1,5 +1,8 @@
 //! The table of all members, with the indexes that spare the engine a walk over it.
 //!
+//! The table is divided into [`PARTS`] by the hashes of the node ids, and keeps a checksum of each part. Two nodes
+//! compare these checksums to find the parts in which their tables differ (see `digest`).
+//!
 //! # Invariants
 //!
 //! * The indexes and the checksums agree with the members, because only `insert` and `remove` change what they cover.

@@ -1,4 +1,4 @@
-//! One queue for all timers, in the order of their deadlines: those of foca, and the engine's own for suspected
+//! One queue for all timers, in the order of their deadlines: foca's timers, and the engine's own for suspected
 //! members.
 //!
 //! # Invariants

@@ -8,7 +8,7 @@
 //! * (c) A short stall or lost packets make no member fail.
 //! * (d) A restart is reported if and only if the process has changed.
 //! * (e) A node renews its identity only if another node held the old one to be down.
-//! * (f) All nodes know of a leave message at once, and it is final.
+//! * (f) All nodes know of a leave message immediately, and it is final.
 //! * (g) An idle cluster sends little.
 
 mod fleet;

@@ -192,7 +192,7 @@ impl World {
         self.now.since(start)
     }
 
-    /// Returns true if every running node has the right state and tags of all other nodes.
+    /// Returns true if every running node has the correct state and tags of all other nodes.
     pub fn is_exact(&self) -> bool {
         (0..self.nodes.len()).filter(|index| self.runs(*index)).all(|index| self.sees_truth(index))
     }

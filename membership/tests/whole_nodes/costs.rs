@@ -70,5 +70,5 @@ fn figures(nodes: &[&Node]) -> [f64; 3] {
     [links as f64, mean(|traffic| traffic.messages), mean(|traffic| traffic.bytes)]
 }
 
-/// The master's costs follow the number of workers, which grows a little faster than that of all nodes.
+/// The master's costs follow the number of workers, which grows a little faster than the number of nodes.
 const MASTER_MARGIN: f64 = 1.2;

@@ -22,7 +22,7 @@ pub struct Machines {
     client: client::Client,
     gate: DiskGate,
     disk: Durable,
-    /// The answers that the disk gives in the next round.
+    /// The responses that the disk gives in the next round.
     from_disk: Vec<replica::Input>,
     pub inputs: VecDeque<LocalInput>,
     pub sends: Vec<Outgoing>,
@@ -88,7 +88,7 @@ impl Machines {
         if has_input { Nanos(0) } else { self.ticks().iter().fold(Nanos::NEVER, |first, (at, _)| first.min(*at)) }
     }
 
-    /// Adds the answers of the disk and the ticks that are due to the inputs.
+    /// Adds the responses of the disk and the ticks that are due to the inputs.
     pub fn begin_round(&mut self, now: Nanos) {
         self.replica.set_date(UnixTime(FIRST_DATE_MS + now.0 / 1_000_000));
         self.inputs.extend(self.from_disk.drain(..).map(LocalInput::Replica));

@@ -1,7 +1,7 @@
 //! Simulates a large cluster of whole nodes: the gossip engine, the plan of links, and all state machines.
 //!
-//! `TENURE_NODES_SIMULATED` sets the size, and `TENURE_SEED` the seed. Processor time, handshakes and lost packets are
-//! not simulated.
+//! `TENURE_NODES_SIMULATED` sets the size, and `TENURE_SEED` the seed. CPU time, handshakes and lost packets are not
+//! simulated.
 
 mod costs;
 mod fleet;

@@ -11,7 +11,7 @@ pub enum Packet {
     Datagram(Vec<u8>),
     /// The request for a link.
     Dial,
-    /// The answer to it.
+    /// The response to it.
     Accept,
     /// A message on a link.
     Message(Box<Body>),
