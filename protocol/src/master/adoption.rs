@@ -1,8 +1,12 @@
 //! Adoption: after an outage, the master keeps the grants of attempts that may survive outages until their workers have
 //! had time to reconnect.
 //!
+//! Suppose that a long task was submitted with `survive_outage`, and the cluster loses its quorum for a minute. The
+//! worker keeps running the attempt, although it cannot renew its session. The next master must not expire that session
+//! before the worker has found it.
+//!
 //! Such an attempt keeps its session and its fencing token. The master adopts it by welcoming its worker to the same
-//! session, and only has to keep that session alive until then (D26).
+//! session, and only has to keep that session alive until then (D26 in `docs/internals/rules.md`).
 //!
 //! An outage ends with a new epoch, or when the only voter of a cluster resumes after a pause. That voter keeps its
 //! epoch, and cluster time has advanced, so all sessions are due to expire at the same moment.
@@ -28,7 +32,7 @@ pub(super) struct Adoption {
 }
 
 impl Adoption {
-    /// Begins the time, because an outage may have just ended for this number of workers.
+    /// Starts the period, because an outage may have just ended. It is longer if there are more workers to admit.
     pub(super) fn new(now: Nanos, profile: &Profile, workers: usize) -> Self {
         let admission = ADMISSION_TIME * u32::try_from(workers).unwrap_or(u32::MAX);
         Self { until: now + RETURN_TIME.max(profile.session * 2) + admission, last_step: now }
@@ -36,10 +40,12 @@ impl Adoption {
 }
 
 impl Master {
-    /// Notices that this process was frozen. Otherwise, it takes a step in each renewal period.
+    /// Restarts the period if this process was frozen. A long gap between two steps shows that, because a running
+    /// master takes a step in each renewal period.
     pub(super) fn note_step(&mut self, now: Nanos) {
         if now.since(self.adoption.last_step) > self.profile.renewal + self.profile.session / 3 {
-            // The sessions of other workers may have ended in an earlier freeze, and these workers still return.
+            // The new period may be shorter, because sessions have ended in an earlier freeze. Their workers are still
+            // returning, so keep the later end.
             let again = Adoption::new(now, &self.profile, self.sessions.len());
             self.adoption.until = self.adoption.until.max(again.until);
         }
@@ -55,7 +61,8 @@ impl Master {
         }
     }
 
-    /// Returns true if the session of a worker is due, and stays for the sake of an attempt.
+    /// Returns true if the session of a worker is due to expire, but is kept because one of its attempts may survive
+    /// outages.
     pub(super) fn is_prolonged(&self, now: Nanos, worker: &WorkerState) -> bool {
         // A renewal that waits for a quorum is an outage, too.
         let is_excused = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
@@ -74,8 +81,9 @@ impl Master {
     }
 }
 
-/// The least time that a worker has to find the master again.
+/// The minimum time that a worker has to find the master again.
 const RETURN_TIME: Duration = Duration::from_secs(10);
 
-/// The further time for each worker. It is twice the gap between two handshakes, because refused nodes pause.
+/// The additional time for each worker. It is twice the gap between two handshakes, because a refused node waits before
+/// it retries.
 const ADMISSION_TIME: Duration = Duration::from_millis(4);

@@ -1,5 +1,9 @@
 //! The master's handling of task attempts: grants, dispatches, and attempts that are taken back.
 //!
+//! A *grant* is the log's decision that a worker runs an attempt. Once it is applied, the master *dispatches* the
+//! attempt, which means that it sends the attempt to the worker. If the worker dies, gives up or exceeds the time
+//! limit, the master *takes the attempt back*: it proposes to end the grant, so that the task can run again.
+//!
 //! # Invariants
 //!
 //! * An attempt is taken back for one reason at a time, and only by an entry in the log.
@@ -27,8 +31,8 @@ use crate::version::Version;
 use crate::worker::LAST_WORDS;
 
 impl Master {
-    /// Handles evidence that a process is dead. Its at-least-once attempts are taken back at once and granted again
-    /// (D5). The client sessions in this process end, unless they require proof (F12).
+    /// Handles evidence that a process is dead. Its at-least-once attempts are taken back immediately and granted again
+    /// (D5 in `docs/internals/rules.md`). The client sessions in this process end, unless they require proof (F12).
     pub(super) fn on_evidence(&mut self, now: Nanos, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
         let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
         let run = session.map(|session| session.incarnation);
@@ -52,8 +56,8 @@ impl Master {
         }
     }
 
-    /// Handles the proof that the process of a session has ended. All its attempts are taken back at once; at-most-once
-    /// attempts end as lost.
+    /// Handles the proof that the process of a session has ended. All its attempts are taken back immediately;
+    /// at-most-once attempts end as lost.
     pub(super) fn on_proof(&mut self, now: Nanos, session: SessionId, effects: &mut Effects) {
         let Some(&node) = self.sessions.get(&session) else { return };
         let run = self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|own| own.incarnation);
@@ -102,8 +106,8 @@ impl Master {
         }
     }
 
-    /// Handles a decision that did not match the facts in the log. A reserved task is placed again, but not at once, so
-    /// that a disagreement with the log costs little.
+    /// Handles a decision that the log has rejected because its preconditions no longer held. A task whose grant was
+    /// rejected is placed again after a heartbeat interval, so that repeated rejections cost little.
     pub(super) fn on_void(&mut self, now: Nanos, task: Option<TaskId>, released: Option<Fence>) {
         let Some(task) = task else { return };
         if let Some(fence) = released {
@@ -167,7 +171,8 @@ impl Master {
         }
     }
 
-    /// Dispatches a granted attempt if its worker is welcome. Otherwise, the attempt is dispatched after the welcome.
+    /// Dispatches a granted attempt if its worker has been welcomed on its current link. Otherwise, the attempt is
+    /// dispatched after the welcome.
     pub(super) fn dispatch(&mut self, task: TaskId, effects: &mut Effects) {
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
         let Some(worker) = self.workers.get(&grant.node).filter(|it| it.can_hear_of(grant.session)) else { return };
@@ -194,8 +199,8 @@ impl Master {
         self.send(grant.node, message, effects);
     }
 
-    /// Records that a dispatch was not sent. If the link never reports that it has room again, the worker's next report
-    /// shows that the attempt is missing.
+    /// Records that a dispatch was not sent. If the link never reports that it is writable again, the worker's next
+    /// report shows that the attempt is missing.
     pub(super) fn on_unsent(&mut self, node: NodeId, task: TaskId, fence: Fence) {
         let Some((_, grant, dispatch)) = self.live_tasks.granted(task) else { return };
         if (grant.node, grant.fence) == (node, fence)
@@ -207,8 +212,9 @@ impl Master {
         }
     }
 
-    /// Dispatches the attempts that found no room on a link, oldest grant first, until their inputs exceed its window,
-    /// and then one more. The link refuses that dispatch, so it will report when it has room again.
+    /// Dispatches the attempts that did not fit on a congested link, oldest grant first. It sends until their inputs
+    /// exceed the link's window, and then one more. The link rejects that last dispatch, so it will report again when
+    /// it is writable.
     pub(super) fn on_writable(&mut self, node: NodeId, effects: &mut Effects) {
         let (mut bytes, mut is_full) = (0, false);
         while !is_full
@@ -273,8 +279,8 @@ impl Master {
         self.workers.get(&node).into_iter().flat_map(|worker| worker.ledger.grants()).collect()
     }
 
-    /// Takes back an attempt of which its worker certainly has not heard. This includes at-most-once tasks, because the
-    /// attempt has not started.
+    /// Takes back an attempt that was certainly never dispatched. That is safe even for an at-most-once task, because
+    /// the attempt has not started.
     pub(super) fn take_back_unheard(&mut self, task: TaskId, fence: Fence) {
         if let Some((_, _, DispatchState::Never)) = self.live_tasks.granted(task) {
             self.releases.insert((task, fence), ReleaseCause::HandedBack);
@@ -303,8 +309,8 @@ impl Master {
         }
     }
 
-    /// Takes back the spared attempts of a worker that has died. This happens before its session ends in the same
-    /// entry, which counts against all other tasks that ran there.
+    /// Takes back the [spared](Self::is_spared) attempts of a worker that has died. This happens before its session
+    /// ends in the same entry, which counts against all other tasks that ran there.
     pub(super) fn take_back_spared(&mut self, now: Nanos, node: NodeId) {
         for (fence, task) in self.grants_of(node) {
             if self.is_spared(now, task) {
@@ -313,21 +319,21 @@ impl Master {
         }
     }
 
-    /// Sets the time for which a lost task is not placed again, in a cluster of this many nodes.
+    /// Sets the time for which a lost task is not placed again, in a cluster with `nodes` nodes.
     ///
     /// In a large cluster, workers die together, and the master learns of one after the other: their sessions expire
-    /// over one renewal period. A task that moved at once could go from one dead worker to the next, and fail as the
-    /// cause of their deaths (D27).
+    /// over one renewal period. A task that moved immediately could go from one dead worker to the next, and fail as
+    /// the cause of their deaths (D27).
     pub(super) fn scale_loss_pause(&mut self, nodes: usize) {
         let renewals = if nodes <= FEW_NODES { 0 } else { 2 * stretch(nodes) };
         self.live_tasks.loss_pause = self.profile.renewal * renewals;
     }
 
-    /// Returns true if the death of its worker does not count against a task: one more would be its end, and something
-    /// else may be the cause.
+    /// Returns true if a task is *spared*: the death of its worker does not count against it. This applies to a task
+    /// that would fail if one more death were counted, while something else may be the cause.
     ///
-    /// The cause is most likely the one attempt that had not run for long, so a task is only blamed if it was that.
-    /// After [`SPARED_MAX`] times it is not spared again, because it may be the cause all the same.
+    /// The likely cause is an attempt that began shortly before the death, so the task is blamed only if it was the
+    /// only such attempt. A task is spared at most [`SPARED_MAX`] times, because it may be the cause nevertheless.
     fn is_spared(&self, now: Nanos, task: TaskId) -> bool {
         let Some((record, grant, _)) = self.live_tasks.granted(task) else { return false };
         let may_be_last =
@@ -338,7 +344,8 @@ impl Master {
             return false;
         }
         let time = self.clock.time(now);
-        // A task that has not lost several workers is hardly the cause after a short time already.
+        // An attempt is on trial while it is young enough to be the cause. The trial of a task that is no suspect is
+        // short.
         let is_on_trial = |task: &TaskId| {
             let granted = self.live_tasks.granted(*task).filter(|(_, _, dispatch)| *dispatch != DispatchState::Never);
             granted.is_some_and(|(record, grant, _)| {
@@ -363,7 +370,7 @@ impl Master {
     }
 }
 
-/// The most nodes of a cluster in which the tasks of a dead worker move at once.
+/// The largest cluster in which the tasks of a dead worker move without a delay, in nodes.
 const FEW_NODES: usize = 16;
 
 /// The number of times that a suspect may be lost with its worker before that counts against it in any case.

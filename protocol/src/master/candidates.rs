@@ -38,8 +38,8 @@ pub(super) struct ClusterView<'a> {
 }
 
 impl ClusterView<'_> {
-    /// Returns the GPUs of a known worker, if a grant for these requirements would name some. They are those of its
-    /// last `Hello`, because the log learns of taken ones too late for the next grant.
+    /// Returns the GPUs of a known worker, if a grant for these requirements would name specific GPUs. They come from
+    /// the worker's last `Hello`, because the log learns too late for the next grant which GPUs are taken.
     pub(super) fn gpus_for(&self, node: NodeId, requirements: &Requirements) -> Option<&GpuOffer> {
         let names_gpus = requirements.resources.gpus > 0 && self.live_tasks.version() >= Version::V9;
         self.workers[&node].offer.gpus.as_deref().filter(|_| names_gpus)
@@ -53,22 +53,22 @@ impl ClusterView<'_> {
     }
 }
 
-/// The workers that may get tasks, with the changes by this placement.
+/// The workers that may get tasks, including the changes that this placement has made.
 pub(super) struct Candidates<'a> {
     cluster: ClusterView<'a>,
     met: BTreeMap<NodeId, Box<Candidate<'a>>>,
-    /// The number of workers with room.
+    /// The number of workers that can take another task.
     free: usize,
-    /// The largest gaps in the groups for which they were needed since the last grant or earmark.
+    /// A cache of the largest spare amounts of each group. Every grant or earmark clears it.
     gaps: Vec<(&'a OfferGroup, LargestGaps)>,
-    /// True if workers with shares get nothing.
+    /// True if workers whose slots are divided among task types get no tasks.
     pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists.
     pub(super) may_prefetch: bool,
     pub(super) jobs: JobRoom<'a>,
 }
 
-/// A worker that is present, with or without room.
+/// A reachable worker, which may be full.
 pub(super) struct Candidate<'a> {
     pub(super) node: NodeId,
     is_at_master: bool,
@@ -119,19 +119,20 @@ impl<'a> Candidates<'a> {
         &self.gaps[known].1
     }
 
-    /// Keeps resources of a worker for a task, and returns them.
+    /// Reserves resources of a worker for a task, and returns the reserved amounts.
     pub(super) fn earmark(&mut self, node: NodeId, task: (TaskId, &Requirements)) -> Resources {
         self.gaps.clear();
         let (cluster, candidate) = (self.cluster, self.meet(node));
         candidate.spare.earmark(task, node, candidate.offer, cluster)
     }
 
-    /// Returns true if any worker has room.
+    /// Returns true if any worker can take another task.
     pub(super) fn has_room(&self) -> bool {
         self.free > 0
     }
 
-    /// Returns offers of workers with room that lead to the same ready tasks as those of all such workers.
+    /// Returns a sample of the offers of workers that can take a task. A search for ready tasks finds the same tasks
+    /// with this sample as with all such offers.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
         let index = self.cluster.workers.offers();
         let has_room = |node: &NodeId| self.met.get(node).is_none_or(|candidate| candidate.has_room());
@@ -175,7 +176,7 @@ impl<'a> Candidates<'a> {
         candidate.offer.is_busy_at(candidate.load)
     }
 
-    /// Gives a worker no further tasks, for the sake of a trial.
+    /// Gives a worker no further tasks, so that a suspect can run there in isolation.
     pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
         if self.cluster.workers.offers().offer(node).is_some() {
             self.free -= usize::from(self.meet(node).has_room());
@@ -183,7 +184,8 @@ impl<'a> Candidates<'a> {
         }
     }
 
-    /// Lets a worker in the index have a free slot, whatever its load. No [`WorkerSearch`] may exist.
+    /// Lets a worker in the index take one more task, whatever its load. No [`WorkerSearch`] may exist, because its
+    /// ranks would be outdated.
     pub(super) fn open_extra_slot(&mut self, node: NodeId) {
         let candidate = self.meet(node);
         let had_room = candidate.has_room();
@@ -209,7 +211,7 @@ impl<'a> Candidates<'a> {
         self.check_offer(requirements, node).is_ok()
     }
 
-    /// Returns the record of a worker that is in the index.
+    /// Returns this placement's record of a worker that is in the index, and creates the record on first use.
     pub(super) fn meet(&mut self, node: NodeId) -> &mut Candidate<'a> {
         let cluster = self.cluster;
         self.met.entry(node).or_insert_with(|| Box::new(Candidate::new(cluster, node)))
@@ -250,7 +252,7 @@ impl<'a> Candidate<'a> {
         load_rank.filter(|it| (may_prefetch || !it.is_busy) && self.room.has(kind)).ok_or(Unfit::SLOTS_TAKEN)
     }
 
-    /// Refuses amounts that are not free.
+    /// Returns an error if the worker does not have the requested resources free.
     pub(super) fn check_resources(&self, asked: &Resources) -> Result<(), Unfit> {
         if self.free.covers(asked) {
             return Ok(());

@@ -1,5 +1,9 @@
 //! The pending decisions of one type: the master has made them, but the log has not applied or rejected them yet.
 //!
+//! For example, when a worker reports a result, the master inserts a decision under the task and its fencing token. The
+//! decision is *fresh* until it is *handed out* for a proposal, and it is removed when its entry is applied. If the
+//! proposal is dropped, the decision becomes fresh again.
+//!
 //! # Invariants
 //!
 //! * At most one decision per key is pending. In total, at most [`UNDER_WAY_MAX`] decisions with at most [`BYTES_MAX`]
@@ -21,7 +25,7 @@ pub(super) struct Decisions<K, V> {
     fresh: BTreeSet<K>,
     /// The size of all pending decisions, in bytes.
     bytes: usize,
-    /// The size of those that were handed out, in bytes.
+    /// The size of the pending decisions that were handed out, in bytes.
     handed_out: usize,
 }
 
@@ -31,7 +35,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         self.insert_sized(key, value, 0)
     }
 
-    /// Does the same for a decision that takes this many bytes in the log.
+    /// Like [`Self::insert`], for a decision that takes `bytes` bytes in the log.
     pub(super) fn insert_sized(&mut self, key: K, value: V, bytes: usize) -> bool {
         let has_room = self.under_way.len() < UNDER_WAY_MAX && (self.bytes == 0 || self.bytes + bytes <= BYTES_MAX);
         match self.under_way.entry(key) {
@@ -45,7 +49,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         }
     }
 
-    /// Removes a decision, because the log has answered or the decision is no longer needed.
+    /// Removes a decision, because the log has applied or rejected it, or the decision is no longer needed.
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
         let was_fresh = self.fresh.remove(key);
         let (value, bytes) = self.under_way.remove(key)?;
@@ -62,7 +66,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         self.handed_out = 0;
     }
 
-    /// Hands out the decisions that must be proposed, as far as there is room.
+    /// Hands out the decisions that must be proposed, up to [`HANDED_OUT_MAX`] bytes in flight.
     pub(super) fn take_fresh(&mut self) -> impl Iterator<Item = (K, &V)> {
         self.take_fresh_within(HANDED_OUT_MAX)
     }
@@ -87,7 +91,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         self.under_way.get(key).map(|(value, _)| value)
     }
 
-    /// Returns true if a decision must be proposed and there is room for it.
+    /// Returns true if a decision must be proposed and it fits within [`HANDED_OUT_MAX`].
     pub(super) fn has_fresh(&self) -> bool {
         self.next_fresh(HANDED_OUT_MAX).is_some()
     }
@@ -106,12 +110,13 @@ impl<K, V> Default for Decisions<K, V> {
     }
 }
 
-/// The maximum number of pending decisions of one kind. The cause of a decision that finds no room occurs again.
+/// The maximum number of pending decisions of one type. A decision that does not fit is made again later, because its
+/// cause recurs.
 pub(super) const UNDER_WAY_MAX: usize = 1024;
 
-/// The maximum size of the pending decisions of one kind in bytes, unless there is a single one. All of them, and the
-/// master's other decisions, find room in the replica's batch. A decision without room there would also hold up those
-/// after it.
+/// The maximum size of the pending decisions of one type in bytes, unless there is only one. They must fit into the
+/// replica's batch together with the master's other decisions, because a decision that does not fit there delays all
+/// later ones.
 pub(super) const BYTES_MAX: usize = WAITING_MAX / 2;
 
 /// The maximum size of decisions of one kind that are in flight through the log, in bytes. It is far below the limit at

@@ -1,5 +1,9 @@
 //! The explanation of why tasks wait. The master asks the filter about every worker and reports the reasons, without
 //! making any decision.
+//!
+//! For example, the result for one task may be that three workers lack its handler, and that a fourth has no free slot
+//! until a certain task ends. A *hold* is a reason that does not depend on a worker, such as the limit of the task's
+//! job.
 
 use std::cell::LazyCell;
 
@@ -24,7 +28,8 @@ impl Master {
         let cluster = self.cluster_view(time);
         let mut candidates = Candidates::new(cluster);
         placement::isolate(cluster, &mut candidates, 0);
-        // The places that a job keeps depend on the order of its members, so only a placement finds them.
+        // A job reserves places under its limit for larger members. That depends on the order of its members, so only a
+        // trial placement can find these places.
         let kept = LazyCell::new(|| placement::place(cluster, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
         let explain = |PendingTask { task, holds }| {
             let class = cluster.live_tasks.class_of(&task, time);
@@ -43,7 +48,7 @@ impl Master {
     }
 }
 
-/// Counts all workers by the answers of the filter.
+/// Asks the filter about every worker, and groups the workers by the reason for which they are rejected.
 fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidates<'_>) -> TaskWait {
     let (workers, requirements) = (candidates.cluster_view().workers, class.requirements);
     let unserved = PlacementRequest {
@@ -79,7 +84,7 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
     wait
 }
 
-/// Completes the holds of the state with the facts that only the master has.
+/// Adds the facts that only the master knows to the holds that the replicated state has reported.
 fn with_own_holds(
     mut holds: Vec<TaskHold>,
     id: TaskId,

@@ -4,12 +4,17 @@
 //! a disk is full or a GPU is broken, attempts fail immediately. Such a place is always free, so without these records
 //! it would attract most tasks and their retries.
 //!
+//! Suppose that three different tasks of one type fail on worker A, while tasks of that type succeed on worker B. These
+//! three are *victims* of A, and A counts as *failing* for this work. It then gets only an occasional *probe*: a single
+//! task that shows whether A works again.
+//!
 //! The master keeps faults in memory only. The next master rebuilds them from the failure histories of unfinished tasks
 //! and from the reports in the workers' offers.
 //!
 //! # Invariants
 //!
-//! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10).
+//! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10 in
+//!   `docs/internals/rules.md`).
 //! * A place counts as failing only after the same work has succeeded elsewhere (M11).
 //! * A success at the place, or a new session of the worker, ends a fault. Otherwise the fault remains as long as one
 //!   of its tasks is unfinished.
@@ -28,11 +33,12 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 pub(super) struct Faults {
     /// Ordered by [`BlameGroup::key`], so that a search copies no names.
     by_work: Vec<(BlameGroup, WorkFaults)>,
-    /// True if a work was recalled, and its running attempts are not known.
+    /// True if the running attempts of the works must be looked up again, for example because a work was added from a
+    /// failure history.
     needs_survey: bool,
 }
 
-/// The tasks that share their blame.
+/// The identity of a work: tasks of one type that belong to the same job, or else to the same submitter and tenant.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct BlameGroup {
     kind: String,
@@ -60,10 +66,10 @@ pub(super) struct WorkFaults {
     /// The name of its job or tenant.
     name: String,
     pub(super) places: BTreeMap<Site, FaultRecord>,
-    /// A task for each site at which the work ran at the last survey, or has begun since. So the moment between two
-    /// attempts does not look like the end of the work.
+    /// The sites at which the work was running at the last survey or has begun since, each with one task. A site stays
+    /// until the next survey, so the moment between two attempts does not look like the end of the work.
     pub(super) running: BTreeMap<Site, Option<TaskId>>,
-    /// The failing workers that were due for a probe at the last review, or were inherited since.
+    /// The failing workers that were due for a probe at the last review, or that an earlier master has reported.
     pub(super) to_probe: BTreeSet<NodeId>,
     /// The places with a failure since the last success of the work.
     unproven: BTreeSet<Site>,
@@ -74,11 +80,11 @@ pub(super) struct WorkFaults {
 pub(super) struct FaultRecord {
     /// The tasks that have failed here, and may run again.
     retries: BTreeSet<TaskId>,
-    /// The last task that has failed here for its first time, with that time.
+    /// The most recent task that has failed here for the first time, and the time of that failure.
     newest: Option<(TaskId, ClusterTime)>,
     /// True if several tasks have failed here.
     is_shared: bool,
-    /// The first tasks that have failed only here, or have then succeeded elsewhere.
+    /// Up to [`VICTIMS_MAX`] tasks that have failed only here, or that have succeeded elsewhere afterwards.
     victims: BTreeSet<TaskId>,
     /// True if the work has succeeded elsewhere since the first failure.
     is_proven: bool,
@@ -145,7 +151,8 @@ impl Faults {
         }
     }
 
-    /// Records a grant of a task that has failed at the sites `before`. If it is a probe, the next one waits longer.
+    /// Records the grant of a task that has failed at the sites `before`. If the grant is a probe, the delay until the
+    /// next probe doubles.
     pub(super) fn on_placed(
         &mut self,
         requirements: &Requirements,
@@ -167,7 +174,7 @@ impl Faults {
         }
     }
 
-    /// Records the failures of a task that this master has not followed.
+    /// Records the failures in a task's failure history, which this master has not seen happen.
     pub(super) fn recall(&mut self, task: &LiveTask, now: ClusterTime) {
         let known = self.by_work.len();
         for place in failed_places(task) {
@@ -176,7 +183,7 @@ impl Faults {
         self.needs_survey |= self.by_work.len() > known;
     }
 
-    /// Takes over the report of an earlier master.
+    /// Restores a fault that an earlier master has recorded in the worker's offer.
     pub(super) fn inherit(&mut self, worker: NodeId, report: FaultReport, now: ClusterTime) {
         let FaultReport { failing, scope, submitter } = report;
         let work = key(&failing.kind, scope.job, submitter.as_deref().unwrap_or_default(), &scope.name);
@@ -267,12 +274,13 @@ impl FaultRecord {
         }
     }
 
-    /// Returns true if the work sends only probes here.
+    /// Returns true if the place counts as failing, so that it gets only probes of this work.
     pub(super) fn is_failing(&self, now: ClusterTime) -> bool {
         (self.is_inherited || (self.is_proven && self.victims.len() >= VICTIMS_MIN)) && now < self.lapses_at()
     }
 
-    /// Returns the time at which the place ceases to be failing. Tasks without retries could never clear it.
+    /// Returns the time at which the place stops counting as failing. Without this timeout, a work whose tasks have no
+    /// retries could never clear the fault, because it sends no probes.
     pub(super) fn lapses_at(&self) -> ClusterTime {
         self.last + LAPSE
     }
@@ -282,8 +290,9 @@ impl FaultRecord {
         (!self.lacks_retries).then_some(self.probe_at)
     }
 
-    /// Returns the time until which retries wait for a better place, if several tasks have failed here. A task that
-    /// fails here again does not prolong it, or each one would cost the others a whole lapse.
+    /// Returns the time until which retries wait for a better place, if several tasks have failed here. A repeated
+    /// failure of the same task does not extend this time, because each one would delay the other tasks by another
+    /// [`LAPSE`].
     pub(super) fn avoided_until(&self) -> Option<ClusterTime> {
         self.newest.filter(|_| self.is_shared).map(|(_, time)| time + LAPSE)
     }
@@ -324,7 +333,7 @@ fn failed_places(task: &LiveTask) -> impl Iterator<Item = Site> {
     task.failed_on().iter().flat_map(|site| site.places())
 }
 
-/// The number of victims from which a place can be failing, and the number that are kept.
+/// The number of victims that a place needs to count as failing. At most `VICTIMS_MAX` victims are stored.
 const VICTIMS_MIN: usize = 3;
 const VICTIMS_MAX: usize = 16;
 
@@ -334,8 +343,8 @@ const WHY_MAX: usize = 200;
 /// The number of bytes of a name that fit into a field of an offer.
 const NAME_MAX: usize = 100;
 
-/// The first time between two probes.
+/// The initial delay between two probes.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
-/// The time without a failure after which a place is not failing, and the longest time between two probes.
+/// The time without a failure after which a place is not failing, and the longest delay between two probes.
 const LAPSE: Duration = Duration::from_secs(300);

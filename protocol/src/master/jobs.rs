@@ -1,7 +1,7 @@
 //! The master's count of how many more members of each job may start.
 //!
-//! The replicated state rejects a grant beyond the limit of a job (J4). The master counts its decisions in flight only
-//! to avoid proposing such a grant, so a wrong count costs time but breaks no guarantee.
+//! The replicated state rejects a grant beyond the limit of a job (J4 in `docs/internals/rules.md`). The master counts
+//! its decisions in flight only to avoid proposing such a grant, so a wrong count costs time but breaks no guarantee.
 
 use std::collections::BTreeMap;
 
@@ -14,16 +14,16 @@ use crate::types::{JobId, TaskId};
 /// The members of jobs about which a decision is in flight through the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct MembersInFlight {
-    /// Those that get a grant.
+    /// The members whose grant is proposed.
     pub(super) starting: BTreeMap<TaskId, JobId>,
-    /// Those whose result is proposed.
+    /// The members whose result is proposed.
     pub(super) finishing: BTreeMap<TaskId, JobId>,
 }
 
-/// The room of jobs during one placement.
+/// The number of further members that each job may start, during one placement.
 pub(super) struct JobRoom<'a> {
     waiting: &'a WaitingTasks,
-    /// The part of each job's room that decisions have taken or freed, and of which the log does not know yet.
+    /// For each job, the proposed grants minus the proposed results. The replicated state does not include them yet.
     taken: BTreeMap<JobId, i64>,
 }
 
@@ -56,8 +56,9 @@ impl<'a> JobRoom<'a> {
 }
 
 impl Master {
-    /// Returns true if the end of a task with resources frees nothing, because the proposal of its result has done so.
-    /// Slots stay free beside such tasks, so another placement would visit all queues in vain.
+    /// Returns true if a task has resources and [`Self::free_finished_slots`] has already freed them. Its end then
+    /// needs no new placement. Workers usually have free slots beside such tasks, so that placement would visit all
+    /// queues in vain.
     pub(super) fn is_freed_already(&self, task: TaskId) -> bool {
         self.live_tasks.granted(task).is_some_and(|(granted, grant, _)| {
             granted.options.resources().is_some()

@@ -1,5 +1,8 @@
 //! The ledger of one worker: an entry for each attempt that it has or is about to get.
 //!
+//! The master computes a worker's load from its ledger. An entry is added as soon as a grant is proposed, so the next
+//! placement does not use the same slot again while that grant is still in flight through the log.
+//!
 //! | stage | takes a slot | holds resources |
 //! |---|---|---|
 //! | expected, reserved, running | yes | yes |
@@ -20,7 +23,7 @@ use crate::state::{Depth, GpuSet, LiveTask, Requirements, Resources, Ticket};
 use crate::types::{ClusterTime, Fence, JobId, TaskId};
 use crate::waits::{Blocker, WaitEnd};
 
-/// The holdings of one worker, and their sums.
+/// The entries of one worker, and their sums.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct WorkerLedger {
     entries: BTreeMap<LedgerKey, Box<LedgerEntry>>,
@@ -33,7 +36,7 @@ struct Sums {
     /// The number of entries in each stage.
     stages: [usize; LedgerStage::Stopping as usize + 1],
     slots: SlotsByDepth,
-    /// The changes that the shares of the tenants still lack. `None` until they are asked for.
+    /// The changes that have not been added to the tenants' shares yet. `None` until the first call of `report`.
     unreported: Option<Vec<ShareChange>>,
     resources: Resources,
 }
@@ -60,16 +63,16 @@ pub(super) enum LedgerKey {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct LedgerEntry {
     pub(super) stage: LedgerStage,
-    /// `None` for a ticket.
+    /// `None` for an early grant, whose task has only a ticket and no id yet.
     pub(super) task: Option<TaskId>,
-    /// The kind, tenant, job, depth and resources. Only the resources are known of an attempt that began to stop under
-    /// an earlier master.
+    /// The kind, tenant, job, depth and resources. If the attempt began to stop under an earlier master, only its
+    /// resources are known.
     pub(super) requirements: Requirements,
     /// The GPUs that its grant names.
     pub(super) gpus: GpuSet,
     /// The time of the grant, or of its proposal.
     pub(super) since: ClusterTime,
-    /// The time limit. Without resources, it is known only from the grant on.
+    /// The time limit. For a task without resources, it is known only after the grant is applied.
     pub(super) limit: Option<Duration>,
 }
 
@@ -81,7 +84,7 @@ pub(super) enum LedgerStage {
     /// A grant is in flight through the log.
     Reserved,
     Running,
-    /// The attempt still has its grant, but its result is proposed (J12).
+    /// The attempt still has its grant, but its result is proposed (J12 in `docs/internals/rules.md`).
     Finishing,
     /// The attempt has lost its grant, and may still run.
     Stopping,
@@ -110,7 +113,7 @@ impl WorkerLedger {
         }
     }
 
-    /// Removes the grants in flight, and returns those of their tasks that have ids.
+    /// Removes the grants in flight, and returns the ids of their tasks. Early grants have no id.
     pub(super) fn drop_in_flight(&mut self) -> Vec<TaskId> {
         let holders: Vec<_> = self.entries.keys().copied().filter(|it| !matches!(it, LedgerKey::Attempt(_))).collect();
         holders.into_iter().filter_map(|holder| self.remove(holder)?.task).collect()
@@ -169,7 +172,7 @@ impl WorkerLedger {
         self.iter().filter(|holding| holding.has_resources()).fold(GpuSet::NONE, |all, holding| all | holding.gpus)
     }
 
-    /// Names the entries for whose end a task waits.
+    /// Returns the entries that match `is_in_the_way`, as the attempts whose end a task waits for.
     pub(super) fn end_of(&self, is_in_the_way: impl Fn(&LedgerEntry) -> bool) -> WaitEnd {
         WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(LedgerEntry::blocker))
     }

@@ -50,7 +50,7 @@ pub(super) struct LiveTasks {
     suspects: BTreeSet<TaskId>,
     /// Tasks without an attempt.
     fresh: WaitingTasks,
-    /// Those of them that must not be placed now.
+    /// The tasks in `fresh` that must not be placed now.
     taken: BTreeMap<TaskId, UnplaceableReason>,
     /// Pending tasks that have had an attempt under an earlier master, and that this one has not read.
     unread: ReturnedTasks,
@@ -59,7 +59,8 @@ pub(super) struct LiveTasks {
     pub(super) members: MembersInFlight,
     /// True if a task with resources has ever been in `ready`.
     had_resources: bool,
-    /// The same for a task that also has a time limit, and for one with a tenant.
+    /// True if such a task also had a time limit. `had_tenants` is true if a task in `ready` had a submitter or a
+    /// tenant.
     had_time_limits: bool,
     had_tenants: bool,
 }
@@ -111,8 +112,9 @@ pub(super) enum DispatchState {
 }
 
 impl LiveTasks {
-    /// Takes the tasks without an attempt from the state after the last entry. The changes by that entry follow.
-    /// Returns true if an operator has paused or resumed something, or if the version has risen.
+    /// Replaces the queues of the tasks without an attempt by the queues after the last entry. The caller handles the
+    /// changes of that entry afterwards. Returns true if an operator has paused or resumed something, or if the cluster
+    /// version has risen.
     pub(super) fn renew_fresh(&mut self, fresh: WaitingTasks) -> bool {
         let has_changed = self.fresh.pauses() != fresh.pauses() || self.fresh.version() != fresh.version();
         self.fresh = fresh;
@@ -124,7 +126,7 @@ impl LiveTasks {
         &self.fresh
     }
 
-    /// Returns true if a ready task may be granted before its worker has a free slot. That happens only once.
+    /// Returns true if a ready task may be granted before its worker has a free slot. Only a first attempt may.
     pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
         Shortcut::Prefetch { task: id, is_first_attempt: !self.items.contains_key(&id), waiting: &self.fresh }
             .is_allowed()
@@ -179,7 +181,7 @@ impl LiveTasks {
         self.fresh.blocked().map(|((Reverse(priority), id), requirements)| WaitingTask { id, priority, requirements })
     }
 
-    /// Returns the orders to start no attempts.
+    /// Returns the operators' pauses and drains.
     pub(super) fn pauses(&self) -> &Pauses {
         self.fresh.pauses()
     }
@@ -198,12 +200,12 @@ impl LiveTasks {
         self.fresh.room_of(job) < i64::MAX
     }
 
-    /// Returns the room that jobs have after the decisions in flight.
+    /// Returns how many further members each job may start, counting the decisions in flight.
     pub(super) fn job_room(&self) -> JobRoom<'_> {
         JobRoom::new(&self.fresh, &self.members)
     }
 
-    /// Takes over the pending tasks that have had an attempt. [`LiveTasks::read`] adds them.
+    /// Stores the pending tasks that had an attempt under an earlier master. [`LiveTasks::read`] adds them in batches.
     pub(super) fn take_over(&mut self, returned: ReturnedTasks) {
         self.unread = returned;
     }
@@ -302,7 +304,8 @@ impl LiveTasks {
         }
     }
 
-    /// Makes a task pending, but not before this time, nor during the pause after a loss (D27).
+    /// Makes a task pending, but not before this time, nor during the pause after a loss (D27 in
+    /// `docs/internals/rules.md`).
     pub(super) fn queue(&mut self, id: TaskId, not_before: ClusterTime, now: ClusterTime) {
         self.unqueue(id);
         let Some(item) = self.items.get_mut(&id) else { return };
@@ -337,7 +340,7 @@ impl LiveTasks {
         self.ready.entry(class).or_default().insert(rank(&item.task, avoidance));
     }
 
-    /// Takes over the new priority of a task that has had an attempt. Its stage stays.
+    /// Applies the new priority of a task that has had an attempt. Its stage does not change.
     pub(super) fn follow_priority(&mut self, task: LiveTask, faults: &mut Faults, now: ClusterTime) {
         if self.unread.forget(task.id) {
             faults.recall(&task, now);
@@ -354,7 +357,7 @@ impl LiveTasks {
         Arc::make_mut(&mut item.task.spec).priority = task.spec.priority;
     }
 
-    /// Takes over the corrected failure history of a task that has had an attempt. Its stage stays.
+    /// Applies the corrected failure history of a task that has had an attempt. Its stage does not change.
     pub(super) fn follow_failure_history(&mut self, task: LiveTask, faults: &mut Faults, now: ClusterTime) {
         if self.unread.forget(task.id) {
             faults.recall(&task, now);

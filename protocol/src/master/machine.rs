@@ -57,13 +57,13 @@ pub(super) struct Master {
     pub(super) releases: Decisions<(TaskId, Fence), ReleaseCause>,
     /// Lost attempts whose workers have proved to be alive. They are proposed only once.
     pub(super) excuses: BTreeSet<(TaskId, Fence)>,
-    /// Results to be judged, and the nodes that reported them.
+    /// Results that the log has yet to accept or reject, and the nodes that reported them.
     pub(super) finishes: Decisions<(TaskId, Fence), (NodeId, Outcome)>,
     /// Attempts that have lost their grant and may still run.
     pub(super) stopping: BTreeMap<Fence, StoppingAttempt>,
     /// The same attempts, by their workers.
     pub(super) stopping_at: BTreeSet<(NodeId, Fence)>,
-    /// Those of them whose workers have confirmed the end.
+    /// The stopping attempts whose workers have confirmed that they have ended.
     pub(super) stops: Decisions<(TaskId, Fence), ()>,
     /// Sessions of workers that have left, and the attempts that may have started under them.
     pub(super) endings: Decisions<SessionId, Begun>,
@@ -79,9 +79,9 @@ pub(super) struct Master {
     pub(super) expire_after: Nanos,
     /// The time at which collected renewals are passed to the replica together.
     pub(super) renew_at: Option<Nanos>,
-    /// The time at which the master announces itself again to nodes that have not answered.
+    /// The time at which the master announces itself again to nodes that have not responded.
     pub(super) here_at: Nanos,
-    /// The time of the next step at the latest. There is one in each renewal period, at any size of the cluster.
+    /// The time of the next periodic upkeep. It runs once per renewal period, whatever the size of the cluster.
     upkeep_at: Nanos,
     /// Nothing is proposed before this time.
     pub(super) hold_until: Nanos,
@@ -89,14 +89,15 @@ pub(super) struct Master {
     pub(super) turns: FairTurns,
     /// True if a task or a slot has become free since the last placement.
     pub(super) has_news: bool,
-    /// True if the last placements were as many as may be under way. More may follow when one of them is applied.
+    /// True if the last placement reached the limit of grants in flight. More grants may follow when one of them is
+    /// applied.
     had_no_room: bool,
     /// True if the log may have to record that a node has begun or ceased to fail. `note_faults_at` is the earliest
     /// time for that.
     pub(super) has_faults_to_note: bool,
     pub(super) note_faults_at: Nanos,
-    /// The time of the next placement without new facts, because some tasks wait for a worker that is trusted or free
-    /// later.
+    /// The time of the next placement if nothing else causes one. It is set while tasks wait for a fault to lapse or a
+    /// trial to end.
     pub(super) review_at: Nanos,
 }
 
@@ -144,7 +145,7 @@ impl Master {
         master.live_tasks.take_over(view.returned);
         master.scale_loss_pause(view.nodes.iter().filter(|session| session.outside.is_none()).count());
         for session in view.nodes {
-            // A report without its scope would blame the wrong work.
+            // A report that does not name its job or tenant would blame the wrong work.
             if master.records_scopes()
                 && let Some(failing) = session.offer.failing.clone().filter(|it| session.offer.kinds.contains(&it.kind))
             {
@@ -192,7 +193,7 @@ impl Master {
             ToMaster::Finish { task, fence, outcome } => {
                 let outcome = outcome.for_version(self.live_tasks.version());
                 let bytes = outcome.size();
-                // No worker of this program sends more.
+                // Our own workers never send a larger outcome.
                 if bytes <= MAX_RESULT {
                     self.finishes.insert_sized((task, fence), (node, outcome), bytes);
                 }
@@ -203,7 +204,7 @@ impl Master {
         }
     }
 
-    /// Handles the changes by applied entries.
+    /// Handles the changes that applied entries have made.
     pub(super) fn on_applied(
         &mut self,
         now: Nanos,
@@ -223,8 +224,8 @@ impl Master {
         }
     }
 
-    /// Grants tasks that are about to be recorded, as far as workers have room. The entry waits for the answer, even if
-    /// there are no grants.
+    /// Grants tasks that are about to be recorded, as far as workers have free slots. The entry waits for the response,
+    /// even if there are no grants.
     pub(super) fn on_submitting(&mut self, now: Nanos, mut incoming: Vec<IncomingTask>, effects: &mut Effects) {
         let mut commands = Vec::new();
         // A repeated request is in the entry twice and counts once.
@@ -438,8 +439,9 @@ impl Master {
         }
     }
 
+    /// Adds the commands for the pending decisions that have not been proposed yet.
     fn propose_noted(&mut self, now: Nanos, commands: &mut Vec<Command>) {
-        // Before an expiry, even the results that have no room are proposed.
+        // Before an expiry, results may have to be proposed even beyond the limit of bytes in flight.
         if !self.has_noted() && !self.is_expiry_due(now) {
             return;
         }
@@ -483,7 +485,7 @@ impl Master {
         }));
     }
 
-    /// Returns true if the next proposal may end grants for which results have come.
+    /// Returns true if the next proposal may end grants whose results have already arrived.
     fn takes_rights_away(&self, now: Nanos) -> bool {
         self.releases.has_fresh()
             || self.endings.has_fresh()
@@ -518,6 +520,8 @@ impl Master {
         self.clock.time(now) > self.next_expiry && now >= self.expire_after
     }
 
+    /// Places ready tasks, if anything has changed. Tasks with a complete earmark go first, then hooks that take the
+    /// next free slot, then all other tasks, and last the hooks that run beyond the slots.
     fn propose_placements(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let time = self.clock.time(now);
         self.has_news |= self.live_tasks.wake(time) | (now >= self.review_at);
@@ -541,7 +545,8 @@ impl Master {
         }
         self.place_hooks(HookSlot::Next, time, commands);
         let limit = self.room_for_grants(time);
-        // The next placement sees what the ended earmarks have freed. Only a further complete one is news.
+        // The placement below uses what the ended earmarks have freed. Another one is needed only if a further earmark
+        // is complete.
         self.has_news &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
         let PlacementPlan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
@@ -570,7 +575,7 @@ impl Master {
         UNDER_WAY_MAX.saturating_sub(self.workers.reserved())
     }
 
-    /// Proposes a grant, and counts it until the log has judged it.
+    /// Proposes a grant, and counts it until the log has accepted or rejected it.
     fn reserve(&mut self, placement: TaskPlacement, time: ClusterTime, commands: &mut Vec<Command>) {
         let TaskPlacement { node: worker, session, gpus, .. } = placement;
         let item = self.live_tasks.item(placement.task);
@@ -630,7 +635,7 @@ impl Master {
         self.has_news || self.live_tasks.has_unread() || self.has_noted()
     }
 
-    /// Returns true if a decision must be proposed and there is room for it.
+    /// Returns true if a decision must be proposed and it fits within the limit of bytes in flight.
     fn has_noted(&self) -> bool {
         self.openings.has_fresh()
             || self.releases.has_fresh()
@@ -645,8 +650,9 @@ impl Master {
 /// The maximum size of an outcome that the log can carry, in bytes.
 const MAX_RESULT: usize = MAX_COMMAND - COMMAND_BYTES;
 
-/// The time after which tasks are placed again, if they wait for a worker for a reason that ends by itself.
+/// The time after which tasks are placed again, if they wait for a worker for a reason that ends with time, such as a
+/// fault or a trial.
 const REVIEW: Duration = Duration::from_secs(1);
 
-/// The granularity of cluster time. A session that ends at a time has ended when the clock shows a later one.
+/// The granularity of cluster time. A session expires only when the clock shows a later time than its deadline.
 const TICK: Duration = Duration::from_millis(1);

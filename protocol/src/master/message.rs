@@ -20,7 +20,7 @@ use crate::worker::{FromOutside, ToMaster};
 pub enum Input {
     /// This node leads and has applied the first entry of the epoch. The master begins with this copy of the state.
     Begin(Box<MasterView>),
-    /// The changes by entries that were applied since that copy, in order.
+    /// The changes that entries have made since that copy, in order.
     Applied {
         /// The epoch of the leadership to which this belongs.
         epoch: Epoch,
@@ -38,17 +38,18 @@ pub enum Input {
         /// Each renewal with its result, which is `None` if the session is ending.
         leases: Vec<(WorkerRenewal, Option<Lease>)>,
     },
-    /// Tasks whose submission is about to become an entry. The entry waits for the answer,
-    /// [`crate::replica::Input::Placed`]. Tasks that can be granted at once are granted in the same entry (D8).
+    /// Tasks whose submission is about to become an entry. The entry waits for the response,
+    /// [`crate::replica::Input::Placed`]. Tasks that can be granted immediately are granted in the same entry (D8 in
+    /// `docs/internals/rules.md`).
     Submitting {
         /// The epoch of the leadership to which this belongs.
         epoch: Epoch,
         /// The tasks, in the order of their submission.
         tasks: Vec<IncomingTask>,
     },
-    /// A client asks why tasks wait. The answer is always [`crate::replica::Input::Explained`].
+    /// A client asks why tasks wait. The response is always [`crate::replica::Input::Explained`].
     Explain {
-        /// The number of the question.
+        /// The number of the request.
         context: u64,
         /// The tasks.
         tasks: Vec<PendingTask>,
@@ -78,7 +79,7 @@ pub enum Input {
         /// The message.
         message: ToMaster,
     },
-    /// A message that a node sends for an outside worker.
+    /// A message that a node sends for an external worker. "Outside" is the older name for these workers.
     Outside {
         /// The authenticated node.
         from: NodeId,
@@ -103,16 +104,16 @@ pub enum Input {
         /// The incarnation of its process.
         incarnation: Incarnation,
     },
-    /// A dispatch was not sent, because the link to the node had no room.
+    /// A dispatch was not sent, because the link to the node was congested.
     Unsent {
-        /// The node of the worker, or the id of an outside worker.
+        /// The node of the worker, or the id of an external worker.
         node: NodeId,
         /// The task.
         task: TaskId,
         /// The fence of the grant.
         fence: Fence,
     },
-    /// A link that had no room has some again.
+    /// A congested link can take messages again.
     Writable {
         /// The peer.
         node: NodeId,
@@ -182,13 +183,12 @@ pub struct IncomingTask {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ToWorker {
     /// Announces the master. Sent on every new link and at the beginning of an epoch. Lost: sent again every renewal
-    /// period until the worker answers. Repeated: answered again.
+    /// period until the worker responds. Repeated: the worker responds again.
     Here {
         /// The epoch.
         epoch: Epoch,
     },
-    /// Confirms that the worker's session is open or renewed. Lost: the worker asks again. Repeated: the later end
-    /// counts.
+    /// Confirms that the worker's session is open or renewed. Lost: the worker retries. Repeated: the later end counts.
     Welcome {
         /// The epoch.
         epoch: Epoch,
@@ -198,7 +198,7 @@ pub enum ToWorker {
         session: SessionId,
         /// The time to live without a renewal, counted from `sent`.
         ttl: Duration,
-        /// The time at which the worker sent the answered request, by the worker's clock.
+        /// The time at which the worker sent its request, by the worker's clock.
         sent: Nanos,
     },
     /// Tells the worker that it has no session and must send `Hello`. Lost: sent again after the next renewal.
@@ -231,8 +231,8 @@ pub enum ToWorker {
         /// The fence of its grant.
         fence: Fence,
     },
-    /// Confirms that the log has judged a result, so that the worker can forget it. Lost: the worker sends the result
-    /// again. Repeated: it is forgotten already.
+    /// Confirms that the log has accepted or rejected a result, so that the worker can forget it. Lost: the worker
+    /// sends the result again. Repeated: it is forgotten already.
     FinishAck {
         /// The epoch.
         epoch: Epoch,
@@ -243,8 +243,8 @@ pub enum ToWorker {
         /// True if the log has recorded this result.
         recorded: bool,
     },
-    /// Orders the worker to stop an attempt, and to answer with `Stopped` when its handler has returned. Only sent
-    /// since version 4. Lost: sent again after each report of the worker. Repeated: answered again.
+    /// Orders the worker to stop an attempt, and to respond with `Stopped` when its handler has returned. Only sent
+    /// since version 4. Lost: sent again after each report of the worker. Repeated: the worker responds again.
     Stop {
         /// The epoch.
         epoch: Epoch,
@@ -282,12 +282,12 @@ impl ToWorker {
     }
 }
 
-/// The right to run one attempt, with the data of the task.
+/// The permission to run one attempt, with the data of the task.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Grant {
     /// The task and the number of the attempt.
     pub attempt: Attempt,
-    /// The fence of the right.
+    /// The fencing token of the grant.
     pub fence: Fence,
     /// The worker's session under which it was granted.
     pub session: SessionId,
@@ -299,6 +299,6 @@ pub struct Grant {
     pub delivery: Delivery,
     /// The timeout of the attempt; zero means none.
     pub timeout: Duration,
-    /// The task's once key, equal in all attempts.
+    /// The task's idempotency key, which is the same in all attempts. `once_key` is its older name.
     pub once_key: Option<String>,
 }

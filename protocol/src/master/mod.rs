@@ -34,7 +34,8 @@
 //!    the epoch is applied.
 //! 2. It proposes every decision to the log, together with all preconditions. A decision takes effect when its entry is
 //!    applied.
-//! 3. It follows the changes that later entries make, and is dropped when leadership ends (F7).
+//! 3. It follows the changes that later entries make, and is dropped when leadership ends (F7 in
+//!    `docs/internals/rules.md`).
 //!
 //! Because the replicated state checks every decision, the master needs neither a clock nor a lease for safety, and an
 //! outdated decision does no harm.
@@ -90,8 +91,8 @@ use crate::state::bounds::MAX_NODES;
 use crate::types::{Epoch, Incarnation, Nanos, NodeId};
 use crate::waits::{PendingTask, TaskWait};
 
-/// The master while this node leads, and the facts that a new master needs at once: the links, and the nodes that seem
-/// to be dead.
+/// The master while this node leads, and the facts that a new master needs from its start: the links, and the nodes
+/// that seem to be dead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mastership {
     node: NodeId,

@@ -19,7 +19,7 @@ use super::resources::SizeIndex;
 use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::NodeId;
 
-/// The workers that may get tasks, with or without room.
+/// The workers that may get tasks, including the full ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct OfferIndex {
     listed: BTreeMap<NodeId, (WorkerOffer, OfferEntry)>,
@@ -29,7 +29,7 @@ pub(super) struct OfferIndex {
     offered: BTreeMap<String, Amounts>,
 }
 
-/// The workers with spare resources by each name of the user's own, and then by the amount.
+/// The workers with spare custom resources, by the name of the resource and then by the amount.
 type ByAmount = BTreeMap<String, BTreeSet<(u64, NodeId)>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -51,30 +51,31 @@ type OfferGroups = BTreeMap<String, OfferGroup>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct OfferGroup {
     members: BTreeSet<NodeId>,
-    /// The workers with room, the least loaded one first.
+    /// The workers that can take a task, the least loaded one first.
     pub(super) free: BTreeSet<LoadRank>,
-    /// Those of them with spare resources.
+    /// The workers in `free` that have spare resources.
     pub(super) spare: SizeIndex,
 }
 
 /// The entry of a worker in its groups.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OfferEntry {
-    /// `None` if it has no room.
+    /// `None` if it is full.
     pub(super) load_rank: Option<LoadRank>,
-    /// Its spare resources, if it has room and has any.
+    /// Its spare resources, if it has any and is not full.
     pub(super) spare: Option<Resources>,
 }
 
-/// The position of a worker among those with room. The least one gets the next task.
+/// The position of a worker among those that can take a task. The worker with the smallest rank gets the next task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct LoadRank {
-    /// True if its slots are taken, and it would only prefetch the task (D44).
+    /// True if its slots are taken, and it would only prefetch the task (D44 in `docs/internals/rules.md`).
     pub(super) is_busy: bool,
-    /// The depths for which it has no room. They come early, so that one search passes all workers with the same ones.
+    /// The depths at which it accepts no task. They are compared before the load, so a search can skip all workers with
+    /// the same closed depths in one step.
     pub(super) closed: Depths,
-    /// The load divided by the slots, with 64 binary places. These tell all fractions of 32-bit numbers apart.
-    /// The slots of a busy worker include those for prefetching.
+    /// The load divided by the slots, as a fixed-point number with 64 binary places, which distinguishes all fractions
+    /// of 32-bit numbers. The slots of a busy worker include those for prefetching.
     share: u64,
     is_at_master: bool,
     pub(super) node: NodeId,
@@ -112,8 +113,7 @@ impl OfferIndex {
         self.listed.get(&node)?.1.spare.as_ref()
     }
 
-    /// Returns workers among which are all that have the spare resources for these requirements, the tightest fit
-    /// first.
+    /// Returns a superset of the workers that have the spare resources for these requirements, the tightest fit first.
     pub(super) fn with_spare<'a>(
         &'a self,
         requirements: &Requirements,
@@ -146,7 +146,7 @@ impl OfferIndex {
         })
     }
 
-    /// Returns the workers with room that have the kind and the first label of these requirements.
+    /// Returns the workers with a free slot that have the kind and the first label of these requirements.
     pub(super) fn free_with_beginning(
         &self,
         requirements: &Requirements,
@@ -170,7 +170,8 @@ impl OfferIndex {
 }
 
 impl AllGroups {
-    /// Adds a worker. `other` is the offer of any other one, so it names each group that has contained all workers.
+    /// Adds a worker. `other` is the offer of any other worker. Each group that has contained all workers so far is
+    /// among the groups of that offer.
     fn insert(&mut self, node: NodeId, offer: &WorkerOffer, listing: &OfferEntry, other: Option<&WorkerOffer>) {
         let Self { all, named } = self;
         named.change(offer, |group| _ = group.members.insert(node));
@@ -261,7 +262,7 @@ impl OfferGroup {
 }
 
 impl LoadRank {
-    /// Returns the load rank of a worker, if it has room.
+    /// Returns the load rank of a worker, unless it is full.
     pub(super) fn new(
         node: NodeId,
         load: usize,

@@ -1,12 +1,15 @@
 //! The workers' offers in the log. The master keeps each of them equal to the latest offer that the worker has sent.
 //!
+//! An offer lists a worker's task types, labels, slots and resources. The worker sends a new `Hello` when it changes.
+//!
 //! An update may not fit among the pending decisions, may be rejected, or may be overwritten by an older update that
 //! was still in flight. So the master compares the two offers again at each report of the worker, and whenever the log
 //! changes the worker's session.
 //!
 //! # Invariants
 //!
-//! * As long as a worker reports, the log eventually holds the offer of its latest `Hello` (D21).
+//! * As long as a worker reports, the log eventually holds the offer of its latest `Hello` (D21 in
+//!   `docs/internals/rules.md`).
 //! * As long as a node reports, the time to live of its session follows the size of the cluster. Shortening it is safe,
 //!   because the deadline of a session never moves back, and the worker uses the time to live of each individual
 //!   `Welcome`.
@@ -26,7 +29,7 @@ use crate::version::Version;
 impl Master {
     /// Decides to record the latest offer of a worker, unless its session has it and no other one is pending.
     ///
-    /// `sent` is the time of the `Hello` that the record answers, if it answers one.
+    /// `sent` is the time at which the worker sent its `Hello`, if the worker is waiting for a welcome.
     pub(super) fn record_offer(&mut self, now: Nanos, node: NodeId, sent: Option<Nanos>) {
         let Some(worker) = self.workers.get(&node) else { return };
         let Some(incarnation) = worker.greeted else { return };
@@ -60,7 +63,7 @@ impl Master {
     /// Decides to record the session of a node again, if its time to live does not suit the size of the cluster.
     fn correct_ttl(&mut self, now: Nanos, node: NodeId) {
         let Some(session) = self.workers.get(&node).and_then(|worker| worker.session.as_ref()) else { return };
-        // The margin keeps the sessions as they are while the size hovers around a step.
+        // The margin keeps the sessions as they are while the size fluctuates around a threshold.
         let nodes = self.workers.nodes();
         let factor = |nodes| self.profile.stretch_of(self.node_ttl(nodes));
         let suits = (factor(nodes)..=factor(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
@@ -115,8 +118,8 @@ impl Master {
         }
     }
 
-    /// Returns true if a report of failures names its work. A node of an earlier release would show that to other
-    /// teams.
+    /// Returns true if a report of failures may name its job or tenant. A node of an earlier release would show that
+    /// name to other teams.
     pub(super) fn records_scopes(&self) -> bool {
         self.live_tasks.version() >= Version::V9
     }

@@ -1,5 +1,10 @@
 //! The order in which one placement takes the ready tasks. It merges the queues of the task classes.
 //!
+//! Each task class has a sorted queue, and a heap holds the first task of each queue. The placement calls
+//! [`PlacementOrder::next`] until the workers are full, and [closes](PlacementOrder::close) the queues for which no
+//! worker is left. A tenant's *share* is the fraction of the cluster that its attempts hold, and a *rival* is another
+//! submitter or tenant.
+//!
 //! # Invariants
 //!
 //! * The highest priority goes first. Among equal priorities, the submitter with the smallest share goes first, then
@@ -28,7 +33,7 @@ use crate::types::TaskId;
 /// The ready tasks of one task class.
 #[derive(Clone, Copy)]
 pub(super) enum ReadyTasks<'a> {
-    /// Tasks without an attempt. Those that are taken must be left out.
+    /// Tasks without an attempt. The tasks in the map must not be placed now, and are left out.
     Fresh(&'a TaskQueue, &'a BTreeMap<TaskId, UnplaceableReason>),
     /// Tasks that have had an attempt.
     Returned(&'a BTreeSet<TaskRank>),
@@ -45,10 +50,10 @@ pub(super) struct PlacementOrder<'a> {
     queues: Vec<ClassQueue<'a>>,
     /// The next task of each task class.
     heads: BinaryHeap<Reverse<(QueueHead, usize)>>,
-    /// The task class of the last task, with the claim of its tenant. Its next task is read only if its search stays
-    /// open.
+    /// The queue of the task that was returned last, with the share rank of its tenant. The next task of that queue is
+    /// read only if its search stays open.
     unread: Option<(usize, ShareRank)>,
-    /// True for each worker search that has no room left.
+    /// True for each worker search whose workers are all full.
     closed: Vec<bool>,
     /// The searches in which a task was skipped.
     skipped: BTreeSet<usize>,
@@ -58,7 +63,7 @@ pub(super) struct PlacementOrder<'a> {
     has_rivals: bool,
     /// True if the tasks have different submitters.
     has_rival_submitters: bool,
-    /// The oldest task of each task class and priority. Created when an old task has its turn.
+    /// The oldest task of each task class and priority. Created when the oldest task first has its turn.
     ages: Option<Ages<'a>>,
     /// The tasks that were returned, if the tasks have different priorities.
     returned: BTreeSet<TaskId>,
@@ -66,10 +71,11 @@ pub(super) struct PlacementOrder<'a> {
     priorities: Option<(i32, i32)>,
 }
 
-/// The place of the next task of a task class: its priority, the claim of its tenant, and its age.
+/// The sort key of a queue's next task: its priority, the share rank of its tenant, and its age.
 type QueueHead = (Reverse<i32>, ShareRank, TaskId);
 
-/// The share and the last turn of a submitter, and then those of its tenant. In a [`QueueHead`], it is a lower bound.
+/// The share and the last turn of a submitter, and then the same two values for its tenant. In a [`QueueHead`], it is a
+/// lower bound.
 type ShareRank = [(ShareFraction, u64); 2];
 
 struct ClassQueue<'a> {
@@ -94,10 +100,12 @@ pub(super) struct NextTask<'a> {
     pub(super) search: usize,
 }
 
+/// The ready tasks by age, regardless of their priority. There is one list for each task class and priority.
 struct Ages<'a> {
     /// The next task of each list.
     heads: BinaryHeap<Reverse<(TaskId, usize)>>,
-    /// The number of a task class, a priority, and the tasks with both after the first one, once they are needed.
+    /// For each list: the number of its task class, its priority, and its tasks after the first one, which are read on
+    /// demand.
     lists: Vec<(usize, i32, Option<Ranks<'a>>)>,
     /// The list of the last task. Its next task is read only if its search stays open.
     unread: Option<usize>,
@@ -139,7 +147,7 @@ impl<'a> ReadyTasks<'a> {
         Box::new(self.starting_at(priority, TaskId(0)).take_while(move |rank| rank.0.0 == priority))
     }
 
-    /// Returns the tasks from this place on, without a walk over those before it.
+    /// Returns the tasks from this place on, without visiting the earlier ones.
     fn starting_at(self, priority: i32, task: TaskId) -> Ranks<'a> {
         match self {
             Self::Fresh(queue, taken) => {
@@ -149,7 +157,8 @@ impl<'a> ReadyTasks<'a> {
         }
     }
 
-    /// Returns tasks after this one with their time limits. Those with the limit of the task before may be left out.
+    /// Returns the tasks after `next` with their time limits. A task that has the same limit as its predecessor may be
+    /// left out.
     fn time_limits_after(self, next: NextTask<'a>, live_tasks: &'a LiveTasks) -> TimeLimits<'a> {
         match self {
             Self::Fresh(queue, _) => Box::new(queue.time_limits_after((Reverse(next.priority), next.task))),
@@ -170,7 +179,7 @@ impl<'a> ReadyTasks<'a> {
 }
 
 impl<'a> PlacementOrder<'a> {
-    /// Creates the order for so many task classes.
+    /// Creates the order for this many task classes.
     pub(super) fn with_capacity(queues: usize) -> Self {
         let (heads, closed) = (BinaryHeap::with_capacity(queues), Vec::with_capacity(queues));
         Self { queues: Vec::with_capacity(queues), heads, closed, ..Self::default() }
@@ -207,7 +216,8 @@ impl<'a> PlacementOrder<'a> {
         self.closed[search] = true;
     }
 
-    /// Leaves out the tasks behind the last one, up to one with a shorter time limit.
+    /// Skips the tasks that follow `last` in its queue, up to the first one with a shorter time limit, which may be
+    /// able to backfill.
     pub(super) fn skip(&mut self, last: NextTask<'a>, live_tasks: &'a LiveTasks) {
         self.skipped.insert(last.search);
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
@@ -248,7 +258,7 @@ impl<'a> PlacementOrder<'a> {
         self.priorities.is_some_and(|(most, least)| most > least)
     }
 
-    /// Returns the task with the highest priority whose submitter and tenant hold least.
+    /// Returns the task with the highest priority whose submitter and tenant have the smallest share.
     fn first(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
         while let Some(((priority, known, task), number)) = self.pop_head() {
             let ClassQueue { class, search, .. } = self.queues[number];
@@ -259,7 +269,8 @@ impl<'a> PlacementOrder<'a> {
                 let share = if self.has_rivals { shares.of(level, class.requirements) } else { 0 };
                 (share, turns.of(level, class.requirements))
             };
-            // Each grant is a turn of a single submitter, and would outdate the claims of all its tenants.
+            // With a single submitter, ignore its turns: each grant would otherwise outdate the share ranks of all its
+            // tenants.
             let of_submitter = if self.has_rival_submitters { standing(ShareLevel::Submitter) } else { (0, 0) };
             let claim = [of_submitter, standing(ShareLevel::Tenant)];
             if claim > known {
@@ -333,15 +344,15 @@ fn read_on<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) ->
     }
 }
 
-/// Returns a rank before those of all tasks with this priority.
+/// Returns a rank that sorts before all tasks with this priority.
 fn begin_of(priority: Reverse<i32>) -> TaskRank {
     (priority, 0, TaskId(0))
 }
 
-/// Returns the rank of a task without an attempt, unless it is taken.
+/// Returns the rank of a task without an attempt, unless it must not be placed now.
 fn free((priority, task): QueuePosition, taken: &BTreeMap<TaskId, UnplaceableReason>) -> Option<TaskRank> {
     (!taken.contains_key(&task) || is_on(Bug::PlacesTwice)).then_some((priority, 0, task))
 }
 
-/// The number of tasks with other time limits that one placement looks at, behind the first task of a task class.
+/// The number of tasks with other time limits that one placement examines in each queue, after its first task.
 const LOOKS_MAX: usize = 64;

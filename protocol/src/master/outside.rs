@@ -1,5 +1,6 @@
 //! The master's handling of external workers, which connect through a node. The master decides which node represents
-//! each of them, and sends its messages through that node.
+//! each of them, and sends its messages through that node. For example, a Python worker polls node 2 over HTTP, and
+//! node 2 talks to the master on its behalf. "Outside" in the identifiers is the older name for these workers.
 //!
 //! An external worker is treated like the worker of a node, with two exceptions:
 //!
@@ -11,7 +12,7 @@
 //! # Invariants
 //!
 //! * The master listens only to the node that reports the highest number of moves for the worker. That node is welcomed
-//!   after the number is in the log, so no later master listens to an earlier node (D18).
+//!   after the number is in the log, so no later master listens to an earlier node (D18 in `docs/internals/rules.md`).
 
 use super::machine::Master;
 use super::message::ToWorker;
@@ -24,7 +25,7 @@ use crate::types::{Incarnation, Nanos, NodeId};
 use crate::worker::{Address, FromOutside, ToMaster};
 
 impl Master {
-    /// Handles a message that a node sends for an outside worker.
+    /// Handles a message that a node sends for an external worker.
     pub(super) fn on_outside(&mut self, now: Nanos, via: NodeId, message: FromOutside, effects: &mut Effects) {
         let FromOutside { sender: sender @ Address { worker: id, moves }, program, message } = message;
         let route = RelayNode { via, moves };
@@ -50,7 +51,7 @@ impl Master {
         self.on_message(now, id, moves, message, effects);
     }
 
-    /// Treats the loss of a node as evidence against those of its outside workers that cannot move (D5).
+    /// Treats the loss of a node as evidence against its external workers that cannot move (D5).
     pub(super) fn lose_outside_at(&mut self, now: Nanos, node: NodeId) {
         for id in self.outside_at(node) {
             let Some(worker) = self.workers.get_mut(&id) else { continue };
@@ -62,12 +63,13 @@ impl Master {
         }
     }
 
-    /// Returns the outside workers that work through a node.
+    /// Returns the external workers that work through a node.
     pub(super) fn outside_at(&mut self, node: NodeId) -> Vec<NodeId> {
         self.workers.outside_at(node)
     }
 
-    /// Names the worker in the grant of a task. The state names only its node.
+    /// Puts the id of the worker into the grant of a task. For an external worker, the replicated state names only its
+    /// node.
     pub(super) fn with_worker(&self, mut task: LiveTask) -> LiveTask {
         if let Some(grant) = &mut task.assigned {
             grant.node = self.sessions.get(&grant.session).copied().unwrap_or(grant.node);
@@ -75,7 +77,7 @@ impl Master {
         task
     }
 
-    /// Forgets the outside workers that have no session and will get none.
+    /// Forgets the external workers that have no session and will get none.
     pub(super) fn forget_outside(&mut self) {
         self.workers.retain(|id, worker| {
             worker.route.is_none()
@@ -85,7 +87,7 @@ impl Master {
         });
     }
 
-    /// Returns true if a node may begin to speak for a worker: the worker is new, or has moved there with its session.
+    /// Returns true if a node may begin to represent a worker: the worker is new, or has moved there with its session.
     fn may_speak(&self, Address { worker, moves }: Address) -> bool {
         let Some(known) = self.workers.get(&worker) else { return moves == Incarnation(0) };
         let is_staying = known.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_none());

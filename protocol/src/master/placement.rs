@@ -8,7 +8,7 @@
 //! * A worker gets no more attempts than it has slots, and only tasks whose kind and labels it offers. If slots belong
 //!   to certain kinds, no other kind uses them: see [`Share`](crate::worker::Share).
 //! * Prefetching is one exception: a worker that prefetches gets tasks for which no equally good worker has a free
-//!   slot. No task is prefetched ahead of a task that must wait for a slot (D44).
+//!   slot. No task is prefetched ahead of a task that must wait for a slot (D44 in `docs/internals/rules.md`).
 //! * Failure hooks are the other exception: they may start out of turn or beyond the slots; see [`hooks`].
 //! * A worker at which parents wait gets a limited number of tasks of each depth; see `filter`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, the submitter with the smallest
@@ -107,11 +107,15 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
     let (mut order, mut overtaking) = (PlacementOrder::with_capacity(queues.len()), Overtaking::default());
     for (class, number, tasks) in queues {
         order.add(class, number, tasks, turns);
-        // Each look at a next task costs a search in its queue. Without room, only an earmark is worth that.
+        // Reading the next task of a queue costs a search. If no worker is free, that is useful only for a task that
+        // could make an earmark.
         if class.requirements.resources.is_empty() && !searches.has_room(number, &mut candidates) {
             order.close(number);
         }
     }
+    // Take the tasks in their order. A task gets a worker unless it would overtake a larger task there, which then
+    // earmarks that worker. If a task finds no worker, its queue is closed, unless a later task with a shorter time
+    // limit may still fit.
     let mut shares = FairShares::new(cluster);
     while placements.len() < limit
         && candidates.has_room()
@@ -136,7 +140,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
         let mut picked = pick(&mut candidates);
         let had_room = picked.is_some();
         while picked.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
-            // The earmark is the turn of the old task.
+            // An earmark for the oldest task uses up its turn.
             if order.has_mixed_priorities() && turns.is_for_the_oldest() {
                 turns.count();
             }
@@ -170,7 +174,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 searches.close(next.search);
             }
         }
-        // Only a grant or an earmark takes room away.
+        // Only a grant or an earmark can have filled the last worker.
         if had_room && !searches.may_have_room(&mut candidates) {
             break;
         }
@@ -178,7 +182,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
     PlacementPlan { placements, earmarks: overtaking.earmarks, kept_places: overtaking.kept_places }
 }
 
-/// Returns the worker for a task, if one has room.
+/// Returns the worker for a task, if one can take it.
 fn pick<'a, R: Iterator<Item = &'a Requirements>>(
     search: &mut WorkerSearch<'_>,
     task: TaskId,
@@ -220,7 +224,7 @@ fn ready_queues<'a>(
     for (class, tasks) in ready {
         let is_like_last = last.is_some_and(|last| last.requirements.is_like(class.requirements));
         let is_same_tenant = || last.is_some_and(|last| last.requirements.tenant == class.requirements.tenant);
-        // New tasks and those with an attempt are two lists, and each can be too long.
+        // Tasks with and without an attempt are two separate lists, and each can have too many tenants.
         let is_new_list = !had_attempts && matches!(tasks, ReadyTasks::Returned(_));
         had_attempts |= is_new_list;
         tenants = if is_like_last && !is_new_list { tenants + usize::from(!is_same_tenant()) } else { 1 };
@@ -286,7 +290,7 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
             placements.push((index, node, candidates.take(node, requirements)));
         }
     }
-    // If submitters or tenants compete for the room, their shares decide once the tasks are recorded.
+    // If submitters or tenants compete for the free slots, their shares decide once the tasks are recorded.
     if (1..incoming.len()).contains(&placements.len())
         && incoming.iter().any(|task| task.requirements.is_rival_of(&incoming[0].requirements))
     {
@@ -295,12 +299,13 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
     placements
 }
 
-/// Places suspects, one on a worker at a time, where nothing else begins meanwhile.
+/// Places suspects, each on a worker where nothing else starts meanwhile. With a `limit` of zero, it only closes the
+/// workers that are needed for trials.
 ///
-/// A suspect was there when workers died, like other tasks that ran beside it. If the next worker dies soon after it
+/// A suspect was running when workers died, but so were other tasks. If the next worker dies soon after the suspect
 /// began, and everything else has run there for a while, the suspect is the cause. So it waits for a worker on which
-/// nothing has just begun. If there is none, the least loaded one gets nothing more until that is so. All of this
-/// concerns at most half of the workers that could run suspects at a time.
+/// nothing has just begun. If there is none, the least loaded worker gets no new tasks until it qualifies. At most half
+/// of the workers that could run suspects are closed at a time.
 pub(super) fn isolate<'a>(
     cluster: ClusterView<'a>,
     candidates: &mut Candidates<'a>,
@@ -324,8 +329,8 @@ pub(super) fn isolate<'a>(
         }
         let lasting = |span| Trial { suspect: item.task.id, until: Some(since + span) };
         candidates.close_to_suspects(node, lasting(trial));
-        // After a while, other tasks may begin there even during a long trial, because they soon have run long enough
-        // themselves.
+        // During a long trial, other tasks may start there after a while, because they will soon have run long enough
+        // to be ruled out as the cause.
         if left > 0 && since + trial.min(TIMEOUT) > cluster.now {
             left -= 1;
             candidates.close(node, lasting(trial.min(TIMEOUT)));

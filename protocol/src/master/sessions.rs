@@ -1,5 +1,9 @@
 //! The master's handling of nodes: their links, and the sessions of their workers.
 //!
+//! A worker sends `Hello` with its offer. The master proposes to open a session for it, and responds with `Welcome`
+//! once that *opening* is applied. The worker then renews the session regularly, and each confirmed renewal gets
+//! another `Welcome`.
+//!
 //! # Invariants
 //!
 //! * The master welcomes a worker when the opening that the worker requested is applied, or when the replica has
@@ -26,7 +30,7 @@ impl Master {
         effects.send(node, ToWorker::Here { epoch: self.epoch });
     }
 
-    /// Handles a broken link. The worker keeps its attempts, except those of which it certainly has not heard. On the
+    /// Handles a broken link. The worker keeps its attempts, except those that were certainly never dispatched. On the
     /// next link, it repeats its requests.
     pub(super) fn on_link_down(&mut self, node: NodeId) {
         self.openings.remove(&node);
@@ -34,7 +38,7 @@ impl Master {
         self.unlink_outside(node);
     }
 
-    /// Treats the outside workers at a node as unreachable, until that node speaks for them again.
+    /// Treats the external workers at a node as unreachable, until that node sends messages for them again.
     fn unlink_outside(&mut self, node: NodeId) {
         for worker in self.outside_at(node) {
             self.openings.remove(&worker);
@@ -42,8 +46,8 @@ impl Master {
         }
     }
 
-    /// Handles the hello of a worker. Its attempts are dispatched after the welcome. If its session has ended by its
-    /// own clock, it could only hand them back before.
+    /// Handles the hello of a worker. Its attempts are dispatched only after the welcome, because the worker would hand
+    /// them back if its session has expired by its own clock.
     pub(super) fn on_hello(&mut self, now: Nanos, report: &WorkerReport, offer: WorkerOffer, effects: &mut Effects) {
         let &WorkerReport { node, incarnation, sent, .. } = report;
         if let Err(why) = check_offer(&offer) {
@@ -180,7 +184,7 @@ impl Master {
             let is_lost = !has_left || (worker.has_lost_attempt && ended.outside.is_some());
             self.workers.flapping.on_ended(&ended, is_lost, self.clock.time(now), &self.profile);
         }
-        // A job may have kept a place for a member that only this worker could run. A task may have waited for this
+        // A job may have reserved a place for a member that only this worker could run. A task may have waited for this
         // worker, because all others have declined it.
         self.has_news |= self.live_tasks.has_resources() || self.live_tasks.has_any_ready();
         self.forget_if_nothing(node);
@@ -225,7 +229,7 @@ impl Master {
         }
     }
 
-    /// Sends a message to a node, if messages can reach it. A message that is lost otherwise comes again after the next
+    /// Sends a message to a worker if it has a link. Otherwise the message is dropped, and is sent again after the next
     /// hello.
     pub(super) fn say(&self, node: NodeId, message: ToWorker, effects: &mut Effects) {
         if self.workers.get(&node).is_some_and(|worker| worker.is_linked) {
@@ -233,7 +237,7 @@ impl Master {
         }
     }
 
-    /// Sends a message to the worker of a node, or to the node of an outside worker.
+    /// Sends a message to the worker of a node, or to the node of an external worker.
     pub(super) fn send(&self, worker: NodeId, message: ToWorker, effects: &mut Effects) {
         match self.workers.get(&worker).and_then(|known| known.route) {
             Some(RelayNode { via, moves }) => effects.send(via, Body::ToOutside(Address { worker, moves }, message)),

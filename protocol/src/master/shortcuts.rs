@@ -6,10 +6,11 @@
 use crate::state::{Outcome, PackedOptions, WaitingTasks};
 use crate::types::TaskId;
 
-/// A shortcut, with the facts about the task that are known at its moment.
+/// A shortcut, with the facts about the task on which it depends.
 #[derive(Clone, Copy)]
 pub(crate) enum Shortcut<'a> {
-    /// The entry that records the task also grants it (D8). This lowers the latency of a single task.
+    /// The entry that records the task also grants it (D8 in `docs/internals/rules.md`). This lowers the latency of a
+    /// single task.
     EarlyGrant { options: Option<&'a PackedOptions>, has_plans: bool },
     /// The entry with the task's result also fills its slot again (J12). This speeds up a job of short tasks.
     Refill { options: &'a PackedOptions, outcome: &'a Outcome, waiting: &'a WaitingTasks },
@@ -32,7 +33,7 @@ impl Shortcut<'_> {
                 let Outcome::Done { effects, .. } = outcome else { return false };
                 options.job().is_some() || (effects.is_empty() && !waiting.has_held_back())
             }
-            // A task that has come back must not wait at a busy worker again.
+            // A task that has had an attempt must not wait at a busy worker again.
             Self::Prefetch { task, is_first_attempt, waiting } => is_first_attempt && !waiting.is_slot_bound(task),
         }
     }

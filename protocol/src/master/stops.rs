@@ -1,6 +1,9 @@
 //! The master's part in stopping attempts: it asks their workers to confirm that they have ended, and records the
 //! confirmations.
 //!
+//! Suppose that a running task is cancelled. Its grant ends immediately, but its handler may need time to return. Until
+//! the log records that it has, the attempt is *stopping* and still holds its resources.
+//!
 //! # Invariants
 //!
 //! * The master proposes a stop only after the attempt's own worker has confirmed it. A report that merely omits the
@@ -16,7 +19,7 @@ use crate::types::{ClusterTime, Fence, NodeId, TaskId};
 impl Master {
     /// Handles an attempt that has lost its grant and may still run.
     pub(super) fn on_stopping(&mut self, mut stopping: StoppingAttempt, effects: &mut Effects) {
-        // The state names only the node of an outside worker.
+        // The state names only the node of an external worker.
         stopping.node = self.sessions.get(&stopping.session).copied().unwrap_or(stopping.node);
         self.stopping.insert(stopping.fence, stopping);
         self.stopping_at.insert((stopping.node, stopping.fence));
@@ -36,7 +39,8 @@ impl Master {
         }
     }
 
-    /// Repeats the requests to a worker that has reported, because they or their answers may be lost.
+    /// Repeats the stop requests to a worker that has just reported, because a request or its response may have been
+    /// lost.
     pub(super) fn repeat_stops(&self, node: NodeId, effects: &mut Effects) {
         let fences = self.stopping_at.range((node, Fence(0))..=(node, Fence(u64::MAX)));
         let there = fences.filter_map(|(_, fence)| self.stopping.get(fence));

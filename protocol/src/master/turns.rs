@@ -21,7 +21,7 @@ pub(super) enum ShareLevel {
     Tenant,
 }
 
-/// The turns under one master.
+/// The turns that have been taken under one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct FairTurns {
     /// The number of placements since an old task had its turn. Placements among tasks of one priority do not
@@ -37,7 +37,7 @@ pub(super) struct FairTurns {
     begin: String,
 }
 
-/// The last turn of a submitter, and those of its tenants.
+/// The last turn of a submitter, and the last turns of its tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct SubmitterTurns {
     last: u64,
@@ -94,8 +94,9 @@ impl FairTurns {
         &self.begin
     }
 
-    /// Lets the next placement begin where this one has ended. Each of these lists of tenants was too long, and was
-    /// left at this tenant. The nearest one counts, so that no list leaves out a part.
+    /// Makes the next placement begin with the tenant at which this one has stopped. `ends` has that tenant for each
+    /// list of tenants that was too long to visit completely. The nearest one is chosen, so that no tenant of any list
+    /// is skipped.
     pub(super) fn move_on<'a>(&mut self, ends: impl Iterator<Item = &'a str>) {
         if let Some(end) = ends.min_by_key(|end| (*end <= self.begin.as_str(), *end)) {
             self.begin = end.to_owned();
@@ -104,7 +105,7 @@ impl FairTurns {
 }
 
 fn find<'a, V>(map: &'a BTreeMap<String, V>, name: &str) -> Option<&'a V> {
-    // Most names are empty. With AVX-512, glibc's `memcmp` is slow for the dangling pointer of an empty text.
+    // Most names are empty. With AVX-512, glibc's `memcmp` is slow for the dangling pointer of an empty string.
     if name.is_empty() {
         return map.first_key_value().filter(|(first, _)| first.is_empty()).map(|(_, value)| value);
     }

@@ -13,7 +13,7 @@ pub(super) struct WorkerSearches<'a>(Vec<SearchEntry<'a>>);
 enum SearchEntry<'a> {
     Deferred(TaskClassRef<'a>),
     Open(Box<WorkerSearch<'a>>),
-    /// No worker has room. That lasts, because loads only grow during a placement.
+    /// No worker can take such a task. That stays true, because loads only grow during a placement.
     Closed,
 }
 
@@ -55,12 +55,13 @@ impl<'a> WorkerSearches<'a> {
         }
     }
 
-    /// Returns true if a worker of this search has room.
+    /// Returns true if a worker of this search has a free slot.
     pub(super) fn has_room(&mut self, number: usize, candidates: &mut Candidates<'a>) -> bool {
         self.get(number, candidates).is_some_and(|search| search.has_room(candidates))
     }
 
-    /// Returns false if no search has room. It drops the last ones that have none, so no search may be added later.
+    /// Returns false if no search can find a worker. It removes the exhausted searches from the end of the list, so no
+    /// search may be added later.
     pub(super) fn may_have_room(&mut self, candidates: &mut Candidates<'a>) -> bool {
         while let Some(last) = self.0.last() {
             let may_have_room = match last.requirements().filter(|requirements| !requirements.resources.is_empty()) {

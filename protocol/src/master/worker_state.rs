@@ -18,9 +18,9 @@ use crate::worker::Held;
 pub(super) struct WorkerState {
     /// Its session, if it has one.
     pub(super) session: Option<NodeSession>,
-    /// The way to an outside worker. `None` for the worker of a node.
+    /// The node through which an external worker is reached. `None` for the worker of a node.
     pub(super) route: Option<RelayNode>,
-    /// The process of an outside worker, from its last `Hello`.
+    /// The process of an external worker, from its last `Hello`.
     pub(super) program: Option<Program>,
     /// True if messages can reach it.
     pub(super) is_linked: bool,
@@ -32,14 +32,14 @@ pub(super) struct WorkerState {
     pub(super) is_welcome: bool,
     /// True if there is evidence that the process of its session is dead, and no `Hello` has come since.
     pub(super) is_dead: bool,
-    /// True if it has handed back an attempt since its last report, because it had no room.
+    /// True if it has handed back an attempt since its last report, because it was full.
     pub(super) is_full: bool,
     pub(super) ledger: WorkerLedger,
     /// The number of hooks that it has got since its last other task.
     pub(super) hooks_in_a_row: u64,
-    /// Grants whose dispatch found no room on the current link.
+    /// Grants whose dispatch was not sent, because the current link was congested.
     pub(super) unsent: BTreeSet<Fence>,
-    /// True if it has given up an attempt that may have started, for example because its program fell silent.
+    /// True if it has given up an attempt that may have started, for example because its program stopped responding.
     pub(super) has_lost_attempt: bool,
     /// The time at which it sent a renewal that has not been passed to the replica yet, by its own clock.
     pub(super) asked: Option<Nanos>,
@@ -47,11 +47,11 @@ pub(super) struct WorkerState {
     pub(super) proposed: Option<Nanos>,
 }
 
-/// The node that speaks for an outside worker.
+/// The node that represents an external worker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct RelayNode {
     pub(super) via: NodeId,
-    /// The number of the worker's moves until it came there.
+    /// The number of times that the worker had moved to another node when it arrived at this one.
     pub(super) moves: Incarnation,
 }
 
@@ -85,7 +85,7 @@ impl WorkerState {
         self.session.as_ref().filter(|session| session.incarnation == incarnation)
     }
 
-    /// Returns the session under which it may get work at this time, if it has room.
+    /// Returns the session under which it may get work at this time, regardless of its load.
     pub(super) fn present(&self, now: ClusterTime) -> Option<&NodeSession> {
         let session = self.session_of(self.greeted?)?;
         let is_fit = self.is_linked && !self.is_dead && session.deadline > now;
@@ -100,7 +100,7 @@ impl WorkerState {
             && self.greeted.and_then(|run| self.session_of(run)).is_some_and(|own| own.session == session)
     }
 
-    /// Returns the node and the process of an outside worker.
+    /// Returns the node and the process of an external worker.
     pub(super) fn outside(&self) -> Option<Outside> {
         Some(Outside { via: self.route?.via, program: self.program.clone()? })
     }

@@ -28,14 +28,15 @@ pub(super) struct WorkerTable {
     own: NodeId,
     now: ClusterTime,
     pauses: Pauses,
-    /// The version of the cluster, which decides the reach of a drain. `None` until the pauses are known.
+    /// The version of the cluster, which decides which external workers the drain of a node affects. `None` until the
+    /// pauses are known.
     version: Option<Version>,
     workers: BTreeMap<NodeId, WorkerState>,
     changed: BTreeSet<NodeId>,
     indexed: BTreeMap<NodeId, IndexKeys>,
     offers: OfferIndex,
     deadlines: BTreeSet<(ClusterTime, NodeId)>,
-    /// The outside workers, by the nodes that speak for them.
+    /// The external workers, by the nodes that represent them.
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
     /// The nodes whose extra slot is free, with their spare resources and no load rank. `None` until there is a hook.
@@ -46,7 +47,7 @@ pub(super) struct WorkerTable {
     earmarks: Earmarks,
     /// `None` until a task has a tenant.
     tenant_sums: Option<TenantSums>,
-    /// The workers with a slot at which a task has collected its resources.
+    /// The workers that have a free slot, and at which an earmark has collected all its resources.
     collected: BTreeSet<NodeId>,
     pub(super) flapping: Flapping,
 }
@@ -98,7 +99,7 @@ impl WorkerTable {
         removed.iter().for_each(|node| self.remove(node));
     }
 
-    /// Records the orders of operators. It visits all workers.
+    /// Records the operators' pauses and drains. It visits all workers.
     pub(super) fn set_pauses(&mut self, pauses: &Pauses, version: Version) {
         let has_risen = self.version.replace(version) != Some(version);
         let differs = |node: NodeId| {
@@ -137,7 +138,7 @@ impl WorkerTable {
         }
     }
 
-    /// Sums up the holdings of each tenant from here on. The first call visits all workers.
+    /// Sums up the slots and resources of each tenant from here on. The first call visits all workers.
     pub(super) fn index_tenants(&mut self) {
         if self.tenant_sums.is_none() {
             self.tenant_sums = Some(TenantSums::default());
@@ -223,7 +224,7 @@ impl WorkerTable {
         self.extra_slots.as_ref()
     }
 
-    /// Returns the outside workers that work through a node.
+    /// Returns the external workers that work through a node.
     pub(super) fn outside_at(&mut self, node: NodeId) -> Vec<NodeId> {
         self.index_changed();
         self.routes.range((node, NodeId(0))..=(node, NodeId(u64::MAX))).map(|&(_, worker)| worker).collect()

@@ -18,7 +18,7 @@ use crate::types::{JobId, NodeId};
 /// The workers for the tasks of one task class, in the order in which the filter is asked about them.
 pub(in crate::master) struct WorkerSearch<'a> {
     task: PlacementRequest<'a>,
-    /// The workers with room in the index, and those of them that were not read yet.
+    /// The workers with a free slot in the index. `unread` is the part of them that the search has not read yet.
     free: &'a BTreeSet<LoadRank>,
     unread: btree_set::Range<'a, LoadRank>,
     /// The unread workers that may have the spare resources, if the tasks ask for some. They replace `unread`.
@@ -30,7 +30,7 @@ pub(in crate::master) struct WorkerSearch<'a> {
 }
 
 impl<'a> WorkerSearch<'a> {
-    /// Returns `None` if no worker has the handler, the labels and the spare resources.
+    /// Returns `None` if no worker has the handler, the labels and the spare resources that the class needs.
     pub(in crate::master) fn new(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Option<Self> {
         if class.requirements.resources.is_empty() {
             return Self::ranked(class, None, candidates);
@@ -49,7 +49,7 @@ impl<'a> WorkerSearch<'a> {
         Some(Self { task, free, unread, with_spare: None, read: BinaryHeap::new(), probes })
     }
 
-    /// Returns the requirements of these tasks. They may have other tenants.
+    /// Returns the requirements of these tasks. Tasks that share the search may differ in their tenant.
     pub(in crate::master) fn requirements(&self) -> &'a Requirements {
         self.task.class.requirements
     }
@@ -68,7 +68,8 @@ impl<'a> WorkerSearch<'a> {
         self.least_loaded(candidates).is_some()
     }
 
-    /// Returns the worker for the next task of this task class, if one has room and their job has, too.
+    /// Returns the worker for the next task of this class, if a worker has a free slot and the job's limit allows
+    /// another task. A failing worker that is due for a probe comes first.
     pub(in crate::master) fn pick(&mut self, candidates: &mut Candidates<'_>) -> Option<NodeId> {
         if !candidates.jobs.has(self.job()) {
             return None;
@@ -81,7 +82,8 @@ impl<'a> WorkerSearch<'a> {
         self.least_loaded(candidates)
     }
 
-    /// Returns the least loaded of the best workers with room, or the tightest fit for resources.
+    /// Returns the least loaded of the best workers with a free slot. For a task with resources, it returns the
+    /// tightest fit.
     pub(in crate::master) fn least_loaded(&mut self, candidates: &mut Candidates<'_>) -> Option<NodeId> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);

@@ -1,5 +1,5 @@
 //! The maintenance of faults: the master records the outcomes of attempts, and checks where the affected works are
-//! running.
+//! running. The parent module defines these terms.
 
 use super::{LAPSE, key_of};
 use crate::master::candidates::Candidates;
@@ -9,7 +9,7 @@ use crate::state::{LiveTask, Outcome, ReleaseCause, Site, Suspension};
 use crate::types::{ClusterTime, Fence, NodeId, TaskId};
 
 impl Master {
-    /// Learns from the outcome of an attempt that still has its grant.
+    /// Records the success or failure of an attempt that still has its grant.
     pub(in crate::master) fn learn(&mut self, task: TaskId, outcome: &Outcome, now: ClusterTime) {
         let Some((task, grant, _)) = self.live_tasks.granted(task) else { return };
         let site = site_of(task, grant.node);
@@ -18,9 +18,9 @@ impl Master {
             | Outcome::Suspended(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)) => {
                 self.faults.on_done(task, site)
             }
-            // The obstacle may be the same at every worker.
+            // The reason for the pause may be the same at every worker, so it says nothing about this one.
             Outcome::Suspended(Suspension::Pause(_) | Suspension::Hold(_)) => {}
-            // Other tasks of the same work may need other directories.
+            // A decline says nothing about the work, because its other tasks may need other directories.
             Outcome::Declined { .. } => {}
             Outcome::Failed { message, .. } | Outcome::Faulted { message, .. } => {
                 self.faults.on_failed(task, site, message, now)
@@ -29,7 +29,7 @@ impl Master {
         self.has_faults_to_note |= !self.faults.is_empty();
     }
 
-    /// Learns from an attempt whose grant ends, if the master has taken it back for its time limit.
+    /// Records a failure if the master has taken this attempt back because it exceeded its time limit.
     pub(in crate::master) fn learn_timeout(&mut self, task: TaskId, fence: Fence, now: ClusterTime) {
         if self.releases.get(&(task, fence)) == Some(&ReleaseCause::TimedOut)
             && let Some((task, grant, _)) = self.live_tasks.granted(task)
@@ -38,7 +38,7 @@ impl Master {
         }
     }
 
-    /// Forgets the faults that no longer matter, and asks for a survey of the others.
+    /// Forgets the faults that no longer matter, and schedules a survey for the remaining ones.
     pub(in crate::master) fn review_faults(&mut self, now: ClusterTime) {
         self.has_faults_to_note |= !self.faults.is_empty();
         self.faults.by_work.retain_mut(|(_, faults)| {
@@ -46,7 +46,8 @@ impl Master {
                 while fault.retries.first().is_some_and(|&task| self.live_tasks.item(task).is_none()) {
                     fault.retries.pop_first();
                 }
-                // Soon after the lapse, one failure makes the place failing again.
+                // Keep the record for a while after it has lapsed, so that one more failure makes the place failing
+                // again.
                 !fault.retries.is_empty() || now < fault.lapses_at() + LAPSE
             });
             faults.unproven.retain(|place| faults.places.contains_key(place));
@@ -57,7 +58,8 @@ impl Master {
         self.faults.needs_survey = !self.faults.is_empty();
     }
 
-    /// Finds the attempts of the blamed works, if that is due. It visits all workers, so that no placement has to.
+    /// Finds the sites at which the works with faults are running, if a survey is due. It visits all workers, so that
+    /// no placement has to.
     pub(in crate::master) fn survey_faults(&mut self) {
         if !std::mem::take(&mut self.faults.needs_survey) {
             return;
@@ -72,7 +74,8 @@ impl Master {
         }
     }
 
-    /// Ends the complete earmarks at workers that their tasks have come to avoid. They would bar other works (M10).
+    /// Ends the complete earmarks at workers that their tasks now avoid. Those tasks will not start there, so the
+    /// earmarks would only block other works (M10 in `docs/internals/rules.md`).
     pub(in crate::master) fn end_blamed_earmarks(&mut self, now: ClusterTime) {
         if self.faults.is_empty() {
             return;

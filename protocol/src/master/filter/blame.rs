@@ -2,10 +2,11 @@
 //! records the failures.
 //!
 //! A place is a single GPU if the grant names GPUs, and otherwise a worker. A **probe** is a single task that is sent
-//! to a place to find out whether it works again.
+//! to a place to find out whether it works again. For example, if a task fails on a worker whose disk is full, its
+//! retry goes to another worker, even though the broken one is idle.
 //!
 //! * While its avoidance is `Required`, a retry waits for the best place that exists, even if that place is busy.
-//! * A failing place gets only probes, as long as another place exists (M11).
+//! * A failing place gets only probes, as long as another place exists (M11 in `docs/internals/rules.md`).
 //! * While its work is running at a better place, a retry returns to the place of its failure only as a probe. If
 //!   several tasks have failed there, then for a limited time it is enough that a better place exists (M12).
 
@@ -19,7 +20,7 @@ use crate::state::{GpuSet, Site};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
 
-/// The facts that judge the places for one task class.
+/// The failure records by which the places are ranked for one task class.
 #[derive(Clone, Copy)]
 pub(in crate::master) struct Blame<'a> {
     class: TaskClassRef<'a>,
@@ -31,36 +32,41 @@ pub(in crate::master) struct Blame<'a> {
     running: Option<(Suspicion, Option<TaskId>)>,
 }
 
-/// The evidence against a place. The least is the best.
+/// The evidence against a place. A smaller value is better.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(in crate::master) struct Suspicion {
     is_failing: bool,
     tried: Tried,
 }
 
-/// The failure history of the task itself. A failure on one GPU may be that of the whole worker.
+/// The relation of a place to the task's own failures. A failure on one GPU may be a fault of the whole worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum Tried {
     #[default]
     Never,
-    /// Never, but other tasks have failed here, and this is its last try. It only lowers the rank.
+    /// The task has not failed here, but other tasks have, and this is its last attempt. This only lowers the rank.
     ByOthers,
+    /// The task has failed on another GPU of this worker.
     OtherGpu,
-    /// Another GPU of this worker, and other tasks have failed on this one.
+    /// The task has failed on another GPU of this worker, and other tasks have failed on this GPU.
     OtherGpuInVain,
     Here,
 }
 
 /// The rule that keeps a task from a place.
 enum Bar<'a> {
+    /// The task has failed here, and must still wait for a better place.
     Required,
+    /// The place is failing, and another one is not.
     Failing(&'a FaultRecord),
+    /// The task has failed here, and its work is running at a better place.
     RunsElsewhere(&'a FaultRecord),
+    /// The task and other tasks have failed here, and a better place exists.
     Shared(&'a FaultRecord),
 }
 
 impl<'a> Blame<'a> {
-    /// Returns the facts for a task that no offer suits.
+    /// Returns the records without comparing any workers, as for a task that no worker can run.
     pub(in crate::master) fn unserved(class: TaskClassRef<'a>, cluster: ClusterView<'a>) -> Self {
         Self {
             class,
@@ -71,13 +77,15 @@ impl<'a> Blame<'a> {
         }
     }
 
-    /// Returns the facts for a task that has its worker. Only failures cause a search.
+    /// Returns the records for a task whose earmark has already chosen its worker. Other workers are compared only if
+    /// there were failures.
     pub(super) fn collecting(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Self {
         let blame = Self::unserved(class, candidates.cluster_view());
         if blame.is_blank() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
     }
 
-    /// Returns `None` if no offer suits. Its searches end at the first suitable worker without suspicion.
+    /// Compares the suitable workers, up to the first one without suspicion. Returns `None` if no worker can run the
+    /// task. `known` is a worker that is known to be suitable.
     pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         let blame = Self::unserved(class, candidates.cluster_view());
         let group = blame.cluster.workers.offers().narrowest(class.requirements)?;
@@ -87,7 +95,8 @@ impl<'a> Blame<'a> {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
-        // A worker that has not greeted a new master yet counts, too. A parent may be waiting for this very task.
+        // A worker that has not greeted a new master yet counts, too. A worker with waiting parents does not, because a
+        // parent may be waiting for this very task.
         let may_serve = |node| {
             let session = blame.cluster.workers.get(&node).and_then(|worker| worker.session.as_ref());
             session.is_some_and(|it| it.offer.held_by_parents.is_empty())
@@ -123,7 +132,7 @@ impl<'a> Blame<'a> {
             && self.choose(worker.node, self.all_gpus(worker.node), allows).is_some()
     }
 
-    /// Returns the end of a refusal.
+    /// Returns the time or event at which this rule stops rejecting the worker.
     pub(super) fn end(&self, task: TaskId, worker: &Candidate<'_>) -> WaitEnd {
         match self.first_bar(worker) {
             Some(Bar::Required) => WaitEnd::at(self.cluster.live_tasks.patient_until(task, self.cluster.now)),
@@ -162,7 +171,8 @@ impl<'a> Blame<'a> {
         if is_return && self.class.must_avoid && suspicion > self.best {
             return Some(Bar::Required);
         }
-        // The next pause begins after the placement, so only its first grant at a worker may be a probe.
+        // The time of the next probe is updated only after the placement, so only the placement's first grant at a
+        // worker may be a probe.
         let fault = self.fault(place).filter(|fault| worker.has_new_grant || !self.is_probe_due(fault))?;
         if suspicion.is_failing && !self.best.is_failing {
             return Some(Bar::Failing(fault));

@@ -1,5 +1,5 @@
-//! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth
-//! (D40).
+//! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth (D40
+//! in `docs/internals/rules.md`).
 //!
 //! A top-level task has the top depth, and a child is one level deeper than its parent. A waiting parent lends its
 //! slot, but still counts against the limit of its own depth. The slot can therefore go to a child but not to the next
@@ -14,7 +14,7 @@ use crate::mutants::{Bug, is_on};
 use crate::state::{Depth, Nesting, Requirements};
 use crate::waits::{Unfit, WaitEnd};
 
-/// The attempts of one worker by depth, and its bounds.
+/// The number of one worker's attempts at each depth, and the worker's limits for them.
 pub(in crate::master) struct DepthRoom {
     nesting: Nesting,
     loads: SlotsByDepth,
@@ -25,7 +25,7 @@ pub(in crate::master) struct DepthRoom {
 pub(in crate::master) struct Depths(u64);
 
 impl DepthRoom {
-    /// Counts the attempts of a worker. Returns `None` at once if no parent waits there.
+    /// Counts the attempts of a worker. Returns `None` if no parent waits there.
     pub(in crate::master) fn of(worker: &WorkerState) -> Option<Box<Self>> {
         Some(Box::new(Self {
             nesting: worker.session.as_ref()?.offer.nesting?,
@@ -38,7 +38,7 @@ impl DepthRoom {
         self.loads.0[depth.index()] += 1;
     }
 
-    /// Returns the depths of which the worker gets no task.
+    /// Returns the depths at which the worker accepts no further task.
     pub(in crate::master) fn closed(&self) -> Depths {
         let Nesting { per_depth, min_depth, .. } = self.nesting;
         let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
@@ -49,7 +49,8 @@ impl DepthRoom {
 }
 
 impl WorkerState {
-    /// Returns true if the depth of a task has room for it. Otherwise its earmark would hold up the children.
+    /// Returns true if the worker accepts another task of this depth. If it does not, an earmark for the task would
+    /// block the children of the waiting parents.
     pub(in crate::master) fn has_room_at_depth(&self, requirements: &Requirements) -> bool {
         DepthRoom::of(self).is_none_or(|room| !room.closed().contains(requirements.depth))
     }
@@ -66,7 +67,8 @@ impl Depths {
     }
 }
 
-/// Names the attempts of the same depth, and the deeper ones for which these may wait.
+/// Returns the attempts whose end a rejected task waits for: attempts of the same depth, and the deeper ones for which
+/// these may be waiting.
 pub(super) fn end(requirements: &Requirements, ledger: &WorkerLedger) -> WaitEnd {
     ledger.end_of(|holding| holding.takes_slot() && holding.requirements.depth >= requirements.depth)
 }

@@ -1,6 +1,8 @@
 //! The filter rule for earmarks: a task must not delay another task for which the worker's resources are reserved.
 //!
-//! The module `resources` creates the earmarks.
+//! Suppose that a large task has reserved a worker's CPUs with an *earmark*. A small task may still start there if it
+//! leaves enough for the large one, or if its time limit ends before the large task could start anyway. The module
+//! `resources` creates the earmarks.
 
 use super::{GrantPurpose, PlacementRequest};
 use crate::master::candidates::ClusterView;
@@ -13,7 +15,7 @@ use crate::waits::{Blocker, Unfit, WaitEnd};
 pub(in crate::master) struct Spare<'a> {
     pub(in crate::master) amounts: Resources,
     earmarks: Vec<Earmark>,
-    /// The grants with resources of this placement.
+    /// The grants of this placement that hold resources.
     placed: Vec<Booking<'a>>,
 }
 
@@ -35,7 +37,8 @@ impl<'a> Spare<'a> {
         }
     }
 
-    /// Names the other tasks for which the worker keeps resources, and the time by which a task would have to end.
+    /// Returns what a rejected task waits for: the other tasks that have earmarks at this worker, or the earliest time
+    /// by which one of them starts.
     pub(super) fn end(&self, id: TaskId, task: &PlacementRequest<'_>, cluster: ClusterView<'_>) -> WaitEnd {
         let end = task.class.time_limit.map(|limit| cluster.now + limit);
         let starts = self.in_the_way(task.class.requirements, end).filter_map(|earmark| earmark.latest_start);
@@ -52,7 +55,8 @@ impl<'a> Spare<'a> {
         self.placed.push(booking);
     }
 
-    /// Returns true if `next` would take a resource that a task collects, and no older task has earmarked it (M9).
+    /// Returns true if `next` would take a resource that the given waiting task needs to collect, and no older task has
+    /// earmarked that resource (M9 in `docs/internals/rules.md`).
     pub(in crate::master) fn is_contested(
         &self,
         free: &Resources,
@@ -67,7 +71,7 @@ impl<'a> Spare<'a> {
         })
     }
 
-    /// Keeps resources of a worker for a task, and returns them.
+    /// Reserves resources of a worker for a task, and returns the reserved amounts.
     pub(in crate::master) fn earmark(
         &mut self,
         (id, requirements): (TaskId, &Requirements),

@@ -1,8 +1,9 @@
 //! The filter rule for isolation: no task starts beside a suspect, which is a task under which several workers have
 //! died.
 //!
-//! If the worker dies again during this **trial**, the suspect is the likely cause. `placement` chooses the worker for
-//! it.
+//! Suppose that a task uses so much memory that its worker is killed, along with the other tasks there. To find out
+//! which task is the cause, the master runs each suspect on a worker where nothing else is starting. If the worker dies
+//! again during this **trial**, the suspect is the likely cause. `placement` chooses the worker for the trial.
 
 use super::PlacementRequest;
 use crate::master::live_tasks::LiveTasks;
@@ -22,7 +23,7 @@ pub(in crate::master) struct Isolation {
 #[derive(Clone, Copy)]
 pub(in crate::master) struct Trial {
     pub(in crate::master) suspect: TaskId,
-    /// `None` if it has not begun.
+    /// `None` if the trial has not begun.
     pub(in crate::master) until: Option<ClusterTime>,
 }
 

@@ -30,7 +30,7 @@ use crate::state::{GpuSet, Requirements};
 use crate::types::{NodeId, TaskId};
 use crate::waits::{Unfit, WaitEnd};
 
-/// A task that asks for a worker, or all tasks of one task class.
+/// A request for a worker, on behalf of one task or of all tasks of a task class.
 #[derive(Clone, Copy)]
 pub(super) struct PlacementRequest<'a> {
     pub(super) class: TaskClassRef<'a>,
@@ -46,7 +46,7 @@ pub(super) enum GrantPurpose {
     Collect,
 }
 
-/// The position of a worker among those that would take a task. The least one is the best.
+/// The position of a worker among those that would take a task. A smaller rank is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WorkerRank {
     pub(super) blame: Suspicion,
@@ -54,12 +54,13 @@ pub(super) struct WorkerRank {
 }
 
 impl<'a> PlacementRequest<'a> {
-    /// Returns `None` if no worker passes [`Candidates::check_offer`]. `known` does, and usually spares a search.
+    /// Returns `None` if no worker passes [`Candidates::check_offer`]. `known` is a worker that is known to pass, which
+    /// usually saves a search.
     pub(super) fn new(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         Some(Self { class, blame: Blame::new(class, known, candidates)?, purpose: GrantPurpose::Ordinary })
     }
 
-    /// Returns a task whose earmark is complete.
+    /// Returns the request of a task whose earmark has collected all its resources.
     pub(super) fn collecting(id: TaskId, requirements: &'a Requirements, candidates: &Candidates<'a>) -> Self {
         let class = candidates.cluster_view().live_tasks.class_ref_of(id, requirements);
         let blame = Blame::collecting(class, candidates);
@@ -118,7 +119,7 @@ impl Candidates<'_> {
         Err(Unfit::UNREACHABLE)
     }
 
-    /// Returns the end of a reason that [`Self::admit`] has given.
+    /// Returns the time or event at which a reason from [`Self::admit`] stops applying.
     pub(super) fn end_of(&mut self, unfit: Unfit, id: TaskId, task: &PlacementRequest<'_>, node: NodeId) -> WaitEnd {
         let (cluster, requirements) = (self.cluster_view(), task.class.requirements);
         let worker = &cluster.workers[&node];

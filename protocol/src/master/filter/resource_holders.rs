@@ -34,7 +34,7 @@ pub(in crate::master) struct ResourceHolders<'a> {
     is_stalled: bool,
 }
 
-/// The slots and processors of some resource holders, including the lent ones.
+/// The slots and CPUs of some resource holders, including the lent ones.
 #[derive(Clone, Copy, Default)]
 struct HolderUsage {
     slots: u32,
@@ -44,10 +44,10 @@ struct HolderUsage {
 /// The part of a resource that must stay free when a resource holder starts.
 #[derive(Clone, Copy)]
 enum Margin {
-    /// It borrows from other depths, and leaves room for a child of its own size. The amount of the waiting parents
-    /// bounds that, so that a small parent costs its large children no place.
+    /// The task borrows from parents of other depths, and must leave enough for a child of its own size. The margin is
+    /// at most what the waiting parents hold, so that small parents do not keep their large children out.
     Child,
-    /// It would borrow from its peers, so it cannot start beside them.
+    /// The task would borrow from its peers. It needs the whole resource, so it cannot start beside them.
     All,
 }
 
@@ -73,8 +73,8 @@ impl<'a> ResourceHolders<'a> {
         }
     }
 
-    /// Returns the requirements with the margin added: the amounts that must be free for the task to start. No margin
-    /// reaches beyond the offer.
+    /// Returns the requirements with the margin added: the amounts that must be free for the task to start. They never
+    /// exceed the worker's offer because of the margin.
     pub(in crate::master) fn with_margin<'n>(&self, requirements: &'n Requirements) -> Cow<'n, Requirements> {
         let Some(margin) = self.margin(requirements) else { return Cow::Borrowed(requirements) };
         let mut wider = requirements.clone();
@@ -109,7 +109,7 @@ impl<'a> ResourceHolders<'a> {
 }
 
 impl HolderUsage {
-    /// Returns true if this load leaves a slot and the processors for a task.
+    /// Returns true if this usage leaves a slot and enough CPUs for a task within `bound`.
     fn leaves(self, requirements: &Requirements, bound: Self) -> bool {
         self.slots < bound.slots && requirements.resources.cpus <= bound.cpus.saturating_sub(self.cpus)
     }

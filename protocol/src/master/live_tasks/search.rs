@@ -1,4 +1,8 @@
 //! The search for the ready tasks that a placement considers.
+//!
+//! A placement must not visit every queue, because there may be very many. The queues are sorted by their requirements,
+//! which begin with the task type and the first label. This pair is called a *beginning*, and a worker's offer
+//! determines the beginnings that it can serve.
 
 use std::collections::BTreeSet;
 
@@ -8,9 +12,9 @@ use crate::master::order::ReadyTasks;
 use crate::state::{Requirements, WorkerOffer};
 
 impl LiveTasks {
-    /// Returns the ready tasks by task class. Isolated ones and those of paused kinds are not included, and neither are
-    /// most of those that no worker with one of these offers can run. If there are very many tenants, some of them are
-    /// included, from `tenant` on.
+    /// Returns the ready tasks by task class. It omits isolated suspects, paused kinds, and most tasks that no worker
+    /// with one of these offers can run. If there are very many tenants, it includes only some of them, starting at
+    /// `tenant`.
     pub(in crate::master) fn ready<'a>(
         &'a self,
         offers: &[&'a WorkerOffer],
@@ -41,7 +45,8 @@ impl LiveTasks {
         visited.filter(|(class, _)| !class.is_isolated && !self.pauses().is_paused(&class.requirements.kind))
     }
 
-    /// Returns one set of requirements for each beginning that [`LiveTasks::ready`] finds only with an offer.
+    /// Returns one set of requirements for each beginning that [`LiveTasks::ready`] finds only if it is given a
+    /// matching offer.
     pub(in crate::master) fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
         let seek = move |requirements: Requirements| {
             let begin = TaskClass::plain(requirements);

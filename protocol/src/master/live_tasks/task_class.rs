@@ -24,7 +24,8 @@ pub(in crate::master) struct TaskClass {
     /// task classes come last.
     pub(in crate::master) is_isolated: bool,
     pub(super) requirements: Requirements,
-    /// Sites at which the task has failed, workers that were lost while it ran there, and those that have passed it on.
+    /// Sites at which the task has failed, workers that were lost while it ran there, and workers that declined it
+    /// although they could run it.
     avoids: Vec<Site>,
     /// True if the task waits for a worker that it does not avoid.
     must_avoid: bool,
@@ -34,7 +35,7 @@ pub(in crate::master) struct TaskClass {
 #[derive(Clone, Copy, Debug)]
 pub(in crate::master) struct TaskClassRef<'a> {
     pub(in crate::master) requirements: &'a Requirements,
-    /// The [time limit](Requirements::time_limit) of the task that asks. It can differ within a class.
+    /// The [time limit](Requirements::time_limit) of the task that is being placed. It can differ within a class.
     pub(in crate::master) time_limit: Option<Duration>,
     pub(in crate::master) avoids: &'a [Site],
     pub(in crate::master) must_avoid: bool,
@@ -125,8 +126,9 @@ impl Avoidance {
                 _ => Self::Preferred,
             };
         }
-        // A single death of a worker says little, and the restarted node has room. So such a task does not wait for
-        // another worker. Nor does one that has had its wait, and has failed twice at one site.
+        // A single death of a worker says little, and the restarted node has free slots, so such a task does not wait
+        // for another worker. Neither does a task that has failed twice at one site, because it has already waited
+        // once.
         let has_returned = failure_history.failures as usize > failure_history.failed_on.len();
         let until = if failure_history.failed_on.is_empty() || has_returned { since } else { since + TIMEOUT };
         if now < until { Self::Required(until) } else { Self::Preferred }
@@ -137,14 +139,14 @@ impl Avoidance {
     }
 }
 
-/// Returns true if so many workers have died under a task that one more could be its end. It may be the cause, or have
-/// run beside the cause.
+/// Returns true if so many workers have died while running a task that one more death could fail it. The task may be
+/// the cause, or may only have run beside the cause.
 pub(in crate::master) fn is_suspect(failure_history: &FailureHistory) -> bool {
     failure_history.deaths + 1 >= MAX_DEATHS && !is_on(Bug::SuspectsRunTogether)
 }
 
-/// The time after which an attempt is hardly the cause if its worker dies: it has run for longer than the attempts
-/// before it.
+/// Returns the length of a trial. An attempt that has run for this long is unlikely to be the cause if its worker dies,
+/// because it has outlasted the task's earlier attempts.
 pub(in crate::master) fn trial(failure_history: Option<&FailureHistory>) -> Duration {
     SETTLED + failure_history.map_or(Duration::ZERO, |failure_history| 2 * failure_history.longest)
 }
@@ -157,9 +159,10 @@ pub(super) fn rank(task: &LiveTask, avoidance: Avoidance) -> TaskRank {
     (Reverse(task.spec.priority), ran_ms, task.id)
 }
 
-/// The time that a task waits for a worker on which it has not failed, or which it has for itself, while another one
-/// has room.
+/// The time for which a task waits for a worker on which it has not failed, or on which it can run in isolation,
+/// although another worker has a free slot.
 pub(in crate::master) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The time after which an attempt that never lost a worker is hardly the cause of its worker's death.
+/// The running time after which an attempt is unlikely to be the cause of its worker's death, if its task has never
+/// lost a worker.
 pub(in crate::master) const SETTLED: Duration = Duration::from_secs(1);

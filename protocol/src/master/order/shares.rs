@@ -1,4 +1,5 @@
-//! The shares of submitters and of their tenants: the fraction of the cluster that their attempts hold (M7).
+//! The shares of submitters and of their tenants: the fraction of the cluster that their attempts hold (M7 in
+//! `docs/internals/rules.md`).
 //!
 //! The share of a submitter includes all its tenants, so that more jobs get it no more slots.
 //!
@@ -81,8 +82,8 @@ impl<'a> FairShares<'a> {
         self.fraction(&self.held(level, requirements), requirements)
     }
 
-    /// Returns true if tasks with `requirements` run, and one more would put their submitter ahead of that of `rival`.
-    /// Within one submitter, it compares the tenants.
+    /// Returns true if tasks with `requirements` are running, and one more would give their submitter a larger share
+    /// than the submitter of `rival`. If both have the same submitter, it compares their tenants.
     pub(in crate::master) fn has_enough(&self, requirements: &Requirements, rival: &Requirements) -> bool {
         let level = if requirements.submitter == rival.submitter { ShareLevel::Tenant } else { ShareLevel::Submitter };
         let after_start = |requirements: &Requirements| {
@@ -117,7 +118,7 @@ impl<'a> FairShares<'a> {
 }
 
 impl TenantSums {
-    /// Follows the changes of a ledger.
+    /// Applies the changes of a ledger to the sums.
     pub(in crate::master) fn follow(&mut self, ledger: &mut WorkerLedger) {
         ledger.report().for_each(|change| self.apply(change));
     }
@@ -154,7 +155,7 @@ impl TenantSums {
 }
 
 impl ShareUsage {
-    /// Adds an attempt that began at this time, or else subtracts one.
+    /// Adds an attempt that began at `since`, or subtracts one if that is `None`.
     fn change(&mut self, resources: &Resources, since: Option<ClusterTime>) {
         match since {
             Some(since) => {

@@ -1,7 +1,9 @@
-//! The placement of failure hooks, which must not wait behind the work that they report on (M13).
+//! The placement of failure hooks, which must not wait behind the work that they report on (M13 in
+//! `docs/internals/rules.md`).
 //!
-//! A worker that is not running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a
-//! flood of failures takes at most one slot of each worker from more urgent work.
+//! A hook is a task that the cluster submits after a failure, for example to send an alert. A worker that is not
+//! running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a flood of failures takes
+//! at most one slot of each worker from more urgent work.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -20,14 +22,16 @@ use crate::types::{NodeId, TaskId};
 /// The slot that a hook gets out of turn.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::master) enum HookSlot {
-    /// The next free one, before other tasks are placed. A handler may rely on the number of its slots.
+    /// The next free slot, before other tasks are placed. A handler may rely on its number of slots, so that is not
+    /// exceeded.
     Next,
-    /// One beyond the slots of a node, after other tasks are placed.
+    /// An extra slot beyond a node's own, after other tasks are placed. Only hooks that run a command use it.
     Extra,
 }
 
 impl HookSlot {
-    /// Returns true if such a hook may use this slot. One with resources also competes for them before other tasks.
+    /// Returns true if such a hook may use this slot. A command with resources also competes for them before other
+    /// tasks.
     fn suits(self, requirements: &Requirements) -> bool {
         match self {
             Self::Next => requirements.kind != EXEC || !requirements.resources.is_empty(),
@@ -90,14 +94,14 @@ fn find_extra_slot<'a>(
 }
 
 impl WorkerState {
-    /// Returns true if it is a node that would run the command of a hook beyond its slots.
+    /// Returns true if this worker is a node that would run the command of a hook beyond its slots.
     pub(in crate::master) fn has_extra_slot(&self) -> bool {
         let runs_commands =
             || self.session.as_ref().is_some_and(|it| it.offer.slots > 0 && it.offer.kinds.contains(EXEC));
         self.route.is_none() && !self.has_hook() && runs_commands() && !is_on(Bug::HasNoExtraSlot)
     }
 
-    /// Counts a grant for the row of hooks.
+    /// Updates the number of consecutive hooks after a grant.
     pub(in crate::master) fn count_grant(&mut self, requirements: &Requirements) {
         self.hooks_in_a_row = if requirements.depth == Depth::HOOK { self.hooks_in_a_row + 1 } else { 0 };
     }

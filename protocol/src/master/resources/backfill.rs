@@ -1,4 +1,5 @@
-//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are reserved (M8).
+//! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are reserved (M8 in
+//! `docs/internals/rules.md`).
 //!
 //! The time limits of a worker's attempts determine the **latest start** of an earmark: the time by which its resources
 //! are certainly free. Another task may start if its own time limit ends by then, or if it leaves enough resources at
@@ -31,7 +32,8 @@ pub(in crate::master) struct Earmark {
     surplus: Resources,
     /// True while the task waits for the permits that it has claimed.
     pub(super) lacks_permits: bool,
-    /// True if the task may wait for parents, whose children must pass it.
+    /// True if the earmark blocks only tasks of the top depth, because its task waits for permits or for parents to
+    /// end. The children of these parents must be able to start.
     pub(super) is_weak: bool,
     /// True if all that the task asks for is free.
     pub(super) is_complete: bool,
@@ -49,12 +51,13 @@ pub(in crate::master) struct ResourceForecast<'a> {
 }
 
 impl Earmark {
-    /// Returns an earmark that keeps at least these amounts. It needs an [update](Self::update).
+    /// Returns an earmark that reserves at least these amounts. It needs an [update](Self::update).
     pub(in crate::master) fn new(task: TaskId, kept: Resources) -> Self {
         Self { task, kept, ..Self::default() }
     }
 
-    /// Follows a change of the worker. The `earlier` earmarks are served first.
+    /// Recomputes the earmark after the worker's attempts or offer have changed. The `earlier` earmarks are served
+    /// first.
     pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], outlook: &ResourceForecast<'_>) {
         let ahead: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
         let free = outlook.free(&outlook.used, &ahead);
@@ -67,7 +70,7 @@ impl Earmark {
         self.is_complete = !self.is_weak && free.covers(asked);
         let (time, free_then) = outlook.first_with(&self.kept, &ahead).unzip();
         self.latest_start = time;
-        // Lent processors are free already, so the end of their lender would count them twice.
+        // Lent CPUs are free already, so the end of their lender would count them twice.
         self.surplus = free_then.filter(|_| outlook.offer.held_by_parents.cpus == 0).unwrap_or(free);
         self.surplus -= &self.kept;
     }
@@ -77,12 +80,12 @@ impl Earmark {
         !self.is_weak || depth == Depth::TOP
     }
 
-    /// Returns true if such an attempt may start.
+    /// Returns true if an attempt with this end and these resources may start without delaying the earmark's task.
     pub(in crate::master) fn lets_pass(&self, (end, asked): Booking<'_>) -> bool {
         self.is_in_time(end) || self.kept.iter().all(|(name, _)| asked.get(name) <= self.surplus.get(name))
     }
 
-    /// Counts an attempt that has passed.
+    /// Counts an attempt that [`Self::lets_pass`] has allowed to start.
     pub(in crate::master) fn count(&mut self, (end, asked): Booking<'_>) {
         if self.latest_start.is_none() || !self.is_in_time(end) {
             self.surplus -= asked;
@@ -102,7 +105,7 @@ impl Earmark {
 }
 
 impl<'a> ResourceForecast<'a> {
-    /// Reads a ledger, and the grants that it does not have yet.
+    /// Creates the forecast from a ledger, and from the grants of this placement that are not in the ledger yet.
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a WorkerLedger, placed: &[Booking<'a>]) -> Self {
         let end = |it: &LedgerEntry| if it.stage == LedgerStage::Stopping { Some(AT_ONCE) } else { it.ends_by() };
         let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.requirements.resources));
@@ -130,7 +133,8 @@ impl<'a> ResourceForecast<'a> {
     }
 }
 
-/// Returns the asked amounts up to the first that is not free: devices, then memory, then processors (M4).
+/// Returns the requested amounts, up to and including the first resource that is not free. The order is devices,
+/// memory, CPUs (M4).
 pub(in crate::master) fn collected_from(free: &Resources, asked: &Resources) -> Resources {
     let mut kept = asked.clone();
     if !free.covers_devices(asked) && !is_on(Bug::EarmarksEverything) {
@@ -141,5 +145,5 @@ pub(in crate::master) fn collected_from(free: &Resources, asked: &Resources) -> 
     kept
 }
 
-/// A time by which no new attempt ends.
+/// Stands for "immediately". It is earlier than the end of any new attempt.
 const AT_ONCE: ClusterTime = ClusterTime(0);

@@ -1,8 +1,12 @@
 //! Earmarks: reservations of a worker's resources for a waiting task, so that smaller tasks cannot starve it.
 //!
+//! Suppose that a task needs 8 CPUs, and a worker with 8 CPUs is running a stream of tasks with 1 CPU each. Without an
+//! earmark, the next small task would take each CPU that becomes free. With it, the large task *collects* the CPUs
+//! until it has all 8.
+//!
 //! A task collects its resources in a fixed order: devices, then memory, then CPUs. It keeps the resources that it has
 //! collected, and the free part of the first resource that it still lacks. So a task that waits for a GPU keeps no CPU
-//! idle (M4).
+//! idle (M4 in `docs/internals/rules.md`).
 //!
 //! An earmark is **behind parents** if waiting parents hold the resources that it lacks. Their children must be able to
 //! run, so such an earmark is **weak**: it blocks only tasks of the top depth, such as further parents (M5). The
@@ -40,7 +44,7 @@ pub(in crate::master) struct Earmarks {
     /// The earmarks of each worker, in their order.
     by_worker: BTreeMap<NodeId, Vec<Earmark>>,
     by_task: BTreeMap<TaskId, Earmarker>,
-    /// Those of these tasks that are members of jobs.
+    /// The tasks in `by_task` that are members of jobs.
     by_job: BTreeSet<(JobId, TaskId)>,
 }
 
@@ -54,7 +58,7 @@ struct Earmarker {
     nodes: Vec<NodeId>,
 }
 
-/// A task that has found no room.
+/// A task that has found no worker with enough free resources.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::master) struct WaitingTask {
     pub(in crate::master) id: TaskId,
@@ -115,7 +119,7 @@ impl Earmarks {
         self.by_worker.contains_key(&node)
     }
 
-    /// Follows a change of a worker.
+    /// Recomputes the earmarks of a worker after it has changed.
     pub(in crate::master) fn update(
         &mut self,
         node: NodeId,
@@ -141,8 +145,8 @@ impl Earmarks {
         self.at(node).find(|earmark| earmark.is_complete).map(|earmark| self.task_of(earmark))
     }
 
-    /// Returns the earmarks that hold at this time. A parent may need any task, so a weak one is suspended in
-    /// every second period.
+    /// Returns the earmarks that apply at this time. A waiting parent may depend on any task, so a weak earmark is
+    /// suspended in every second period.
     pub(in crate::master) fn in_force(&self, node: NodeId, now: ClusterTime) -> impl Iterator<Item = &Earmark> {
         let period = move |task| period(now.since(self.by_task[&task].since));
         self.at(node).filter(move |it| !it.is_weak || period(it.task).is_multiple_of(2))
@@ -212,7 +216,8 @@ impl ClusterView<'_> {
 }
 
 impl Master {
-    /// Ends the earmarks whose tasks could not use them, and makes those that no placement makes.
+    /// Ends the earmarks whose tasks could not use them. Also creates earmarks for the tasks that have returned their
+    /// permits, which no placement sees.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
         let (cluster, jobs) = (self.cluster_view(now), self.live_tasks.job_room());
         let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
@@ -248,7 +253,8 @@ impl Master {
     }
 }
 
-/// Returns the number of periods that a task has waited since its first earmark. Each one doubles its wait.
+/// Returns the number of periods that a task has waited since its first earmark. Each further period doubles the total
+/// wait.
 fn period(waited: Duration) -> usize {
     (waited.as_secs() / FIRST_PERIOD.as_secs()).checked_ilog2().map_or(0, |doublings| doublings as usize + 1)
 }

@@ -7,7 +7,8 @@
 //! # Invariants
 //!
 //! * The running and stopping attempts of a worker, and the grants in flight to it, count against its offer. The
-//!   replicated state rejects a grant beyond the offer (M1), so a wrong count costs only time.
+//!   replicated state rejects a grant beyond the offer (M1 in `docs/internals/rules.md`), so a wrong count costs only
+//!   time.
 //! * Nothing is indexed until a task asks for resources.
 
 mod backfill;

@@ -1,7 +1,8 @@
 //! Overtaking: the decision whether a task may start ahead of larger tasks that found no worker in the same placement.
 //!
-//! If the task would take resources that a larger task lacks, the larger task earmarks the worker instead (M3). So no
-//! resource is kept idle unless a task is about to be overtaken.
+//! Suppose that an older task needs 8 CPUs and finds no worker, and the next task needs only 1 CPU, which is free. If
+//! the smaller task would take resources that a larger task lacks, the larger task earmarks the worker instead (M3 in
+//! `docs/internals/rules.md`). So no resource is kept idle unless a task is about to be overtaken.
 //!
 //! A tenant gets no earmark for more than its share. Otherwise its large tasks would drive out the small tasks of other
 //! tenants.
@@ -22,7 +23,7 @@ use crate::types::{JobId, NodeId, TaskId};
 /// The tasks that one placement has passed over, and its new earmarks.
 #[derive(Default)]
 pub(in crate::master) struct Overtaking<'a> {
-    /// The first task of each worker search without room, in the order of the placement.
+    /// The first task of each worker search that found no worker, in the order of the placement.
     passed: Vec<NextTask<'a>>,
     pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
     /// The tasks of these earmarks.
@@ -30,18 +31,18 @@ pub(in crate::master) struct Overtaking<'a> {
     pub(in crate::master) kept_places: KeptPlaces<'a>,
 }
 
-/// The jobs whose remaining places are kept for larger members, each with one of these.
+/// The jobs whose remaining places are reserved for larger members, each with one of these members.
 pub(in crate::master) type KeptPlaces<'a> = BTreeMap<JobId, (TaskId, &'a Requirements)>;
 
 impl<'a> Overtaking<'a> {
-    /// Records a task that has found no room.
+    /// Records a task that has found no worker.
     pub(in crate::master) fn pass(&mut self, task: NextTask<'a>) {
         if !task.class.requirements.resources.is_empty() && !is_on(Bug::NeverEarmarks) {
             self.passed.push(task);
         }
     }
 
-    /// Returns true if all places that the job of `next` has left are kept for larger members.
+    /// Returns true if all places that the job of `next` has left are reserved for larger members.
     pub(in crate::master) fn is_job_taken(&mut self, next: NextTask<'a>, candidates: &Candidates<'a>) -> bool {
         let Some(job) = next.class.requirements.job.filter(|_| !is_on(Bug::KeepsNoPlaceInJob)) else { return false };
         let (cluster, left) = (candidates.cluster_view(), candidates.jobs.left(Some(job)));
@@ -62,7 +63,8 @@ impl<'a> Overtaking<'a> {
         last.is_some()
     }
 
-    /// Earmarks a worker if `next` must not overtake there, and returns true then.
+    /// Returns true if `next` must not overtake a larger task at this worker. In that case, the larger task earmarks
+    /// the worker.
     pub(in crate::master) fn prevent(
         &mut self,
         next: NextTask<'a>,
@@ -103,7 +105,8 @@ impl<'a> Overtaking<'a> {
 }
 
 impl NextTask<'_> {
-    /// Returns true if `next` is one of the next members of the same job. A job ends sooner if these fill its gaps.
+    /// Returns true if `next` is a slightly later member of the same job, which may overtake this task. A job ends
+    /// sooner if such members use the resources that would otherwise be idle.
     fn yields_to(self, next: Self) -> bool {
         let job = self.class.requirements.job;
         job.is_some()
@@ -117,5 +120,6 @@ impl NextTask<'_> {
     }
 }
 
-/// The greatest distance of ids at which later members of its job overtake a task freely.
+/// The greatest difference of ids at which a later member of a job may overtake an earlier one without causing an
+/// earmark.
 const LEEWAY: u64 = 64;

@@ -1,8 +1,9 @@
 //! The master's part in limits. Rule M15 in `docs/internals/rules.md` has a worked example.
 //!
 //! A task under a limit gets its permits before it gets a worker. The master reports each task that has found no worker
-//! although other tasks could use its permits, so that the state can pass the permits on. If that task finds resources
-//! while the other tasks have the permits, the master earmarks the resources for it.
+//! although other tasks could use its permits, so that the state can pass the permits on. This is called *passing over*
+//! the task. If that task finds resources while the other tasks have the permits, the master earmarks the resources for
+//! it.
 
 use std::collections::BTreeSet;
 
@@ -15,14 +16,16 @@ use crate::types::TaskId;
 /// The tasks that the master passes over.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct PassedOver {
-    /// The tasks for which that is proposed. The upkeep forgets them, so a lost proposal is repeated.
+    /// The tasks for which a `PassOver` is proposed. The periodic upkeep clears this set, so a lost proposal is
+    /// repeated.
     proposed: BTreeSet<TaskId>,
-    /// True if no entry was applied since the last look.
+    /// True if no entry was applied since the last check.
     pub(in crate::master) is_current: bool,
 }
 
 impl Master {
-    /// Passes over the tasks with contested permits that a complete placement has left.
+    /// Proposes to pass over the tasks that a complete placement has left without a worker, and whose permits other
+    /// tasks could use.
     pub(in crate::master) fn propose_passing_over(&mut self, commands: &mut Vec<Command>) {
         let PassedOver { proposed, is_current } = &mut self.passed_over;
         let Some(contested) = self.live_tasks.fresh().contested() else {
@@ -39,8 +42,9 @@ impl Master {
         commands.extend(proposed.difference(&known).map(|&task| Command::Master(MasterCommand::PassOver { task })));
     }
 
-    /// Turns a refused grant into an earmark, if its task gets the next permits. They would be idle otherwise, until
-    /// such resources are free again. No slot is kept, because that could stop all other work of a small worker.
+    /// Turns a rejected grant into an earmark, if its task is next in line for the permits. Otherwise the permits would
+    /// be idle until such resources are free again. No slot is reserved, because that could stop all other work on a
+    /// small worker.
     pub(in crate::master) fn earmark_for_claim(&mut self, id: TaskId) {
         if let Some(priority) = self.live_tasks.fresh().priority_of_claimant(id)
             && let Some(node) = self.live_tasks.reserved_for(id)

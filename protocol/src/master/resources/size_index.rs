@@ -1,19 +1,23 @@
 //! An index of workers by their spare GPUs, CPUs and memory.
+//!
+//! A placement uses it to find the tightest fit for a task. A *gap* is the spare resources of one worker. If none of
+//! the largest gaps covers a task, the placement can skip the task without a search.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::state::Resources;
 use crate::types::NodeId;
 
-/// The workers by their GPUs and processors, of which there are few different numbers, and then by their memory.
+/// The workers, grouped by their spare GPUs and CPUs, and sorted by spare memory within each group. There are few
+/// groups, because these two numbers have few different values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct SizeIndex(BTreeMap<(u64, u64), Alike>);
 
-/// The workers with equal spare GPUs and processors.
+/// The workers with equal spare GPUs and CPUs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Alike {
     by_memory: BTreeSet<(u64, NodeId)>,
-    /// The memory of the last one. Most searches pass them all by this number.
+    /// The largest amount in `by_memory`. Most searches can skip the whole group by comparing this number.
     most_memory: u64,
 }
 
