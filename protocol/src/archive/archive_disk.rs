@@ -15,8 +15,8 @@ pub trait ArchiveDisk {
     /// The cause, in words for an operator.
     fn list(&mut self) -> Result<Vec<FileName>, String>;
 
-    /// Writes a file whole or not at all, and makes it durable. A replacement for a file that goes afterwards may use
-    /// space that is otherwise kept free.
+    /// Writes a file whole or not at all, and makes it durable. If the file replaces one that is removed afterwards, it
+    /// may use disk space that is otherwise kept free.
     ///
     /// # Errors
     ///
@@ -41,7 +41,7 @@ pub trait ArchiveDisk {
     fn space(&mut self, demand: DiskDemand) -> ArchiveSpace;
 }
 
-/// The sizes that the cluster asks a disk to hold, in bytes.
+/// The sizes for which the cluster needs disk space, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskDemand {
     /// The quota, from which the greatest size of the log follows.
@@ -55,7 +55,7 @@ pub struct DiskDemand {
 pub struct ArchiveSpace {
     /// The size of its files.
     pub used: u64,
-    /// The size up to which its files leave room for the log at its largest.
+    /// The size up to which its files leave enough disk space for the log at its largest.
     pub budget: u64,
 }
 

@@ -1,4 +1,8 @@
 //! The archiver: it keeps the files of a node equal to the catalog, and answers the reads that need them.
+//!
+//! The *catalog* is the replicated list of *bundles*, the groups of archived tasks that share one file. Whenever it
+//! changes, and every ten seconds, a *review* compares it with the disk. The review removes files that are no longer
+//! listed, writes new bundles, fetches missing or damaged files from other nodes, and reports to the replica.
 
 mod reads;
 mod repair;
@@ -40,12 +44,12 @@ pub struct Archiver<S> {
     /// The reason why the last fetched file was not written. It lasts until one is written, or none is missing.
     unwritten_because: Option<String>,
     /// True from a failed write until no stored file is missing. Meanwhile no new file is written. Otherwise the voters
-    /// would fill the ends of their disks with different files, and none would have the whole archive.
+    /// would fill their remaining disk space with different files, and none would have the whole archive.
     fills_gaps_first: bool,
     /// The time before which the disk is not listed again.
     search_at: Nanos,
     size_limit: SizeLimit,
-    /// `Some` while the cluster works without this node among the holders.
+    /// `Some` while this node no longer holds the log, and is handing over its files.
     handover: Option<Handover>,
     report: Option<Report>,
     health: ArchiveHealth,
@@ -161,7 +165,8 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Effects) {
         match message {
-            // The file may be fine, and the other node must not take it for lost.
+            // The disk is not listed yet, so the file may be fine. Stay silent, because the other node would count it
+            // as lost.
             Message::Want { .. } if !self.copies.is_listed() => {}
             Message::Want { file, offset } => {
                 match self.copies.part(file, offset) {
@@ -240,8 +245,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.handover = Some(handover);
     }
 
-    /// Writes the bundles that the state still has, and brings existing files up to date. Reads get their turn after a
-    /// few files.
+    /// Writes the bundles whose tasks are still in the state, and rewrites the files that contain removed tasks. It
+    /// stops after a few files, so that reads are not delayed.
     fn update_files(&mut self, catalog: &Catalog) {
         let (mut writes, mut outdated) = (0, Vec::new());
         let waits = self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());

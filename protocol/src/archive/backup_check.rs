@@ -12,7 +12,7 @@ use super::{Assembly, Bundle, BundleContents, FileName, FilePart, count_unreadab
 use crate::state::State;
 use crate::version::Version;
 
-/// The files of the archive that a backup has had so far.
+/// The files of the archive that have been read from a backup so far.
 #[derive(Debug, Default)]
 pub struct BackupCheck {
     assembly: Assembly,

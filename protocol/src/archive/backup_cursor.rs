@@ -1,4 +1,7 @@
 //! The order in which a backup reads the files of the archive, part by part, while the cluster changes them.
+//!
+//! A backup repeats [`BackupCursor::query`] and [`BackupCursor::advance`] until no query is left. It reads the files in
+//! the order of their bundle numbers.
 
 use super::{FileName, FilePart};
 use crate::state::Query;
@@ -28,8 +31,8 @@ impl BackupCursor {
         (self.bundle < self.end).then_some(Query::ArchiveFile { bundle: self.bundle, offset: self.offset })
     }
 
-    /// Takes the answer to [`Self::query`], and returns the part if it belongs in the backup. A file that was replaced
-    /// meanwhile is read again from its start.
+    /// Takes the response to [`Self::query`], and returns the part if it belongs in the backup. A file that was
+    /// replaced meanwhile is read again from its start.
     pub fn advance(&mut self, answer: Option<FilePart>) -> Option<FilePart> {
         let Some(part) = answer.filter(|part| part.name.bundle < self.end) else {
             self.bundle = self.end;

@@ -1,5 +1,9 @@
 //! The files that this node has: on its disk, or in memory if it cannot write them.
 //!
+//! Each file holds one *bundle* of archived tasks, and each task is stored in *frames* that have their own checksums.
+//! So a copy can be partly damaged, and two damaged copies can be combined into a better one. A copy that is only in
+//! memory is called *borrowed*.
+//!
 //! # Invariants
 //!
 //! * A damaged file is replaced only by one in which more tasks are readable, or which lacks removed tasks.
@@ -48,7 +52,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         Self { is_listed: disk.is_none(), disk, demand, stored, garbage, borrowed, salvaged, table }
     }
 
-    /// Finds the files on the disk, unless that is done.
+    /// Finds the files on the disk, unless that was done before.
     pub(super) fn list(&mut self) -> Result<(), String> {
         let Some(disk) = self.disk.as_mut().filter(|_| !self.is_listed) else { return Ok(()) };
         let mut found = disk.list()?;
@@ -157,7 +161,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             Err(ReadError::Failed(_)) => return None,
         };
         let before = own.unreadable();
-        // The file with fewer tasks lacks removed ones, which must not come back.
+        // The file with fewer tasks is the one from which tasks were removed. These must not come back.
         let (name, combined) =
             if own_name.tasks <= name.tasks { (own_name, own.filled(fetched)) } else { (name, fetched.filled(own)) };
         let unreadable = combined.unreadable();

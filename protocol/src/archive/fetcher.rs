@@ -1,5 +1,8 @@
 //! Fetching a missing file from the other nodes with the log: one file, and one part of it, at a time.
 //!
+//! Suppose that this node's copy of a file is damaged. The fetcher asks one node after another until it has an intact
+//! copy. If it gets none, it records the failure, and the archiver tries again later.
+//!
 //! # Invariants
 //!
 //! * A file counts as lost only after every other voter has said that it lacks the file, or has sent a damaged copy.
@@ -21,20 +24,20 @@ pub(super) struct Fetcher {
     running: Option<FileFetch>,
     /// By the numbers of their bundles.
     failures: BTreeMap<u64, FetchFailure>,
-    /// The nodes that have not answered the last time. They are asked last.
+    /// The nodes that did not respond when they were last asked. They are asked last.
     silent: Vec<NodeId>,
 }
 
 #[derive(Debug)]
 struct FileFetch {
     file: FileName,
-    /// The nodes that are left to ask, the present one last. Each has true if it is a voter.
+    /// The nodes that remain to be asked, each with true if it is a voter. The last one is being asked now.
     nodes: Vec<(NodeId, bool)>,
     assembly: Assembly,
     deadline: Nanos,
     /// False if a node that may have the only copy has not answered.
     is_conclusive: bool,
-    /// The former voter that has offered its copy, unless that copy cannot be had.
+    /// The former voter that has offered its copy, unless that copy cannot be fetched or written.
     offered_by: Option<NodeId>,
 }
 
@@ -44,7 +47,7 @@ struct FetchFailure {
     retry_at: Nanos,
     /// The time since which no node has had an intact copy of the file.
     lost_since: Option<Nanos>,
-    /// The former voter whose copy has nothing more to give.
+    /// The former voter whose copy has no further intact task that this node lacks.
     exhausted: Option<NodeId>,
 }
 
@@ -73,7 +76,7 @@ impl Fetcher {
         self.failures.get(&file.bundle).is_some_and(|failure| now < failure.ended_at + PAUSE_MIN)
     }
 
-    /// Returns the time from which on this file is fetched although no read waits for it.
+    /// Returns the time of the next fetch of this file, if no read asks for it earlier.
     pub(super) fn retry_at(&self, file: FileName) -> Nanos {
         self.failures.get(&file.bundle).map_or(Nanos(0), |failure| failure.retry_at)
     }
@@ -98,7 +101,7 @@ impl Fetcher {
         }
     }
 
-    /// Begins to ask the other holders for a file, and at last a former voter that has offered it.
+    /// Begins to ask the other holders for a file, and finally a former voter that has offered it.
     pub(super) fn start(
         &mut self,
         now: Nanos,
@@ -177,7 +180,8 @@ impl Fetcher {
         let earlier = self.failures.get(&fetch.file.bundle);
         let lost_since = earlier.and_then(|it| it.lost_since).or(fetch.is_conclusive.then_some(now));
         let exhausted = fetch.offered_by.or(earlier.and_then(|it| it.exhausted));
-        // A node may get the file a moment later, but seldom after a long time.
+        // Retry soon at first, because a node may get the file a moment later. The longer it has been lost, the less
+        // likely that is.
         let pause = lost_since.map_or(PAUSE_MIN, |since| (now.since(since) / 8).clamp(PAUSE_MIN, PAUSE_MAX));
         self.failures
             .insert(fetch.file.bundle, FetchFailure { ended_at: now, retry_at: now + pause, lost_since, exhausted });

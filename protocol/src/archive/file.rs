@@ -1,4 +1,5 @@
-//! The format of the file of a bundle. All numbers are little-endian.
+//! The format of the file of a bundle, a group of archived tasks. Each task is stored as one or more *frames*. All
+//! numbers are little-endian.
 //!
 //! | part | bytes | content |
 //! |---|---|---|
@@ -9,7 +10,8 @@
 //! | frames | the rest | their contents, in the same order |
 //!
 //! A lookup reads the table and the frames of one task. Damage to a frame costs only its own task. When a damaged file
-//! is written again, each such task keeps one line with no content and a wrong checksum, so the damage stays visible.
+//! is written again, each such task keeps one row in the table, with no content and a wrong checksum, so the damage
+//! stays visible.
 //!
 //! # Invariants
 //!
@@ -85,7 +87,7 @@ impl BundleContents {
         self.0.iter().filter(|(_, frames)| frames.is_none()).map(|(task, _)| *task)
     }
 
-    /// Returns their number.
+    /// Returns the number of damaged tasks.
     #[must_use]
     pub fn unreadable(&self) -> u32 {
         self.damaged_tasks().count() as u32
@@ -154,7 +156,7 @@ pub fn count_unreadable(name: FileName, content: &Bytes) -> u32 {
     BundleContents::decode(name, content).map_or(name.tasks, |contents| contents.unreadable())
 }
 
-/// A function that returns so many bytes of a file from a position on, or fewer at its end.
+/// A function that returns the given number of bytes of a file from a position on, or fewer at its end.
 type ReadAt<'a> = &'a mut dyn FnMut(u64, usize) -> Result<Bytes, ReadError>;
 
 impl FrameTable {

@@ -23,7 +23,7 @@ pub(super) struct Handover {
     delete_from: Nanos,
     /// The bundles whose files are confirmed, and not deleted yet.
     confirmed: BTreeSet<u64>,
-    /// The first bundle that this pass over the files has not offered.
+    /// The first bundle that has not been offered in this pass over the files.
     next_bundle: u64,
     offer_at: Nanos,
 }

@@ -1,6 +1,9 @@
 //! The files of the [archive](state::archive): how each node with the log writes, reads and repairs its copy.
 //!
-//! The replica passes [`ArchiveWork`] to a [`Archiver`], which runs on a thread of its own and is the only user of the
+//! Finished tasks move from memory to files, in groups called *bundles*. The replicated *catalog* lists the bundles,
+//! and every node with the log keeps its own copy of their files.
+//!
+//! The replica passes [`ArchiveWork`] to an [`Archiver`], which runs on a thread of its own and is the only user of the
 //! files. The archiver reports what it has written, and the leader logs what a quorum has reported. So a slow or full
 //! disk delays no heartbeat and no write of the log.
 //!
@@ -19,8 +22,8 @@
 //! # Invariants
 //!
 //! * An archiver reports a file only after it is durable (A1 in `docs/internals/rules.md`).
-//! * A node with the log deletes a file only after the log has removed its bundle, or has given it another content.
-//!   A short disk lowers the size limit in the log instead (A4).
+//! * A node with the log deletes a file only after the log has removed its bundle, or has given it another content. A
+//!   disk that is too small lowers the size limit in the log instead (A4).
 //! * A task that the catalog lists is read, or reported as lost. It never looks expired (A5).
 
 mod archive_disk;
@@ -58,20 +61,20 @@ pub enum Message {
     Report(Report),
     /// Asks for a part of the file of a bundle.
     Want {
-        /// The file. The answer may have one with more or fewer tasks.
+        /// The file. The response may contain a version of it with more or fewer tasks.
         file: FileName,
         /// The position of the part, in bytes.
         offset: u64,
     },
-    /// The answer of a node that has the file.
+    /// The response of a node that has the file.
     Part(FilePart),
-    /// The answer of a node that does not.
+    /// The response of a node that does not.
     Lacks(FileName),
     /// From an archiver to its own replica, which shows them in [`ArchiveStats`].
     Losses(Losses),
     /// From a node that no longer holds the log to the master: it wants to delete this file. Since cluster version 11.
     Offer(FileName),
-    /// The answer of a master that has just read its own copy, and lacks nothing that the offered file has.
+    /// The response of a master that has just read its own copy, and lacks nothing that the offered file has.
     Confirm(FileName),
 }
 
@@ -89,9 +92,9 @@ pub struct Losses {
 /// The files that a node has on its disk, by the serial numbers of their bundles, and its settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
-    /// It has every bundle up to this one that no quorum had stored yet.
+    /// The node has every bundle up to this one that is still waiting to be stored on a quorum.
     pub written: u64,
-    /// It has every bundle up to this one, as far as any voter has it.
+    /// The node has every bundle up to this one, except for bundles that no voter has.
     pub complete: u64,
     /// The settings with which it was started. The size limit is lower if its disk cannot hold that much.
     pub settings: ArchiveSettings,
@@ -100,7 +103,7 @@ pub struct Report {
 /// One item of work from a replica for its archiver.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ArchiveWork {
-    /// The catalog or the nodes have changed. It makes earlier items of this kind needless.
+    /// The catalog or the nodes have changed. It supersedes earlier items of this type.
     Follow(Box<ReplicaView>),
     /// A client reads.
     Read(Box<PendingArchiveRead>),
@@ -122,13 +125,13 @@ pub struct ReplicaView {
 pub(crate) struct ArchiveHolders {
     pub(crate) voters: BTreeSet<NodeId>,
     pub(crate) learners: BTreeSet<NodeId>,
-    /// True if the cluster works without this node among them.
+    /// True if this node is no longer among them.
     pub(crate) is_dismissed: bool,
     /// The master to which a dismissed node offers its files. `None` before cluster version 11.
     pub(crate) master: Option<NodeId>,
 }
 
-/// A read that waits for its answer.
+/// A read that waits for its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PendingArchiveRead {
     pub(crate) read: ArchiveRead,

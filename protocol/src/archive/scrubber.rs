@@ -1,4 +1,5 @@
-//! The slow check of all files, which finds damage before a read or the loss of another copy does.
+//! The scrubber: a slow check of all files in the background. It finds damage early, before a read needs the file or
+//! its other copies are lost, too.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! The size limit that a node proposes for the results past their `keep` time (A4 in `docs/internals/rules.md`).
+//! The size limit that a node proposes for old results, those past their retention period (A4 in
+//! `docs/internals/rules.md`).
 //!
-//! A lower limit removes results for good, whereas a short disk only makes new files wait. So the limit follows the
-//! growth of the archive at once, but a smaller budget only after a while. Another program may have filled the disk for a
-//! moment, or an operator may have raised the quota by mistake.
+//! The archive must keep the *guaranteed* results, which are within their retention period, and keeps old ones as far
+//! as the disk's *budget* allows. A lower limit removes results permanently, whereas a full disk only makes new files
+//! wait. So the limit follows the growth of the archive immediately, but follows a smaller budget only after a while.
+//! Another program may have filled the disk for a moment, or an operator may have raised the quota by mistake.
 
 use std::time::Duration;
 
@@ -20,7 +22,7 @@ impl SizeLimit {
     /// Returns the size of old results that fits into this budget beside the guaranteed ones, at most `wanted`. All
     /// sizes are in bytes.
     pub(super) fn update(&mut self, now: Nanos, budget: u64, quota: u64, guaranteed: u64, wanted: u64) -> u64 {
-        // New bundles need room while a lower limit is on its way through the log.
+        // New bundles need disk space while a lower limit is still in flight through the log.
         let margin = (quota / MARGIN_SHARE).min(budget / 4);
         if now >= self.period_end {
             (self.peaks, self.period_end) = ([self.peaks[1], 0], now + PERIOD);

@@ -1,6 +1,6 @@
 //! Changes of the configuration: which nodes vote, and which ones only hold the log.
 //!
-//! Every change takes the same two steps, whatever its size (C3).
+//! Every change takes the same two steps, whatever its size (C3 in `docs/internals/rules.md`).
 //!
 //! 1. The leader enters a joint configuration. Every decision then needs a quorum of the old voters **and** of the new
 //!    ones.
@@ -143,7 +143,7 @@ impl Consensus {
             return Err(Drop::Change(ChangeRefusal::Unheard));
         }
         // With one or two voters left, one dead node or dead disk would keep the cluster in the joint configuration
-        // forever (D4). A voter that is far behind would delay it for long, and may die in the meantime.
+        // forever (D4). A voter that is far behind would delay it for a long time, and may die in the meantime.
         let shrinks = new.voters.len() < conf.voters.len() && new.voters.len() < VOTERS_SAFE;
         let lately = self.profile.heartbeat * 2;
         let is_sound = |node| keeps_up(node, lately) && (node == self.node || self.is_close(node));

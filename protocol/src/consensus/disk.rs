@@ -1,8 +1,11 @@
 //! The batches that this node must make durable, and how far the disk has done so.
 //!
+//! All changes of one step, such as a vote or new entries, form one numbered *batch*, which the store writes
+//! atomically. A message that depends on these changes names the batch, and is sent only when that is durable.
+//!
 //! # Invariants
 //!
-//! * One counter numbers all batches of a node, including the founding promises.
+//! * One counter numbers all batches of a node, including the bootstrap promises.
 //! * A batch is confirmed by its number and never by a log index. An entry that was truncated and written again is
 //!   durable only with its own batch.
 
@@ -104,7 +107,7 @@ impl Consensus {
                 self.on_vote_durable(self.now.since(done.at));
             }
         }
-        // Followers that had everything on this disk begin to lack entries now.
+        // A follower that had all entries on this disk may lack some from now on, so its time to catch up starts here.
         self.peers.iter_mut().filter(|peer| peer.matched >= held).for_each(|peer| peer.took = self.now);
         self.durable_seq = self.durable_seq.max(seq.min(self.seq));
         self.note_installed(effects);
@@ -148,8 +151,8 @@ impl Consensus {
         (self.hard_seq > self.durable_seq).then_some(self.hard_seq)
     }
 
-    /// Returns the batch that must be durable before the log up to `index` may be acknowledged (F19). `None` if there
-    /// is none.
+    /// Returns the batch that must be durable before the log up to `index` may be acknowledged (F19 in
+    /// `docs/internals/rules.md`). `None` if there is none.
     pub(super) fn log_pending(&self, index: Index) -> Option<u64> {
         let log = if index <= self.log.durable() {
             None

@@ -1,9 +1,10 @@
 //! Elections: pre-vote, vote, the promise to a leader, and stepping down.
 //!
-//! A follower that has heard from a leader promises to help no other node to be elected for the time P. The leader's
-//! lease depends on this promise. Only the leader itself can end it early, by a leadership transfer. From P to E the
-//! follower still refuses to help, but only to protect a healthy leader from disturbance. Evidence of the leader's
-//! death ends that second part early (F4).
+//! A follower that has heard from a leader promises to help no other node to be elected for the time P
+//! (`Profile::promise`). The leader's lease depends on this promise. Only the leader itself can end it early, by a
+//! leadership transfer. From P to the election timeout E, the follower still refuses to help, but only to protect a
+//! healthy leader from disturbance. Evidence of the leader's death ends that second part early (F4 in
+//! `docs/internals/rules.md`).
 //!
 //! A node is called *sticky* while it refuses to help. A leader in touch with its quorum is sticky too.
 //!
@@ -56,7 +57,7 @@ impl Consensus {
     /// about to stop, does so only if there was no leader for four election timeouts (E8, F29).
     fn on_election_deadline(&mut self, effects: &mut Vec<Effect>) {
         self.deadline = self.draw_deadline();
-        // Another election would only make the vote worthless that this disk is still writing (E12).
+        // The disk is still writing this node's vote. Another election would only make that vote worthless (E12).
         if self.hard_pending().is_some() {
             return;
         }
@@ -312,14 +313,14 @@ impl Consensus {
         }
     }
 
-    /// Handles a suspicion from gossip (E9). If the node is the leader, the next pre-vote starts sooner. No right is
-    /// lost by a suspicion.
+    /// Handles a suspicion from gossip (E9). If the node is the leader, the next pre-vote starts sooner. A suspicion
+    /// never ends a promise or a lease.
     ///
     /// All nodes learn of a suspicion at about the same time, and candidates that start at the same time split the
     /// votes. So each node waits for a random time before it starts an election. A node that is still sticky cannot
-    /// win, so it asks the others at once. Their answers tell it if there is a newer leader. It does not ask while the
-    /// heartbeats arrive: on a long link, gossip suspects a healthy leader again and again, and only a follower serves
-    /// its clients.
+    /// win, so it asks the others immediately. Their responses tell it if there is a newer leader. It does not ask
+    /// while the heartbeats arrive: on a long link, gossip suspects a healthy leader again and again, and only a
+    /// follower serves its clients.
     pub(super) fn on_suspected(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
         let is_leader = self.leader == Some(node) && node != self.node;
         if !is_leader || self.role != Role::Follower || !self.may_campaign() || self.now >= self.stalls_at() {
@@ -416,7 +417,7 @@ impl Consensus {
         since.map_or(Nanos(0), |since| since + self.profile.promise)
     }
 
-    /// Notes the answer of a voter. A grant is final. A later grant replaces a rejection, because the voter may have
+    /// Notes the response of a voter. A grant is final. A later grant replaces a rejection, because the voter may have
     /// been sticky before.
     fn note_vote(&mut self, from: NodeId, granted: bool) {
         if !self.conf().is_some_and(|conf| quorum::votes(conf, from)) {
@@ -444,7 +445,7 @@ impl Consensus {
     /// Refuses all waiting reads. They are certainly not done.
     pub(super) fn drop_reads(&mut self, effects: &mut Vec<Effect>) {
         for read in self.reads.drain(..) {
-            // A read of another node needs no answer: that node notices the change of leader, or asks again.
+            // A read of another node needs no response: that node notices the change of leader, or asks again.
             if let Asker::Here(context) = read.asker {
                 effects.push(Effect::Dropped { context, why: Drop::NotLeader });
             }

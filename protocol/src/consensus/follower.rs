@@ -19,7 +19,8 @@ impl Consensus {
     /// Handles log entries or a heartbeat from a leader.
     pub(super) fn on_append(&mut self, from: NodeId, append: Append, effects: &mut Vec<Effect>) {
         if append.epoch < self.hard.epoch {
-            // The answer carries this node's epoch, so that an outdated leader steps down (E2).
+            // The response carries this node's epoch, so that an outdated leader steps down (E2 in
+            // `docs/internals/rules.md`).
             let verdict = AppendVerdict::Rejected { at: append.prev.index, hint: self.log.last() };
             return self.answer(from, &append, verdict, None, effects);
         }

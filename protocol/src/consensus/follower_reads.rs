@@ -1,19 +1,19 @@
 //! Linearizable reads on followers and learners.
 //!
-//! 1. The node asks the leader how far the log is committed.
+//! 1. The node asks the leader how far the log is committed (Raft's `ReadIndex`).
 //! 2. It waits until it has applied that much itself, and answers the read from its own state.
 //!
 //! So every node that holds the log can answer reads, and the leader sends only a number.
 //!
-//! An index is valid only for reads that came before the leader was asked. Reads that come while a question is pending
-//! wait for the next question. There is at most one pending question, for any number of reads.
+//! An index is valid only for reads that came before the leader was asked. Reads that come while a request is pending
+//! wait for the next request. There is at most one pending request, for any number of reads.
 //!
 //! # Invariants
 //!
 //! * A read is answered only with an index that was asked for after the read came, and only when that index is applied
 //!   on this node.
-//! * The leader confirms a question in the same way as its own reads (F24).
-//! * The number of waiting reads is bounded. A question is given up after one election timeout, or when the leader
+//! * The leader confirms a request in the same way as its own reads (F24 in `docs/internals/rules.md`).
+//! * The number of waiting reads is bounded. A request is given up after one election timeout, or when the leader
 //!   changes. A confirmed read is given up one election timeout later, if the log entries have not arrived. Such a read
 //!   is certainly not done.
 
@@ -29,16 +29,16 @@ use super::{Consensus, Drop, Effect, Message, ReadMode};
 /// The pending reads of a node that does not lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct FollowerReads {
-    /// Reads that wait for the next question.
+    /// Reads that wait for the next request.
     waiting: Vec<(u64, ReadMode)>,
-    /// The pending question.
+    /// The pending request.
     asked: Option<ReadIndexRequest>,
     /// Confirmed reads that wait until their index is applied on this node.
     confirmed: VecDeque<Confirmed>,
     count: usize,
 }
 
-/// One question to the leader.
+/// One request to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct ReadIndexRequest {
     number: u64,
@@ -49,7 +49,7 @@ struct ReadIndexRequest {
     last_sent: Nanos,
 }
 
-/// Reads that the leader has confirmed with one answer.
+/// Reads that the leader has confirmed with one response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Confirmed {
     index: Index,
@@ -59,13 +59,13 @@ struct Confirmed {
 }
 
 impl FollowerReads {
-    /// Returns the next time at which the question must be repeated or a confirmed read given up.
+    /// Returns the next time at which the request must be repeated or a confirmed read given up.
     pub(super) fn due(&self, heartbeat: std::time::Duration) -> Nanos {
         let again = self.asked.as_ref().map_or(Nanos::NEVER, |question| question.last_sent + heartbeat);
         again.min(self.confirmed.front().map_or(Nanos::NEVER, |oldest| oldest.until))
     }
 
-    /// Returns true if the pending question may have been lost.
+    /// Returns true if the pending request may have been lost.
     fn is_late(&self, now: Nanos, heartbeat: std::time::Duration) -> bool {
         self.asked.as_ref().is_some_and(|question| now >= question.last_sent + heartbeat)
     }
@@ -96,7 +96,7 @@ impl Consensus {
         effects.push(Effect::Dropped { context, why });
     }
 
-    /// Sends the next question to the leader, if none is pending.
+    /// Sends the next request to the leader, if none is pending.
     fn ask_leader(&mut self, effects: &mut Vec<Effect>) {
         let Some(leader) =
             self.leader.filter(|_| self.follower_reads.asked.is_none() && !self.follower_reads.waiting.is_empty())
@@ -122,8 +122,8 @@ impl Consensus {
         effects.push(Effect::Send { to, message, after: self.hard_pending() });
     }
 
-    /// Repeats a lost question, gives up reads that cannot succeed, and answers the ones that can be answered. Called
-    /// at the end of every step.
+    /// Repeats a lost request, gives up reads that cannot succeed, and answers the ones that can be answered. Called at
+    /// the end of every step.
     pub(super) fn advance_follower_reads(&mut self, effects: &mut Vec<Effect>) {
         if self.follower_reads.count == 0 {
             return;
@@ -156,7 +156,7 @@ impl Consensus {
         }
     }
 
-    /// Handles a question of another node about the commit index. A node that does not lead answers without an index.
+    /// Handles a request of another node about the commit index. A node that does not lead answers without an index.
     pub(super) fn on_read_index(
         &mut self,
         from: NodeId,
@@ -175,13 +175,13 @@ impl Consensus {
         }
     }
 
-    /// Answers the question of another node. `index` is `None` if this node does not lead.
+    /// Answers the request of another node. `index` is `None` if this node does not lead.
     pub(super) fn answer_question(&self, to: NodeId, number: u64, index: Option<Index>, effects: &mut Vec<Effect>) {
         let message = Message::ReadIndexReply { epoch: self.hard.epoch, number, index };
         effects.push(Effect::Send { to, message, after: self.hard_pending() });
     }
 
-    /// Handles the answer to a question of this node. It has no index if the node that answered is not the leader.
+    /// Handles the response to a request of this node. It has no index if the node that answered is not the leader.
     pub(super) fn on_read_index_reply(
         &mut self,
         epoch: Epoch,

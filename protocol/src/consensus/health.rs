@@ -2,7 +2,8 @@
 //!
 //! If the disk, the links or the event loop of a leader become slow, the leader is not dead, so no node suspects it.
 //! The whole cluster is slow, until the leader stalls for an election timeout and an election follows. The leader
-//! notices the problem earlier than the others, and transfers its leadership while it still can (E8).
+//! notices the problem earlier than the others, and transfers its leadership while it still can (E8 in
+//! `docs/internals/rules.md`).
 //!
 //! It measures three signs as durations. The worst one counts.
 //!
@@ -18,7 +19,8 @@
 //! * Transfers for this reason are rare, so that two slow nodes do not pass the leadership back and forth.
 //! * The transfer target has answered recently and holds the whole log. If the leader's disk is the problem, the target
 //!   holds entries that this disk lacks, and a quorum has committed some of them quickly. Otherwise, the votes for the
-//!   target could wait for disks that are slow, too, and no session could be renewed meanwhile. If there is no such node, the leader stays.
+//!   target could wait for disks that are slow, too, and no session could be renewed meanwhile. If there is no such
+//!   node, the leader keeps its role.
 
 use std::time::Duration;
 
@@ -88,7 +90,8 @@ impl Consensus {
             return;
         }
         let (last, durable, commit) = (self.log.last().index, self.log.durable(), self.commit.index);
-        // No session is renewed during the three syncs of an election. A leader whose disk hangs must leave at last.
+        // No session is renewed during the three syncs of an election. A leader whose disk hangs must still give up its
+        // role eventually.
         let can_elect = self.health.commit_time <= profile.election_timeout / 2
             || self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUT
             || mutants::is_on(mutants::Bug::LeavesSlowQuorum);
@@ -107,7 +110,8 @@ impl Consensus {
 /// The time in election timeouts for which a leader's disk may be silent without being a sign of bad health.
 const DISK_TIMEOUT: u32 = 4;
 
-/// The time in election timeouts after which a leader with a silent disk leaves even if the other disks are slow.
+/// The time in election timeouts after which a leader with a silent disk transfers its leadership even if the other
+/// disks are slow.
 const HUNG_DISK_TIMEOUT: u32 = 40;
 
 /// The least time between two transfers for bad health, in election timeouts.

@@ -32,7 +32,7 @@ pub enum Input {
     Propose {
         /// Repeated in [`Effect::Accepted`] or [`Effect::Dropped`].
         context: u64,
-        /// The epoch in which the proposal was made (F7).
+        /// The epoch in which the proposal was made (F7 in `docs/internals/rules.md`).
         epoch: Epoch,
         /// Encoded commands.
         payload: Bytes,
@@ -54,8 +54,8 @@ pub enum Input {
         /// The transfer target.
         to: NodeId,
     },
-    /// The answer to [`Effect::Surrender`]: the master of this epoch has stopped, and all its output has been passed on
-    /// (F6).
+    /// The response to [`Effect::Surrender`]: the master of this epoch has stopped, and all its output has been passed
+    /// on (F6).
     Surrendered {
         /// The epoch of the master.
         epoch: Epoch,
@@ -151,8 +151,8 @@ pub enum Effect {
         /// The description of the snapshot.
         meta: SnapMeta,
     },
-    /// A staged snapshot is installed and durable. The caller must replace its state by that of the image before it
-    /// applies anything else.
+    /// A staged snapshot is installed and durable. The caller must replace its state by the state in the image before
+    /// it applies anything else.
     Installed {
         /// The description of the snapshot.
         meta: SnapMeta,

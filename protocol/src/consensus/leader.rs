@@ -5,8 +5,8 @@
 //! * Only an entry of the leader's own epoch is committed by counting replicas. Older entries are committed with it
 //!   (Raft dissertation, section 3.6.2).
 //! * The leader counts its own log only as far as it is on its own disk.
-//! * The data in flight to one follower is bounded (R8). So is the uncommitted part of the log, and the part that the
-//!   leader's own disk lacks.
+//! * The data in flight to one follower is bounded (R8 in `docs/internals/rules.md`). So is the uncommitted part of the
+//!   log, and the part that the leader's own disk lacks.
 
 use bytes::Bytes;
 
@@ -50,8 +50,8 @@ impl Consensus {
         }
     }
 
-    /// Sends new entries at once to the followers with few appends in flight. The others get them in larger messages
-    /// later.
+    /// Sends new entries immediately to the followers with few appends in flight. The others get them in larger
+    /// messages later.
     pub(super) fn send_all(&mut self, effects: &mut Vec<Effect>) {
         for at in 0..self.peers.len() {
             if self.peers[at].is_eager() {
@@ -130,7 +130,7 @@ impl Consensus {
     }
 
     /// Returns the next entries for a follower and the position before them. A probe may have no entries. Returns
-    /// `None` if there is nothing to send or no room.
+    /// `None` if there is nothing to send or too much is in flight.
     fn next_entries(&self, at: usize) -> Option<(LogId, Vec<Entry>)> {
         let peer = &self.peers[at];
         let waiting = self.log.from(peer.next);
@@ -168,7 +168,7 @@ impl Consensus {
         effects.push(Effect::Send { to, message: Message::Append(append), after });
     }
 
-    /// Handles the answer of a follower to an append (R6).
+    /// Handles the response of a follower to an append (R6).
     pub(super) fn on_append_reply(&mut self, from: NodeId, reply: &AppendReply, effects: &mut Vec<Effect>) {
         if reply.epoch > self.hard.epoch {
             return self.follow(reply.epoch, None, effects);
@@ -185,7 +185,7 @@ impl Consensus {
         }
     }
 
-    /// Notes the promise in an answer (L1). A rejection also counts, because the follower renewed its promise too. The
+    /// Notes the promise in a response (L1). A rejection also counts, because the follower renewed its promise too. The
     /// promise is capped at this node's election timeout: it is always safe to count on less than the follower has
     /// promised.
     fn note_ack(&mut self, at: usize, reply: &AppendReply) {
@@ -214,8 +214,8 @@ impl Consensus {
         if is_news {
             self.advance_commit(effects);
         }
-        // A commit may have completed a configuration change. Then the list of followers is another one, or this node
-        // no longer leads.
+        // A commit may have completed a configuration change. Then the list of followers has changed, or this node no
+        // longer leads.
         if self.peers.get(at).is_some_and(|peer| peer.node == node) {
             self.serve(at, effects);
             self.urge_transfer_target(effects);
@@ -273,7 +273,7 @@ impl Consensus {
         }
     }
 
-    /// Tells a follower the commit index: at once if one of its clients waits for commits, and otherwise soon.
+    /// Tells a follower the commit index: immediately if one of its clients waits for commits, and otherwise soon.
     fn tell_as_wanted(&mut self, at: usize, effects: &mut Vec<Effect>) {
         if !self.owes_commit(at) {
             return;
@@ -307,7 +307,8 @@ impl Consensus {
                 self.uncommitted -= bytes.len();
             }
         }
-        // Clients and nodes may wait for a new leader or a new configuration, so these commits are reported at once.
+        // Clients and nodes may wait for a new leader or a new configuration, so these commits are reported
+        // immediately.
         let is_urgent = self.log.range(self.commit.index.next(), index).iter().any(is_turning_point);
         if let Some(time) = self.log.time_at(self.commit.index.next()) {
             self.health.last_commit_time = Duration::from_millis(self.cluster_time(self.now).0.saturating_sub(time.0));

@@ -1,18 +1,19 @@
 //! The leader's lease, and linearizable reads on the leader.
 //!
-//! A follower that answers a message sent at time `s` helps no other node to be elected until P has passed on its own
-//! clock. If the clock rates differ by less than the bound, that is not before `s + P / (1 + rho)` on the leader's
-//! clock. The lease lasts as long as a quorum is certainly bound by such promises. So every answer to an append or a
-//! heartbeat can renew it: `note_ack` in `leader` records the answer, and `lease_end` computes the new end.
+//! A follower that answers a message sent at time `s` helps no other node to be elected until its promise time P has
+//! passed on its own clock. If the clock rates differ by less than the bound `rho`, that is not before
+//! `s + P / (1 + rho)` on the leader's clock. The lease lasts as long as a quorum is certainly bound by such promises.
+//! So every response to an append or a heartbeat can renew it: `note_ack` in `leader` records the response, and
+//! `lease_end` computes the new end.
 //!
 //! A read is confirmed by the lease, or by one round of heartbeats.
 //!
 //! # Invariants
 //!
-//! * A won election gives no lease. Only acknowledgements in this epoch do (L2).
+//! * A won election gives no lease. Only acknowledgements in this epoch do (L2 in `docs/internals/rules.md`).
 //! * A lease is valid only if the leader has applied its no-op and has not begun a leadership transfer (L3, L4). Writes
 //!   do not depend on it.
-//! * A read is confirmed only by answers to messages that were sent when the read came or later.
+//! * A read is confirmed only by responses to messages that were sent when the read came or later.
 
 use crate::effects::Role;
 use crate::profile::shortened;
@@ -25,7 +26,7 @@ use super::{Consensus, Drop, Effect, ReadMode};
 /// A read that waits on the leader: for the no-op, for a round of heartbeats, or until its index is applied.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct PendingRead {
-    /// The receiver of the answer.
+    /// The receiver of the response.
     pub(super) asker: Asker,
     /// The time of its arrival.
     at: Nanos,
@@ -38,7 +39,7 @@ pub(super) struct PendingRead {
 pub(super) enum Asker {
     /// A caller on this node, with the context of the read.
     Here(u64),
-    /// Another node, with the number of its question. That node waits until it has applied the index itself.
+    /// Another node, with the number of its request. That node waits until it has applied the index itself.
     Node(NodeId, u64),
 }
 
@@ -52,13 +53,13 @@ impl Consensus {
     }
 
     /// Queues a read on the leader, for a caller on this node or for another node. If the lease confirms the read, it
-    /// is answered at once.
+    /// is answered immediately.
     pub(super) fn queue_read(&mut self, asker: Asker, mode: ReadMode, effects: &mut Vec<Effect>) {
         if self.reads.len() >= READS_MAX {
             if let Asker::Here(context) = asker {
                 effects.push(Effect::Dropped { context, why: Drop::Busy });
             }
-            return; // Another node asks again by itself.
+            return; // Another node retries automatically.
         }
         let index = (self.commit.index >= self.noop).then_some(self.commit.index);
         let is_current = index.is_some_and(|index| index <= self.applied);

@@ -129,7 +129,7 @@ impl Log {
     }
 
     /// Returns the last entry at or before `at` whose epoch is not above `epoch`. Up to there, two logs may be equal
-    /// (R2, R6).
+    /// (R2, R6 in `docs/internals/rules.md`).
     pub(super) fn agreement(&self, at: Index, epoch: Epoch) -> LogId {
         let end = self.place(at.min(self.last().index).max(self.base.index).next());
         let held = self.entries[..end].partition_point(|entry| entry.id.epoch <= epoch);

@@ -18,9 +18,9 @@ pub enum Message {
         /// The last entry of the sender's log.
         last: LogId,
     },
-    /// The answer to [`Message::PreVote`].
+    /// The response to [`Message::PreVote`].
     PreVoteReply {
-        /// For a grant, the epoch of the question. For a rejection, the epoch of the node that answers.
+        /// For a grant, the epoch of the request. For a rejection, the epoch of the node that answers.
         epoch: Epoch,
         /// True if the node would vote for the candidate.
         granted: bool,
@@ -36,7 +36,7 @@ pub enum Message {
         /// touch with that leader.
         transfer: bool,
     },
-    /// The answer to [`Message::Vote`]. A grant is sent only when it is durable.
+    /// The response to [`Message::Vote`]. A grant is sent only when it is durable.
     VoteReply {
         /// The epoch of the node that answers.
         epoch: Epoch,
@@ -46,28 +46,28 @@ pub enum Message {
     /// Log entries after `prev`. Without entries it is a heartbeat. If lost, it is sent again after the next answer or
     /// heartbeat. If repeated, entries that the follower holds are skipped.
     Append(Append),
-    /// The answer to [`Message::Append`]. It acknowledges entries only when they are durable.
+    /// The response to [`Message::Append`]. It acknowledges entries only when they are durable.
     AppendReply(AppendReply),
     /// Tells a follower to fetch the leader's snapshot, because the leader no longer has the log entries that the
     /// follower lacks. The image itself travels in other messages ([`crate::image::Message`]). If lost, this is sent
     /// again after an election timeout. If repeated, a transfer that has begun continues.
     Snapshot(Box<Snapshot>),
-    /// The answer to [`Message::Snapshot`]: the index up to which the follower's log is durable. If lost, the leader
-    /// announces the snapshot again, or the answer to a heartbeat says the same. If repeated, nothing changes, because
-    /// `index` only grows.
+    /// The response to [`Message::Snapshot`]: the index up to which the follower's log is durable. If lost, the leader
+    /// announces the snapshot again, or the response to a heartbeat says the same. If repeated, nothing changes,
+    /// because `index` only grows.
     SnapshotReply(SnapshotReply),
     /// Tells a node that it has no place in the committed configuration that begins at `config`. The node then stops
-    /// asking for votes, unless it knows a newer configuration (C6, F21). If lost, the node asks again and is told
-    /// again. If repeated, nothing changes.
+    /// asking for votes, unless it knows a newer configuration (C6, F21 in `docs/internals/rules.md`). If lost, the
+    /// node asks again and is told again. If repeated, nothing changes.
     NotMember {
         /// The leader's epoch.
         epoch: Epoch,
         /// The index at which that configuration begins.
         config: Index,
     },
-    /// Tells the transfer target to start an election at once. The leader sends this when its master has stopped and
-    /// the target holds the whole log (T1). If lost, it is sent again at every heartbeat interval. If repeated, it is
-    /// ignored, because the epoch has changed.
+    /// Tells the transfer target to start an election immediately. The leader sends this when its master has stopped
+    /// and the target holds the whole log (T1). If lost, it is sent again at every heartbeat interval. If repeated, it
+    /// is ignored, because the epoch has changed.
     TimeoutNow {
         /// The leader's epoch.
         epoch: Epoch,
@@ -77,16 +77,17 @@ pub enum Message {
     ReadIndex {
         /// The epoch of the node that asks.
         epoch: Epoch,
-        /// The number of the question.
+        /// The number of the request.
         number: u64,
         /// True if a valid lease is enough to confirm the index.
         may_lease: bool,
     },
-    /// The answer to [`Message::ReadIndex`]. If lost, the node asks again. If repeated, it is recognised by the number.
+    /// The response to [`Message::ReadIndex`]. If lost, the node asks again. If repeated, it is recognised by the
+    /// number.
     ReadIndexReply {
         /// The epoch of the node that answers.
         epoch: Epoch,
-        /// The number of the question.
+        /// The number of the request.
         number: u64,
         /// The index that must be applied before the read is answered. `None` if the node that answers is not the
         /// leader.
@@ -105,7 +106,7 @@ pub struct Append {
     pub entries: Vec<Entry>,
     /// The leader's commit index.
     pub commit: Index,
-    /// The time of sending, by the leader's clock. The answer repeats it.
+    /// The time of sending, by the leader's clock. The response repeats it.
     pub sent: Nanos,
 }
 
@@ -116,7 +117,7 @@ pub struct Snapshot {
     pub epoch: Epoch,
     /// The description of the leader's snapshot.
     pub meta: SnapMeta,
-    /// The time of sending, by the leader's clock. The answer repeats it.
+    /// The time of sending, by the leader's clock. The response repeats it.
     pub sent: Nanos,
 }
 
@@ -144,7 +145,7 @@ pub struct AppendReply {
     pub sent: Nanos,
     /// The promise P of the follower: the time after that message in which it helps no other node to be elected.
     pub promise: Duration,
-    /// True if a client of the follower waits for commits. The leader then reports each commit at once.
+    /// True if a client of the follower waits for commits. The leader then reports each commit immediately.
     pub is_eager: bool,
 }
 
@@ -158,7 +159,7 @@ pub enum AppendVerdict {
         /// The field `prev.index` of the message.
         at: Index,
         /// The last position at which the logs may be equal: the follower's last entry at or before `at` whose epoch is
-        /// not above that of `prev`.
+        /// not above the epoch of `prev`.
         hint: LogId,
     },
 }

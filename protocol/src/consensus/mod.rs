@@ -2,8 +2,8 @@
 //!
 //! This is Raft with the extensions that etcd uses: pre-vote, check-quorum, a lease that a quorum acknowledges, joint
 //! configurations and learners. The core is a pure state machine. The caller gives it the current time and an
-//! [`Input`], and it answers with [`Effect`]s. It never reads a clock, and its random numbers come from a seed in its
-//! own state. It can be cloned, compared and hashed, so that a simulator and a model checker can run it.
+//! [`Input`], and it returns [`Effect`]s. It never reads a clock, and its random numbers come from a seed in its own
+//! state. It can be cloned, compared and hashed, so that a simulator and a model checker can run it.
 //!
 //! # Invariants
 //!
@@ -12,7 +12,8 @@
 //! * An entry is applied only if it is committed. This node's own disk may get it later.
 //! * At most one lease is valid at any time, if the clock rates differ by less than the bound. Writes do not depend on
 //!   leases.
-//! * `now` strictly grows from input to input. So a message that was sent before a read can never confirm it (F24).
+//! * `now` strictly grows from input to input. So a message that was sent before a read can never confirm it (F24 in
+//!   `docs/internals/rules.md`).
 //!
 //! # Modules
 //!
@@ -144,7 +145,7 @@ pub struct Consensus {
 
     /// Linearizable reads for which this node asks the leader.
     follower_reads: FollowerReads,
-    /// A client of this node waits for a commit, so the leader should report commits at once.
+    /// A client of this node waits for a commit, so the leader should report commits immediately.
     is_eager: bool,
 
     // Used only on a leader, except `is_leaving`.
@@ -162,7 +163,7 @@ pub struct Consensus {
     is_leaving: bool,
     /// The last transfer target that did not become leader, and the epoch of that transfer.
     unwilling: Option<(Epoch, NodeId)>,
-    /// A leadership transfer has begun in this epoch, so its lease has ended for good (L4).
+    /// A leadership transfer has begun in this epoch, so its lease has ended permanently (L4).
     is_lease_off: bool,
     /// The master of this epoch was asked to stop and has not answered.
     owes_surrender: bool,
@@ -317,8 +318,8 @@ impl Consensus {
         self.finish(effects);
     }
 
-    /// Sets whether a client of this node waits for commits. If so, the leader reports each commit at once instead of
-    /// with the next append (R9). The leader learns this from the node's next reply.
+    /// Sets whether a client of this node waits for commits. If so, the leader reports each commit immediately instead
+    /// of with the next append (R9). The leader learns this from the node's next reply.
     pub fn want_commits(&mut self, is_eager: bool) {
         self.is_eager = is_eager;
     }

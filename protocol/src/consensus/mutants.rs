@@ -8,9 +8,9 @@ use crate::types::NodeId;
 crate::deliberate_bugs! {
     if feature = "mutants";
 
-    /// Lets a leader commit entries of older epochs by counting replicas (R7).
+    /// Lets a leader commit entries of older epochs by counting replicas (R7 in `docs/internals/rules.md`).
     CommitsOldEpochs,
-    /// Lets a restarted node vote at once, although it may have made a promise before it stopped (E5).
+    /// Lets a restarted node vote immediately, although it may have made a promise before it stopped (E5).
     VotesAtBoot,
     /// Lets a follower commit up to the end of its log, beyond the last entry that the leader has confirmed (R4).
     CommitsUnverified,
@@ -22,8 +22,8 @@ crate::deliberate_bugs! {
     ClearsVote,
     /// Counts the lease from the arrival of an acknowledgement instead of from the time when the message was sent (L1).
     LeaseFromReceipt,
-    /// Counts a won election as an acknowledgement by every follower, and begins the lease at once (L2, L3). The lease
-    /// must begin before the no-op is applied, or the bug would hardly show: by then a quorum has acknowledged a
+    /// Counts a won election as an acknowledgement by every follower, and begins the lease immediately (L2, L3). The
+    /// lease must begin before the no-op is applied, or the bug would hardly show: by then a quorum has acknowledged a
     /// message of this epoch.
     LeaseFromWinning,
     /// Lets evidence of death end the promise too (F4).
@@ -34,11 +34,11 @@ crate::deliberate_bugs! {
     CountsUnsynced,
     /// Lets a follower acknowledge entries before they are durable (R5).
     AcksUnsynced,
-    /// Sends the answer to a vote request before the vote is durable (E4).
+    /// Sends the response to a vote request before the vote is durable (E4).
     TellsUnsyncedVotes,
     /// Counts entries as durable that were truncated and written again, when only the first version was durable.
     CountsTruncated,
-    /// Confirms a read by the answer to a message that was sent before the read came (F24).
+    /// Confirms a read by the response to a message that was sent before the read came (F24).
     ReadsByOldRounds,
     /// Lets a follower accept entries without comparing the epoch of the previous entry (R2).
     TrustsPlaces,
@@ -57,7 +57,7 @@ crate::deliberate_bugs! {
     /// Lets a node that has given up its log start again with its old identity (F2). This is a bug of the simulated
     /// disk, because the core cannot know about it. In a real node the store prevents it.
     RetiredVotes,
-    /// Lets a follower take the answer to an older question for the answer to its current one (F24).
+    /// Lets a follower take the response to an older request for the response to its current one (F24).
     ReadsByOldAnswers,
     /// Keeps the lease valid during a leadership transfer (L4).
     TransferKeepsLease,

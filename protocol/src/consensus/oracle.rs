@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use crate::coverage::skipped;
 
-/// Returns the folder `name` of the test data. It is below `TENURE_ORACLES` if that variable is set, and the folder
-/// must then exist. Otherwise it is searched beside the repository. If there is none, the test is reported as left
-/// out.
+/// Returns the directory `name` of the test data. It is below `TENURE_ORACLES` if that environment variable is set, and
+/// the directory must then exist. Otherwise it is searched beside the repository. If there is none, the test is
+/// reported as left out.
 #[allow(clippy::disallowed_methods, reason = "a test may ask its environment where its data is")]
 pub(super) fn folder(name: &str) -> Option<PathBuf> {
     if let Some(asked) = std::env::var_os("TENURE_ORACLES") {

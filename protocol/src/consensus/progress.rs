@@ -27,7 +27,7 @@ pub(super) struct FollowerProgress {
     pub(super) pace: ReplicationMode,
     /// The latest send time of a message that it has answered in this epoch. Zero if there is none.
     pub(super) acked: Nanos,
-    /// The promise in that answer, at most the leader's own election timeout.
+    /// The promise in that response, at most the leader's own election timeout.
     pub(super) promise: Duration,
     /// The time at which it last acknowledged new entries, or began to lack entries that are on the leader's disk.
     /// Without meaning while it lacks none.
@@ -46,7 +46,7 @@ pub(super) struct FollowerProgress {
 pub(super) enum ReplicationMode {
     /// One append at a time, until the leader knows where the logs are equal.
     Probe,
-    /// Many appends, without waiting for answers.
+    /// Many appends, without waiting for responses.
     Replicate,
     /// Only heartbeats. The leader no longer has the entries that the follower lacks, and has announced its snapshot.
     Snapshot {
@@ -94,7 +94,7 @@ impl FollowerProgress {
 
     /// Notes that the link to the follower broke. The follower may return with an older disk. Of its acknowledgements
     /// only the committed part still counts, and the rest must be acknowledged again. The next heartbeat names the
-    /// committed part, so a follower that has lost it notices (E10).
+    /// committed part, so a follower that has lost it notices (E10 in `docs/internals/rules.md`).
     pub(super) fn lose_link(&mut self, commit: Index) {
         self.matched = self.acknowledged.min(commit);
         if self.matched > Index(0) {
@@ -135,7 +135,7 @@ impl FollowerProgress {
     /// A follower that needed a snapshot needs it no longer when it holds the entries up to the base. It may have got
     /// there with an older snapshot than the last one that was announced.
     ///
-    /// A probe ends only if the follower has answered it, or the earlier probe that it repeats. The answer to a
+    /// A probe ends only if the follower has answered it, or the earlier probe that it repeats. The response to a
     /// heartbeat is not enough: it proves that the entries before the probe match, but not that the follower takes new
     /// ones.
     pub(super) fn note_matched(&mut self, index: Index, base: Index, now: Nanos) {
@@ -182,7 +182,7 @@ impl FollowerProgress {
         self.flight.is_empty()
     }
 
-    /// Returns true if so few appends are in flight that a new proposal should be sent at once.
+    /// Returns true if so few appends are in flight that a new proposal should be sent immediately.
     pub(super) fn is_eager(&self) -> bool {
         self.pace == ReplicationMode::Replicate && self.flight.len() < EAGER_MAX
     }
@@ -209,7 +209,7 @@ impl FollowerProgress {
     }
 
     /// Returns true if the follower was heard within this time and also takes new entries. Heartbeats are answered
-    /// without the disk (F19), so an answer alone does not show that the disk works. The result is false if the
+    /// without the disk (F19), so a response alone does not show that the disk works. The result is false if the
     /// follower has lacked entries up to `durable`, which are on the leader's disk, for that time and has acknowledged
     /// none.
     pub(super) fn keeps_up(&self, now: Nanos, within: Duration, durable: Index) -> bool {
@@ -226,7 +226,7 @@ impl FollowerProgress {
 pub(super) const APPENDS_MAX: usize = 64;
 /// The largest number of bytes in flight to one follower (R8).
 pub(super) const BYTES_MAX: usize = 384 * 1024;
-/// With this many appends in flight, new proposals wait for an answer and are then sent together. That gives fewer and
+/// With this many appends in flight, new proposals wait for a response and are then sent together. That gives fewer and
 /// larger messages, and a delay of less than one round trip.
 const EAGER_MAX: usize = 4;
 

@@ -28,7 +28,7 @@ pub(super) fn reached(conf: &ConfState, value: impl Fn(NodeId) -> u64) -> u64 {
     if conf.outgoing.is_empty() { incoming } else { incoming.min(reached_by(&conf.outgoing, &value)) }
 }
 
-/// Returns the state of an election or pre-vote. `vote` returns the answer of a voter, if there is one.
+/// Returns the state of an election or pre-vote. `vote` returns the response of a voter, if there is one.
 pub(super) fn tally(conf: &ConfState, vote: impl Fn(NodeId) -> Option<bool>) -> VoteTally {
     let granted = reached(conf, |node| u64::from(vote(node) == Some(true)));
     let possible = reached(conf, |node| u64::from(vote(node) != Some(false)));

@@ -6,8 +6,9 @@
 //! # Invariants
 //!
 //! * `base <= snapshot.last <= applied`: entries are removed only if a durable snapshot covers them (F16).
-//! * The installation of a snapshot and all its changes to the log are one batch (S3). It is neither counted nor
-//!   acknowledged before that batch is durable. Until then this node applies nothing and starts no election.
+//! * The installation of a snapshot and all its changes to the log are one batch (S3 in `docs/internals/rules.md`). It
+//!   is neither counted nor acknowledged before that batch is durable. Until then this node applies nothing and starts
+//!   no election.
 //! * A snapshot at or below the commit index changes nothing.
 
 use std::time::Duration;
@@ -170,7 +171,7 @@ impl Consensus {
         self.installing = Some(Installing { seq: self.seq, meta });
     }
 
-    /// Notes that a snapshot is installed, when its batch is durable. The state is then that of the snapshot.
+    /// Notes that a snapshot is installed, when its batch is durable. The snapshot then replaces the state.
     pub(super) fn note_installed(&mut self, effects: &mut Vec<Effect>) {
         let Some(Installing { meta, .. }) = self.installing.take_if(|install| install.seq <= self.durable_seq) else {
             return;
@@ -180,7 +181,7 @@ impl Consensus {
         effects.push(Effect::Installed { meta });
     }
 
-    /// Handles the answer of a follower to the announcement of a snapshot.
+    /// Handles the response of a follower to the announcement of a snapshot.
     pub(super) fn on_snapshot_reply(&mut self, from: NodeId, reply: &SnapshotReply, effects: &mut Vec<Effect>) {
         let SnapshotReply { epoch, index, sent, promise } = *reply;
         let verdict = AppendVerdict::Matched(index);

@@ -19,12 +19,12 @@ impl Consensus {
         self.forget_steps(Nanos(2))
     }
 
-    /// Removes the number of earlier steps and the random state: no deadline comes by itself, and the next step is made
-    /// at `now` again. Returns the number by which the batch numbers have fallen.
+    /// Removes the number of earlier steps and the random state: no deadline is pending, and the next step is made at
+    /// `now` again. Returns the number by which the batch numbers have fallen.
     ///
     /// # Panics
     ///
-    /// Panics if a read is waiting, because reads depend on the order of steps (F24).
+    /// Panics if a read is waiting, because reads depend on the order of steps (F24 in `docs/internals/rules.md`).
     pub fn forget_steps(&mut self, now: Nanos) -> u64 {
         assert!(self.reads.is_empty(), "reads tell steps apart");
         (self.now, self.deadline, self.heartbeat_due) = (Nanos(now.0 - 1), Nanos::NEVER, Nanos(0));

@@ -5,7 +5,7 @@
 //!
 //! 1. The leader gives up its lease for the rest of the epoch, stops proposing, and tells its master to stop.
 //! 2. It waits until the master has stopped and the target holds the whole log.
-//! 3. It sends `TimeoutNow`, and the target starts an election at once.
+//! 3. It sends `TimeoutNow`, and the target starts an election immediately.
 //!
 //! The voters have promised the old leader not to vote, but they grant this request. That is safe because the lease,
 //! which rests on these promises, has already ended.
@@ -53,7 +53,7 @@ impl Consensus {
     }
 
     /// Returns true if no leadership transfer is in progress and the master has answered the previous one. Otherwise a
-    /// late answer would be taken for the next transfer.
+    /// late response would be taken for the next transfer.
     pub(super) fn may_hand_over(&self) -> bool {
         self.transfer.is_none() && !self.owes_surrender
     }
@@ -113,7 +113,8 @@ impl Consensus {
         }
     }
 
-    /// Starts an election without a pre-vote, because the leader has chosen this node as the transfer target (T1).
+    /// Starts an election without a pre-vote, because the leader has chosen this node as the transfer target (T1 in
+    /// `docs/internals/rules.md`).
     pub(super) fn on_timeout_now(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) {
         let is_leader = self.role == Role::Follower && self.leader == Some(from) && epoch == self.hard.epoch;
         let is_fit = self.is_electable(self.log.last()) && self.now < self.stalls_at() && !self.is_leaving;

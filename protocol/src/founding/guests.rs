@@ -1,10 +1,13 @@
 //! The guests of a leader: the linked nodes that have not confirmed its genesis.
 //!
+//! A node that starts after the cluster was created must first accept the *genesis*, the cluster's initial state. The
+//! leader sends it to each such *guest* in an *offer*, and repeats the offer until the guest confirms it.
+//!
 //! # Invariants
 //!
-//! * A period has at most [`OFFERS_MAX`] offers, and at most one for each link. So a leader admits a crowd at a pace that
-//!   it can bear, and a new link repeats no offer to the others.
-//! * The guests take turns, so those that never answer keep no other one out.
+//! * A period has at most [`OFFERS_MAX`] offers, and at most one for each link. So thousands of new nodes do not
+//!   overload the leader, and a new link causes no repeated offers to the others.
+//! * The guests take turns, so guests that never respond do not block the others.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Unbounded};

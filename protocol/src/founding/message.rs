@@ -1,4 +1,4 @@
-//! The messages for the creation of a cluster.
+//! The messages for the bootstrap of a cluster. The module `founding` describes the protocol.
 
 use serde::{Deserialize, Serialize};
 
@@ -20,11 +20,11 @@ pub enum Message {
         /// The founder's ballot, durable at the founder.
         ballot: Ballot,
     },
-    /// The answer to [`Message::Found`], or the refusal of a [`Message::Genesis`].
+    /// The response to [`Message::Found`], or the refusal of a [`Message::Genesis`].
     FoundReply {
         /// The ballot of the message that this answers.
         ballot: Ballot,
-        /// The answer itself.
+        /// The content of the response.
         answer: FoundAnswer,
     },
     /// Asks the receiver to accept this genesis, unless it has promised a higher ballot. If lost, it is sent again. If
@@ -64,7 +64,7 @@ impl Message {
     }
 }
 
-/// The answer of a node to a founder.
+/// The response of a node to a founder.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum FoundAnswer {
     /// The node is in a cluster already. The founder must create none, and pass on this genesis.

@@ -1,5 +1,6 @@
-//! The creation of a cluster. One node, the founder, needs a durable promise from every address of the join list and
-//! then proposes one genesis.
+//! Bootstrap, the creation of a cluster, which the identifiers call *founding*. One node, the founder, needs a durable
+//! promise from every address of the join list, and then proposes one *genesis*: the cluster's identity and its initial
+//! voters. Competing founders are ordered by *ballots*, as in Paxos.
 //!
 //! 1. The node at the first address of the list is the founder. It chooses a ballot and makes it durable.
 //! 2. It asks **every** address for a durable promise to accept no genesis with a smaller ballot.
@@ -8,7 +9,7 @@
 //!    it. It then holds no genesis and tries again with a higher ballot.
 //!
 //! Nodes that start later join the cluster. They accept the genesis from an elected leader, so from a cluster that
-//! works, and they are no initial voters. A leader offers the genesis to every node that it has a link to.
+//! works, and they are not initial voters. A leader offers the genesis to every node that it has a link to.
 //!
 //! # Invariants
 //!
@@ -23,8 +24,8 @@
 //!   another node took over its address, no other node would learn of that genesis. The old founder could never join
 //!   the new cluster, because a node accepts only one genesis.
 //! * No two geneses have the same cluster identity, because every new ballot makes a new one.
-//! * A node that is no voter of a genesis accepts it only from an elected leader. A genesis without a leader may never
-//!   become a cluster.
+//! * A node that is not a voter of a genesis accepts it only from an elected leader. A genesis without a leader may
+//!   never become a cluster.
 
 mod guests;
 mod message;
@@ -51,7 +52,7 @@ pub struct Config {
     pub node: NodeId,
     /// The cluster's name.
     pub name: String,
-    /// The join list, in order. If it is empty, the node creates a cluster at once and alone.
+    /// The join list, in order. If it is empty, the node creates a cluster immediately and alone.
     pub list: Vec<String>,
     /// The number of voters that the cluster should have. It is odd and at most the length of the list.
     pub voters: u8,
@@ -71,7 +72,7 @@ pub enum Effect {
     Accept(Genesis),
     /// Send this message when the effects before it are durable.
     Send(NodeId, Message),
-    /// Start an election at once. A founder need not wait for a timeout.
+    /// Start an election immediately. A founder need not wait for a timeout.
     Campaign,
     /// Write this line to the log, for the operator.
     Note(String),
@@ -289,7 +290,7 @@ impl Founding {
             FoundAnswer::Mismatch { name, list, voters } => {
                 self.on_mismatch(from, ballot, &name, &list, voters, effects);
             }
-            // This answers an older question.
+            // This answers an older request.
             _ => {}
         }
     }
@@ -310,7 +311,7 @@ impl Founding {
         self.give_way(now, higher.node);
     }
 
-    /// Handles an answer that a cluster exists already. It was created by another founder or by an earlier process of
+    /// Handles a response that a cluster exists already. It was created by another founder or by an earlier process of
     /// this node. This node passes on exactly that genesis.
     fn on_member(&mut self, now: Nanos, from: NodeId, genesis: Genesis, effects: &mut Vec<Effect>) {
         match &self.genesis {
@@ -435,14 +436,14 @@ impl Founding {
         for node in self.listed().filter(|node| !bid.clean.contains(node)) {
             effects.push(Effect::Send(node, self.question(bid.ballot)));
         }
-        // If the list has only this node, no answer is needed.
+        // If the list has only this node, no response is needed.
         self.found_if_all_are_clean(now, effects);
     }
 
-    /// Compares the join list with that of the node that should create the cluster.
+    /// Compares the join list with the list of the node that should create the cluster.
     ///
     /// If two nodes each take the other one for the founder, no cluster is created. So a node that has waited for long
-    /// sends a question with the lowest possible ballot, for which no promise is needed. The answer shows if the lists
+    /// sends a request with the lowest possible ballot, for which no promise is needed. The response shows if the lists
     /// differ.
     fn compare_lists(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         if now >= self.compares_at {

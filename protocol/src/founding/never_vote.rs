@@ -1,5 +1,6 @@
-//! Founding on a node that never votes. The initial voters are the first nodes of the join list, and a founder needs
-//! the promise of each. So such a node withholds its promise until it knows that it is not among them (F35).
+//! Bootstrap on a node that must never vote (`--never-vote`). The initial voters are the first nodes of the join list,
+//! and a founder needs the promise of each. So such a node withholds its promise until it knows that it is not among
+//! them (F35 in `docs/internals/rules.md`).
 
 use super::{Effect, Founding};
 use crate::types::NodeId;
@@ -10,10 +11,12 @@ impl Founding {
         self.never_votes = true;
     }
 
-    /// Returns the node, if it is known, at each position whose node votes in a new cluster.
+    /// Returns the nodes that would vote in a new cluster, in the order of the join list. An item is `None` if the node
+    /// at that address is not known yet.
     ///
-    /// The next addresses move up for excluded ones. Only the founder knows of the exclusion, so another node that moves
-    /// up cannot decline. The first leader replaces it if it must not vote.
+    /// If an operator has excluded an address, the next one takes its place. Only the founder knows of the exclusion,
+    /// so another node that becomes an initial voter in this way cannot decline. The first leader replaces it if it
+    /// must not vote.
     pub(super) fn initial_voters(&self) -> impl Iterator<Item = Option<&NodeId>> {
         self.remaining().take(usize::from(self.config.voters)).map(|place| self.resolved.get(&place))
     }

@@ -13,7 +13,7 @@
 //! Three reductions make the search finite:
 //!
 //! * A message is removed when it can have no effect any more, whatever else happens ([`SearchState::is_spent`]).
-//! * A node that has a genesis to pass on sends it at once. The message may still arrive at any time, or never.
+//! * A node that has a genesis to pass on sends it immediately. The message may still arrive at any time, or never.
 //! * The second and the third address differ only in their names. Of two states that differ only in these names, one is
 //!   searched.
 //!
@@ -112,8 +112,8 @@ impl SearchBounds {
         mutants::set(self.bug);
     }
 
-    /// Searches all states, or stops at the first one that violates a property. Returns a summary or the violation as
-    /// text.
+    /// Searches all states, or stops at the first one that violates a property. Returns a summary or the violation as a
+    /// string.
     fn explore(&self) -> Result<String, String> {
         let checker = self.clone().checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
         let seen = format!("{} worlds, {} events", checker.unique_state_count(), checker.max_depth());

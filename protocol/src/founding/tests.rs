@@ -484,7 +484,7 @@ fn whoever_waits_says_for_what() {
     founder.tick(Nanos(3), false, &mut Vec::new());
     assert_eq!(founder.waits_for(), Some(BootstrapWait::Answers(vec![host(2), host(3)])), "both were asked");
 
-    // First, no node receives the genesis that the founder proposes. Then one node does, but its answer is lost.
+    // First, no node receives the genesis that the founder proposes. Then one node does, but its response is lost.
     let mut nodes: Vec<Founding> = (1..=3).map(|node| founding(node, 3)).collect();
     settle(&mut nodes, |_, message| !matches!(message, Message::Genesis(_)));
     assert_eq!(nodes[0].waits_for(), Some(BootstrapWait::Answers(vec![host(2), host(3)])));

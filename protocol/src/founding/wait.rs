@@ -1,5 +1,5 @@
-//! The reason why a node is not in a working cluster yet. Some of these states never end by themselves, so the operator
-//! is told.
+//! The reason why a node is not in a working cluster yet. Some of these states end only if an operator acts, so the
+//! operator is told.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,8 +24,8 @@ pub enum BootstrapWait {
 }
 
 impl Founding {
-    /// Returns the event that this node waits for. `None` if it can continue by itself. Call it only while the node has
-    /// not seen a working cluster.
+    /// Returns the event that this node waits for. `None` if it waits for nothing. Call it only while the node has not
+    /// seen a working cluster.
     #[must_use]
     pub fn waits_for(&self) -> Option<BootstrapWait> {
         let address = |place: usize| self.config.list[place].clone();

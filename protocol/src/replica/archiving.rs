@@ -1,6 +1,10 @@
 //! The replica's part in the [archive](crate::archive): it passes work to its archiver, and as leader it turns the
 //! reports of all archivers into commands.
 //!
+//! Suppose that a new bundle of finished tasks is to be archived. The archiver of each voter writes the bundle's file,
+//! and its node reports that to the leader. When a quorum has reported the bundle, the leader logs it as *stored*, and
+//! only then do its tasks leave memory.
+//!
 //! # Invariants
 //!
 //! * A bundle is logged as stored only if a quorum of the voters has reported it, in both halves of a joint
@@ -29,14 +33,14 @@ use crate::version::Version;
 pub(super) struct Archiving {
     /// The work that the caller has not taken yet. `None` if this node has no archiver.
     work: Option<Vec<ArchiveWork>>,
-    /// The stamp of the catalog, the quota and the nodes that the archiver was told last.
+    /// The stamp of the catalog, the quota and the holders that were last passed to the archiver.
     told: Option<((u64, u64), ArchiveHolders)>,
     /// The losses that the archiver of this node has found.
     losses: Losses,
-    /// The report of this node, and those that it has got as the leader of `epoch`.
+    /// This node's report, and the reports that it has received as the leader of `epoch`.
     reports: BTreeMap<NodeId, Report>,
     epoch: Epoch,
-    /// The time at which the own report is sent again, or the leader looks at all of them.
+    /// The time at which this node repeats its report or, as the leader, evaluates all reports.
     due_at: Nanos,
     /// The greatest serial number that this node has proposed as stored.
     proposed: u64,
@@ -47,7 +51,7 @@ pub(super) struct Archiving {
 }
 
 impl Replica {
-    /// Begins to collect work for an archiver of the archive. Call it before the first step.
+    /// Begins to collect work for an archiver. Call it before the first step.
     pub fn follow_archive(&mut self) {
         self.archiving.work = Some(Vec::new());
     }
@@ -85,7 +89,7 @@ impl Replica {
         }
     }
 
-    /// Adds the losses to the statistics from the state, which does not know the files.
+    /// Adds the lost files to the statistics. These come from the state, which knows nothing about the files.
     pub(super) fn with_losses(&self, mut stats: Box<ArchiveStats>) -> Box<ArchiveStats> {
         if self.state.version() >= Version::V11 {
             let Losses { tasks, files, first_files } = self.archiving.losses.clone();
@@ -108,7 +112,8 @@ impl Replica {
         }
     }
 
-    /// Sends the report of this node to the leader, or decides as the leader. Heartbeats provide the steps for it.
+    /// Sends the report of this node to the leader, or decides as the leader. It needs no timer, because heartbeats
+    /// cause regular steps.
     pub(super) fn advance_archiving(&mut self, now: Nanos, effects: &mut Effects) {
         if self.archiving.reports.is_empty() || self.state.version() < Version::V10 {
             return;
@@ -130,7 +135,8 @@ impl Replica {
         }
     }
 
-    /// A new leader begins with its own report, because the others may have changed since it last led.
+    /// Forgets the other nodes' reports when the epoch changes, because they may be outdated by the time this node
+    /// leads again.
     fn forget_old_reports(&mut self) {
         let epoch = self.consensus.epoch();
         if std::mem::replace(&mut self.archiving.epoch, epoch) != epoch {
@@ -155,7 +161,7 @@ impl Replica {
         };
         if self.archiving.in_flight.is_none_or(|(last, until)| last != command || now >= until) {
             self.archiving.in_flight = Some((command, now + self.profile.election_timeout));
-            // If there is no room, a later look proposes it again.
+            // If the batch is full, a later check proposes it again.
             let _ = self.batch.push(Command::Archive(command), None, self.state.version());
         }
     }
@@ -202,8 +208,9 @@ impl Archiving {
         if before > 0 || after > 0 {
             return after >= before.min(quorum(new.len()));
         }
-        // Each node lacks a file, so one that leaves may have the only copy of another. A file may also be only on a voter
-        // that is down. Then the nodes copy from each other until their current reports all stop at that file.
+        // No node has all files, so a voter that leaves may have the only copy of some file. A file may also exist only
+        // on a voter that is down. Allow the change once the nodes have copied all that they can from each other, which
+        // shows in reports that all stop at the same file.
         let reach = |node| self.reports.get(node).filter(|report| report.written >= stored).map(|it| it.complete);
         let mut leaving = old.iter().filter(|node| is_working(node) && !new.contains(node));
         let staying = || new.iter().filter(|node| is_working(node) || !old.contains(node));
@@ -216,7 +223,8 @@ impl Archiving {
         self.reported(voters, |report| report.written).into_iter().nth_back(needed - 1).unwrap_or(0)
     }
 
-    /// Returns the settings that follow from the reports. Each changes only as far as a majority of the voters wants.
+    /// Returns the settings that follow from the reports. Each setting moves only as far as a majority of the voters
+    /// wants.
     fn settings_of(&self, voters: &[NodeId], present: ArchiveSettings) -> ArchiveSettings {
         ArchiveSettings {
             mode: self.agreed(voters, present.mode, |report| report.settings.mode),

@@ -1,4 +1,7 @@
 //! Commands that are gathered for the next log entry.
+//!
+//! While the disks are writing one entry, new commands wait here, and then form the next entry together. They wait in
+//! two lanes, so that a flood of client requests cannot delay the commands that keep sessions and tasks running.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,19 +15,19 @@ use crate::types::{NodeId, Seq, SessionId};
 use crate::version::Version;
 use crate::wire::{self, WireError};
 
-/// A request that waits for an answer.
+/// A request that waits for a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct WaitingRequest {
     /// The origin of the request.
     pub(super) origin: Origin,
-    /// The receiver of the answer: the client itself, or the node that forwarded the request.
+    /// The receiver of the response: the client itself, or the node that forwarded the request.
     pub(super) from: NodeId,
 }
 
-/// A waiting request and the place of its command in the entry.
+/// A waiting request and the position of its command in the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Placed {
-    /// The place, counted from zero.
+    /// The position, counted from zero.
     pub(super) place: usize,
     /// The waiting request.
     pub(super) waiter: WaitingRequest,
@@ -35,8 +38,8 @@ pub(super) struct Placed {
 /// Commands that wait for their entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct CommandBatch {
-    /// Commands that keep sessions and nodes alive, and decisions of the master. They go first, also while the log
-    /// takes no others.
+    /// Commands that keep sessions and nodes alive, and decisions of the master. They go first, even while the log is
+    /// too full for other commands.
     urgent: PriorityLane,
     /// Operations of clients, and grants for tasks that they submit.
     asked: PriorityLane,
@@ -65,7 +68,7 @@ pub(super) struct EntryContents {
 /// Facts about an entry that was handed to consensus.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Proposed {
-    /// The waiting requests, with the places of their commands.
+    /// The waiting requests, with the positions of their commands.
     pub(super) waiters: Vec<Placed>,
     /// True if the entry contains a decision of the master.
     pub(super) has_decisions: bool,
@@ -86,7 +89,7 @@ pub(super) enum Full {
 }
 
 impl CommandBatch {
-    /// Adds a command, and the request that waits for its answer. The cluster version limits its size.
+    /// Adds a command, and the request that waits for its response. The cluster version limits its size.
     pub(super) fn push(
         &mut self,
         command: Command,
@@ -104,7 +107,7 @@ impl CommandBatch {
         let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.asked };
         // A grant belongs to a submission that waits already, and grants are few, so no limit applies.
         let is_grant = matches!(command, Command::Master(MasterCommand::AssignSubmitted { .. }));
-        // A large command of the tree must not have to wait until no other one does.
+        // Count a large command of the tree only up to the usual limit. Otherwise it would fit only into an empty lane.
         if lane.bytes + size.min(wire::MAX_COMMAND) > WAITING_MAX && !is_grant {
             return Err(Full::Batch);
         }
@@ -125,15 +128,15 @@ impl CommandBatch {
     }
 
     /// Returns true if an entry should be made: if the store is not busy with an earlier entry, or if enough bytes are
-    /// gathered. While the log has no room, only urgent commands count.
+    /// gathered. While the log is full, only urgent commands count.
     pub(super) fn is_ready(&self, is_store_busy: bool, has_room: bool) -> bool {
         let (commands, bytes) =
             self.lanes(has_room).fold((0, 0), |sum, lane| (sum.0 + lane.waiting.len(), sum.1 + lane.bytes));
         commands > 0 && (!is_store_busy || bytes >= ENTRY_SIZE)
     }
 
-    /// Takes the commands for one entry, which begins with `date` and `renewal`. While the log has no room, it takes
-    /// only urgent ones.
+    /// Takes the commands for one entry, which begins with `date` and `renewal`. While the log is full, it takes only
+    /// urgent ones.
     pub(super) fn take(&mut self, date: Option<Command>, renewal: Option<Command>, has_room: bool) -> EntryContents {
         let mut taken = renewal.as_ref().map_or(0, size_of);
         let urgent = self.urgent.count_fitting(&mut taken);
@@ -176,8 +179,8 @@ impl CommandBatch {
 }
 
 impl PriorityLane {
-    /// Returns how many of the first commands fit into an entry with `taken` bytes, and adds their sizes to these. The
-    /// first command of an entry always fits.
+    /// Returns how many of the first commands fit into an entry with `taken` bytes, and adds their sizes to `taken`.
+    /// The first command of an entry always fits.
     fn count_fitting(&self, taken: &mut usize) -> usize {
         for (count, &(_, size, _)) in self.waiting.iter().enumerate() {
             if *taken > 0 && *taken + size > ENTRY_SIZE {
@@ -263,7 +266,8 @@ fn size_of_decision(decision: &MasterCommand) -> usize {
     }
 }
 
-/// The maximum size of an entry with several commands, in bytes. An `Append` carries at least one whole entry (F14).
+/// The maximum size of an entry with several commands, in bytes. An `Append` carries at least one whole entry (F14 in
+/// `docs/internals/rules.md`).
 const ENTRY_SIZE: usize = 192 * 1024;
 
 /// The maximum size of the waiting commands of one priority, in bytes. Further requests are refused as `Busy`.

@@ -1,5 +1,7 @@
 //! Blocking queries: queries that wait for a change before they are answered.
 //!
+//! For example, a client that waits for the result of a task sends a query that is answered when the task ends.
+//!
 //! Each query waits for one subject. When an applied entry changes the subject, the query runs again. Then it is
 //! answered or waits again. A client that still waits repeats its query in time, and the new query takes the place of
 //! the old one. A client that no longer waits sends no message.
@@ -20,7 +22,7 @@ use crate::types::{ClaimId, JobId, MessageId, Nanos, NodeId, SessionId, TaskId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct BlockingQueries {
     queries: BTreeMap<Subject, BTreeMap<Origin, BlockingQuery>>,
-    /// The weight of all queries.
+    /// The sum of the [weights](BlockingQuery::weight) of all queries.
     len: usize,
 }
 
@@ -39,7 +41,7 @@ pub(super) enum Subject {
     Keys(String),
     /// The grant or the end of a claim.
     Claim(ClaimId),
-    /// A change of a right.
+    /// A change of a coordination primitive, such as a lock. `Right` is the older name for these.
     Right(RightId),
     /// A change of a set of shards.
     Shards(SetId),
@@ -54,7 +56,7 @@ pub(super) enum Subject {
 /// A waiting query.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockingQuery {
-    /// The request that waits for the answer.
+    /// The request that waits for the response.
     pub(super) waiter: WaitingRequest,
     /// The query to repeat.
     pub(super) query: Query,
@@ -63,7 +65,7 @@ pub(super) struct BlockingQuery {
 }
 
 impl BlockingQueries {
-    /// Lets a query wait, in the place of an earlier try. Returns false if there is no room.
+    /// Adds a waiting query, which replaces an earlier try of the same request. Returns false if too many queries wait.
     pub(super) fn insert(&mut self, subject: Subject, blocked: BlockingQuery) -> bool {
         if self.len + blocked.weight() > WAITING_MAX {
             return false;
@@ -82,8 +84,9 @@ impl BlockingQueries {
         queries.into_values()
     }
 
-    /// Removes and returns all queries except watches and those for events. From here on, this node may have old data.
-    /// Only these two tolerate that for a while (see `freshness`), because they can continue at any replica.
+    /// Removes and returns all queries except watches and queries for events. It is called when this node's data may
+    /// become outdated. Only those two types tolerate that for a while (see `freshness`), because they can continue at
+    /// any replica.
     pub(super) fn take_unless_watching(&mut self) -> Vec<BlockingQuery> {
         self.take_if(|blocked| !matches!(blocked.query, Query::Watch(_) | Query::Events(_)))
     }
@@ -134,8 +137,8 @@ impl BlockingQueries {
         subjects.filter(|subject| matches!(subject, Subject::Keys(prefix) if has_key(prefix))).cloned().collect()
     }
 
-    /// Returns true if a query waits for the end of a task, or for a change of a key, claim, right, shard, actor or job.
-    /// Such a query should learn of commits at once.
+    /// Returns true if a query waits for the end of a task, or for a change of a key, claim, coordination primitive,
+    /// shard, actor or job. Such a query should learn of commits immediately.
     pub(super) fn wants_commits(&self) -> bool {
         let first_of = |least| self.queries.range(least..).next().map(|(subject, _)| subject);
         !self.is_empty()
@@ -179,7 +182,7 @@ impl BlockingQuery {
     }
 }
 
-/// Returns the part of `key` with which both texts begin.
+/// Returns the longest common prefix of the two strings.
 fn common_prefix<'a>(key: &'a str, other: &str) -> &'a str {
     let difference = key.char_indices().zip(other.chars()).find(|((_, one), other)| one != other);
     &key[..difference.map_or(key.len().min(other.len()), |((at, _), _)| at)]

@@ -1,13 +1,13 @@
 //! Early grants: a submitted task can be granted in the same log entry that records it.
 //!
 //! An early grant saves the task the time of one commit. The master is another actor. So the replica asks it just
-//! before it makes the entry, about all tasks that are gathered by then. The entry waits for the answer, usually for a
-//! few microseconds, and never longer than [`TIMEOUT`].
+//! before it makes the entry, about all tasks that are gathered by then. The entry waits for the response, usually for
+//! a few microseconds, and never longer than [`TIMEOUT`].
 //!
 //! # Invariants
 //!
-//! * No guarantee depends on the answer. A task without an early grant is recorded all the same, and granted later.
-//! * The time limit of a wait does not grow with further questions.
+//! * No guarantee depends on the response. A task without an early grant is recorded all the same, and granted later.
+//! * The time limit of a wait does not grow with further requests.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use crate::types::{Nanos, Seq, SessionId};
 pub(super) struct EarlyGrants {
     /// Tasks about which the master was not asked yet.
     tasks: Vec<master::IncomingTask>,
-    /// The number of questions without an answer.
+    /// The number of requests without a response.
     open: usize,
-    /// The time at which the wait for these answers ends.
+    /// The time at which the wait for these responses ends.
     until: Nanos,
 }
 
@@ -51,12 +51,12 @@ impl EarlyGrants {
         }));
     }
 
-    /// Removes the tasks of a submission that found no room in the batch.
+    /// Removes the tasks of a submission that did not fit into the batch.
     pub(super) fn forget(&mut self, client: SessionId, seq: Seq) {
         self.tasks.retain(|task| (task.ticket.client, task.ticket.seq) != (client, seq));
     }
 
-    /// Returns the tasks of the next question to the master, if there are any.
+    /// Returns the tasks of the next request to the master, if there are any.
     pub(super) fn ask(&mut self, now: Nanos) -> Option<Vec<master::IncomingTask>> {
         if self.tasks.is_empty() {
             return None;
@@ -68,12 +68,12 @@ impl EarlyGrants {
         Some(std::mem::take(&mut self.tasks))
     }
 
-    /// Records that a question was answered.
+    /// Records that a request was answered.
     pub(super) fn on_answer(&mut self) {
         self.open = self.open.saturating_sub(1);
     }
 
-    /// Ends the wait if its time has passed. A late answer is still used.
+    /// Ends the wait if its time has passed. A late response is still used.
     pub(super) fn expire(&mut self, now: Nanos) {
         if now >= self.until {
             self.open = 0;
@@ -85,21 +85,21 @@ impl EarlyGrants {
         self.open > 0
     }
 
-    /// Returns the time at which a wait ends without an answer.
+    /// Returns the time at which a wait ends without a response.
     pub(super) fn deadline(&self) -> Nanos {
         if self.open > 0 { self.until } else { Nanos::NEVER }
     }
 
-    /// Clears everything at the end of leadership, because no answer will come.
+    /// Clears everything at the end of leadership, because no response will come.
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
 }
 
-/// The approximate number of tasks in one question. Usually, workers have room for fewer.
+/// The approximate number of tasks in one request. Usually, workers have fewer free slots.
 const TASKS_MAX: usize = 512;
 
-/// The longest wait of an entry for an answer. Between two actors on one thread, an answer takes microseconds.
+/// The longest wait of an entry for a response. Between two actors on one thread, a response takes microseconds.
 const TIMEOUT: Duration = Duration::from_millis(2);
 
 #[cfg(test)]

@@ -21,7 +21,8 @@ use crate::types::{Index, Nanos};
 pub(super) struct Freshness {
     /// The latest time at which the leader had committed nothing that this node lacks.
     as_of: Nanos,
-    /// The oldest commit index of a leader that this node has not applied yet, with the time at which it was announced.
+    /// The oldest commit index that a leader has announced and that this node has not applied yet, with the time at
+    /// which it was announced.
     goal: Option<(Index, Nanos)>,
 }
 
@@ -56,7 +57,7 @@ impl Replica {
         if now < self.waits_end_at() {
             return;
         }
-        // The client would turn to a leader that this node names, and probably could not reach it either.
+        // Name no outdated leader. The client would turn to it, and probably could not reach it either.
         let leader = self.leader().filter(|_| self.is_master_fresh(now));
         for BlockingQuery { waiter, .. } in self.blocking_queries.take_all() {
             effects.send(waiter.from, Response { origin: waiter.origin, leader, result: Err(Denied::NotMaster) });

@@ -1,9 +1,9 @@
 //! The wait of a busy leader between two entries.
 //!
-//! An entry costs every node an fsync and several thread switches, as much as dozens of small commands. Usually the next
-//! entry is made as soon as one disk has the previous one, which is best for latency. With many clients, that leads to
-//! many small entries that queue at the other disks. So after a crowded entry, the leader gathers commands until that
-//! entry is committed.
+//! An entry costs every node an fsync and several thread switches, as much as dozens of small commands. Usually the
+//! next entry is made as soon as one disk has the previous one, which is best for latency. With many clients, that
+//! leads to many small entries that queue at the other disks. So after a *crowded* entry, one with many commands, the
+//! leader gathers commands until that entry is committed.
 //!
 //! # Invariants
 //!
@@ -44,7 +44,7 @@ impl Gathering {
     }
 }
 
-/// The number of commands from which on an entry is crowded. A few clients never fill such an entry.
+/// The minimum number of commands in a crowded entry. A few clients never fill such an entry.
 const CROWDED: usize = 8;
 
 /// The longest wait. Within one site, a commit under load takes about half of it.

@@ -26,7 +26,7 @@ pub enum Input {
         /// The message.
         message: consensus::Message,
     },
-    /// A message from another replica about the founding of the cluster or about its master.
+    /// A message from another replica about the bootstrap of the cluster or about its master.
     Founding {
         /// The authenticated sender.
         from: NodeId,
@@ -53,17 +53,18 @@ pub enum Input {
     Applied(Box<AppliedEntry>),
     /// The node at an address of the join list is known. It may be this node.
     Resolved {
-        /// The place of the address in the join list, counted from zero.
+        /// The position of the address in the join list, counted from zero.
         place: usize,
         /// The node at this address.
         node: NodeId,
     },
-    /// An operator's order to found the cluster without these addresses of the join list (F1).
+    /// An operator's order to bootstrap the cluster without these addresses of the join list (F1 in
+    /// `docs/internals/rules.md`).
     FoundWithout {
-        /// The places of the addresses in the join list, counted from zero.
+        /// The positions of the addresses in the join list, counted from zero.
         places: BTreeSet<usize>,
     },
-    /// Gossip or a link has shown a cluster with the same name. This node must never found another one.
+    /// Gossip or a link has shown a cluster with the same name. This node must never bootstrap another one.
     ClusterExists,
     /// A client's request, direct or forwarded.
     Request {
@@ -72,7 +73,7 @@ pub enum Input {
         /// The request.
         request: Request,
     },
-    /// The answer to a request that this node has forwarded to the leader.
+    /// The response to a request that this node has forwarded to the leader.
     Response(Response),
     /// Decisions of the master, in order.
     Propose {
@@ -108,17 +109,17 @@ pub enum Input {
         /// Its epoch.
         epoch: Epoch,
     },
-    /// The master's answer to [`crate::master::Input::Submitting`]: grants for the submitted tasks. They follow the
+    /// The master's response to [`crate::master::Input::Submitting`]: grants for the submitted tasks. They follow the
     /// submissions in the log.
     Placed {
         /// The epoch in which they were decided (F7).
         epoch: Epoch,
-        /// The grants. There are none if no worker has room.
+        /// The grants. There are none if no worker has a free slot.
         commands: Vec<Command>,
     },
-    /// The master's answer to [`crate::master::Input::Explain`].
+    /// The master's response to [`crate::master::Input::Explain`].
     Explained {
-        /// The number of the question.
+        /// The number of the request.
         context: u64,
         /// The reasons. `None` if this node is not master.
         waits: Option<Vec<TaskWait>>,
@@ -128,7 +129,7 @@ pub enum Input {
         /// The number of the batch.
         seq: u64,
     },
-    /// The store has failed for good.
+    /// The store has failed permanently.
     StorageFailed {
         /// The error message of the store.
         why: String,
@@ -204,7 +205,7 @@ pub struct Status {
     pub state_hash: u64,
     /// The revision at `applied`.
     pub revision: u64,
-    /// The part of this node in the log: voter, learner or neither.
+    /// The role of this node in the log: voter, learner or neither.
     pub part: crate::effects::Part,
     /// The voters, as far as this node knows. A node without a place in the log does not know them.
     pub voters: Vec<NodeId>,
@@ -220,8 +221,8 @@ pub struct Status {
     pub fetching: Option<Fetching>,
     /// The event that this node waits for, until it has heard a master or holds a log.
     pub waits_for: Option<founding::BootstrapWait>,
-    /// True if this node is a voter and, since its process began, has once held everything that the leader had
-    /// committed.
+    /// True if this node is a voter and has caught up: at some time since its process began, it held everything that
+    /// the leader had committed. "Seated" is the released name for this.
     pub is_seated: bool,
     /// True if this process has once held everything that the leader had committed.
     pub has_caught_up: bool,

@@ -17,7 +17,7 @@ pub fn blocking_queries(replica: &Replica) -> usize {
     replica.blocking_queries.len()
 }
 
-/// Returns true if a waiting query needs to hear of each commit at once.
+/// Returns true if a waiting query needs to hear of each commit immediately.
 pub fn wants_commits(replica: &Replica) -> bool {
     replica.blocking_queries.wants_commits()
 }

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * A decision of the master enters the log only in the epoch in which it was made (F7).
+//! * A decision of the master enters the log only in the epoch in which it was made (F7 in `docs/internals/rules.md`).
 //! * If the entry at the index of a proposed one has another epoch, the proposed one is certainly not in the log (F30).
 
 use std::collections::BTreeSet;
@@ -23,9 +23,12 @@ use crate::state::{Answer, ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
 
 impl Replica {
-    /// Hands the gathered commands to consensus. It waits in four cases: the last entry is still being stored and there is
-    /// room to gather more, too much waits for its commit, for this node's disk or for a heavy entry, the master is being
-    /// asked about submitted tasks, or this new leader does not know yet if entries have dates.
+    /// Hands the gathered commands to consensus, unless it has to wait for one of these reasons:
+    ///
+    /// * The last entry is still being stored, and more commands fit into the next one.
+    /// * Too many entries wait for their commit, for this node's disk or for a heavy entry.
+    /// * The master is being asked for early grants.
+    /// * This new leader does not know yet whether entries carry dates.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
         self.gathering.expire(now, self.consensus.commit());
         if self.may_need_dates() {
@@ -40,7 +43,7 @@ impl Replica {
             if !has_renewals && !self.batch.is_ready(is_store_busy, has_room) {
                 return;
             }
-            // An entry that is made without room contains no submissions.
+            // While the log is full, an entry contains no submissions, so it needs no early grants.
             if has_room {
                 if let (Some(epoch), Some(tasks)) = (self.mastering, self.early_grants.ask(now)) {
                     effects.local.push(LocalInput::Master(master::Input::Submitting { epoch, tasks }));
@@ -173,7 +176,7 @@ impl Replica {
         self.event_history.reach(entry.id.index.next());
     }
 
-    /// Ends this replica. Later entries would be applied to an incomplete state, and no answer may come from that.
+    /// Ends this replica. Later entries would be applied to an incomplete state, and no response may come from that.
     pub(super) fn stop(&mut self, why: String, effects: &mut Effects) {
         self.is_broken = true;
         effects.publish.push(Event::Fatal(why));
@@ -225,7 +228,7 @@ impl Replica {
         }
     }
 
-    /// Repeats the waiting queries whose answers may have changed.
+    /// Repeats the waiting queries whose responses may have changed.
     fn answer_changed(&mut self, changes: &[ClusterChange], effects: &mut Effects) {
         if self.blocking_queries.is_empty() {
             return;

@@ -70,7 +70,7 @@ impl Replica {
         effects.local.push(input);
     }
 
-    /// Starts the master of this epoch again after a leadership transfer was given up.
+    /// Starts the master of this epoch again after a leadership transfer was aborted.
     pub(super) fn resume(&mut self, effects: &mut Effects) {
         if self.consensus.is_at_work() {
             self.begin_mastering(effects);

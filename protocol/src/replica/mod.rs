@@ -1,4 +1,4 @@
-//! The replica: it combines consensus, founding and the replicated state of one node.
+//! The replica: it combines consensus, bootstrap (`founding`) and the replicated state of one node.
 //!
 //! 1. Requests of clients and decisions of the master become commands.
 //! 2. Commands are gathered into one entry until a disk has the previous one. So slow disks lead to larger entries, not
@@ -8,9 +8,9 @@
 //!
 //! # Invariants
 //!
-//! * The answer to a write says what the log decided. It is sent only after the entry at its index was applied with the
-//!   epoch in which it was proposed. An entry of another epoch there means "certainly not done". If leadership ends
-//!   before that, the answer is "maybe done" (F30).
+//! * The response to a write says what the log decided. It is sent only after the entry at its index was applied with
+//!   the epoch in which it was proposed. An entry of another epoch there means "certainly not done". If leadership ends
+//!   before that, the response is "maybe done" (F30 in `docs/internals/rules.md`).
 //! * A decision of the master enters the log only in the epoch in which it was made (F7).
 //! * The state and the applied index change in the same step, so no reader sees one without the other.
 
@@ -112,7 +112,7 @@ pub struct Config {
     pub voters: Option<u8>,
     /// The seed of the random timeouts. It differs in every process.
     pub seed: u64,
-    /// The id of the cluster, if this node founds one. It is random and differs in every process.
+    /// The id of the cluster, if this node bootstraps one. It is random and differs in every process.
     pub cluster: ClusterId,
     /// The time after which the leader replaces a voter that does not answer or keep up.
     pub replace_after: Duration,
@@ -120,7 +120,7 @@ pub struct Config {
     pub is_ephemeral: bool,
     /// The thresholds for snapshots.
     pub compaction: Compaction,
-    /// The newest cluster version that this node speaks: [`Version::NEWEST`], except in tests.
+    /// The newest cluster version that this node supports: [`Version::NEWEST`], except in tests.
     pub speaks: Version,
 }
 
@@ -220,22 +220,22 @@ pub struct Replica {
     mastering: Option<Epoch>,
     /// The last leader that was published.
     leader: Option<NodeId>,
-    /// The master that leads, as it has told this node, which has no place in the log.
+    /// The master that has announced itself to this node. A node without the log learns of the master only in this way.
     known_master: Option<AnnouncedMaster>,
     /// The first and the last time at which a master said that this node is removed. Cleared by any sign of the
     /// opposite.
     removed_since: Option<(Nanos, Nanos)>,
     known_nodes: KnownNodes,
-    /// The factor of its pauses that the client was told last.
+    /// The factor for retry delays that was last passed to the client; see `voters::crowd`.
     crowd: u32,
     /// Queries about the roster that wait for answers of the voters.
     roll_calls: Vec<RollCall>,
     catch_up: CatchUp,
     /// The next time at which nodes without the log are told who leads.
     leads_at: Nanos,
-    /// The last published part of this node in the log.
+    /// The last published role of this node in the log.
     told_part: Part,
-    /// The batch with the last founding promise or accepted genesis.
+    /// The batch with the last bootstrap promise or accepted genesis.
     promised_seq: u64,
     /// True after a fatal error, for example an entry that cannot be read. The replica then ignores all inputs.
     is_broken: bool,
@@ -258,7 +258,7 @@ pub struct Replica {
     /// States that clients read as a whole.
     frozen_states: FrozenStates,
     compaction: Compaction,
-    /// The newest cluster version that this node speaks.
+    /// The newest cluster version that this node supports.
     speaks: Version,
     /// The last version that the store was told.
     stored_version: Version,
@@ -378,7 +378,7 @@ impl Replica {
             Input::Tick => self.tick(now, effects),
             Input::Consensus { message, .. } if self.is_too_far_behind(&message) => {}
             Input::Consensus { from, message } => {
-                // Before that, a message may come from another cluster with the same name.
+                // Before bootstrap is complete, a message may come from another cluster with the same name.
                 if self.founding.genesis().is_some() {
                     self.monitor.hear(from, &message, effects);
                 }
@@ -554,7 +554,7 @@ impl Replica {
         (!self.is_outside()).then_some(&self.state)
     }
 
-    /// Returns the state of founding with the accepted genesis, for checks in tests.
+    /// Returns the state of the bootstrap with the accepted genesis, for checks in tests.
     #[must_use]
     pub fn founding(&self) -> &Founding {
         &self.founding
@@ -606,7 +606,7 @@ impl Replica {
         self.scratch = out;
     }
 
-    /// Runs one step of founding and carries out its effects.
+    /// Runs one step of the bootstrap and carries out its effects.
     fn found(
         &mut self,
         now: Nanos,

@@ -1,7 +1,8 @@
 //! The invariant monitor: it checks on every node, all the time, that the cluster keeps its most important promises.
 //!
 //! It reads the changes that the node applies from the log, and the messages of masters. It decides nothing: a
-//! violation is published, with the last changes before it, and the node continues.
+//! violation is published, with the last changes before it, and the node continues. For example, it reports a grant
+//! whose fencing token is not greater than the previous one.
 //!
 //! # Invariants
 //!
@@ -21,7 +22,7 @@ use crate::types::{Attempt, ClaimId, ClusterTime, Epoch, Fence, LogId, NodeId, R
 /// A promise that the monitor checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Rule {
-    /// Each epoch has at most one master (I1).
+    /// Each epoch has at most one master (I1 in `docs/internals/rules.md`).
     OneMaster,
     /// Each grant has a greater fence than all earlier ones (I5).
     FencesGrow,
@@ -392,10 +393,11 @@ const LINES_MAX: usize = 256;
 /// The number of epochs whose master is known.
 const MASTERS_MAX: usize = 64;
 
-/// The number of live grants that are checked. A cluster with more running tasks has only the others unchecked.
+/// The number of live grants that are checked. In a cluster with more running tasks, the remaining ones are not
+/// checked.
 const GRANTS_MAX: usize = 65_536;
 
-/// The number of ended tasks, sessions, claims and attempts that are known, of each.
+/// The number of ended tasks that are remembered. The same limit applies to sessions, claims and attempts.
 const RECENT_MAX: usize = 1_024;
 
 #[cfg(test)]

@@ -1,16 +1,17 @@
-//! The first revision, task id and epoch of a cluster that succeeds a lost one.
+//! The first revision, task id and epoch of a cluster that replaces a lost one.
 //!
-//! The new numbers must be above all that were ever given, but the data that is left knows only some. The lost cluster
-//! has continued, and the same or a newer backup may have had other successors. The wall clock is all that these
-//! clusters share. So revisions and task ids begin at the microseconds since 1970, and epochs at the milliseconds. A
-//! cluster uses its numbers more slowly than that, so its last one is below the first one of every later cluster.
+//! Suppose that a cluster is restored from yesterday's backup. Its fencing tokens must exceed all that the lost cluster
+//! ever issued, but the backup knows only yesterday's. The same or a newer backup may also have been restored before.
+//! The wall clock is all that these clusters share. So revisions and task ids begin at the microseconds since 1970, and
+//! epochs at the milliseconds. A cluster uses its numbers more slowly than that, so its last one is below the first one
+//! of every later cluster.
 //!
 //! Earlier releases began at a tenth of these numbers or less, so their clusters are far below, too. JSON numbers are
 //! exact up to 2^53, which the microseconds reach in the year 2255.
 //!
 //! # Invariants
 //!
-//! * With a right clock, the numbers of a successor are above those of all earlier clusters (F31 in
+//! * With a correct clock, the numbers of a successor are above the numbers of all earlier clusters (F31 in
 //!   `docs/internals/rules.md`).
 //! * If the known numbers are ahead of the clock by more than [`SKEW_MS`], the new ones are at least half a [`LEAP`] above
 //!   them. If they are ahead by less, the step is small, so that the clock soon catches up with the new ones.
@@ -47,8 +48,8 @@ impl Numbering {
         Epoch(self.first(last, EPOCHS_PER_MS, last.saturating_add(EPOCH_LEAP)))
     }
 
-    /// Returns the number of the clock if it is above `last`, and otherwise one with a margin. That one grows with the age
-    /// of the data, so that each successor of one backup is still above the previous one.
+    /// Returns the number that the clock gives, if it is above `last`. Otherwise it returns `last` with a margin, which
+    /// grows with the age of the data, so that each successor of one backup is still above the previous one.
     fn first(self, last: u64, per_ms: u64, leap: u64) -> u64 {
         let by_clock = self.now_ms * per_ms;
         let least = match last.checked_sub(by_clock) {

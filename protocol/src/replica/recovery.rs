@@ -1,4 +1,4 @@
-//! Recovery: the data of one node becomes a new cluster, after a majority of the voters was lost for good.
+//! Recovery: the data of one node becomes a new cluster, after a majority of the voters was lost permanently.
 //!
 //! The state is rebuilt from the snapshot and every entry after it. Then it is written as a snapshot of a log that
 //! begins there.
@@ -7,12 +7,14 @@
 //!
 //! * Every entry that the node holds counts, committed or not. So an acknowledged write that is held here stays. A
 //!   write that was not acknowledged may be done. Its client does not know the outcome anyway.
-//! * The cluster and the node have new identities, so old members and old copies of the folder do not match the result.
+//! * The cluster and the node have new identities, so old members and old copies of the data directory do not match the
+//!   result.
 //! * Revisions, fences, task numbers and epochs continue above all that earlier clusters can have used (see
 //!   [`super::numbering`]).
 //! * The snapshot covers one entry more than the old log had. So it is after the genesis even if that log was empty,
 //!   and every node that joins receives the state.
-//! * Clients lose their sessions at once, but the rights of a session are granted again only when it would have expired.
+//! * Clients lose their sessions immediately, but the locks and other primitives of a session are granted again only
+//!   when it would have expired.
 
 use crate::durable::{Ballot, ConfState, Durable, GENESIS, Genesis, HardState, Payload, SnapMeta, Snapshot};
 use crate::image::{ImageWork, ImageWorkDone};
@@ -126,7 +128,7 @@ impl Remembered {
         self.voters.contains(&self.node)
     }
 
-    /// Returns true if this node is the only voter. It then continues by itself when it is started.
+    /// Returns true if this node is the only voter. It then continues when it is started, without a recovery.
     #[must_use]
     pub fn is_alone(&self) -> bool {
         self.voters == [self.node]

@@ -143,7 +143,7 @@ impl Replica {
         }
     }
 
-    /// Sends the responses to the requests since whose arrival a quorum has acknowledged this leader.
+    /// Sends the responses to the requests that arrived before the last message that a quorum has acknowledged.
     pub(super) fn confirm_renewals(&mut self, effects: &mut Effects) {
         if self.renewals.unconfirmed.is_empty() {
             return;

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * Waiting requests are bounded in number and time. A client that still waits sends its request again.
-//! * If leadership ends before a write does, the answer is "maybe done" (F30).
+//! * If leadership ends before a write does, the response is "maybe done" (F30 in `docs/internals/rules.md`).
 //! * A worker that has joined with a token sends requests only under a session that it has opened itself.
 
 use std::time::Duration;
@@ -37,7 +37,7 @@ pub(super) struct UnconfirmedRead {
 pub(super) struct Forwarded {
     /// The time at which the request is forgotten. A client that still waits has repeated it by then.
     pub(super) until: Nanos,
-    /// The receiver of the answer, and the last try of the request.
+    /// The receiver of the response, and the last try of the request.
     pub(super) waiter: WaitingRequest,
     /// The node to which it was forwarded.
     pub(super) to: NodeId,
@@ -92,7 +92,7 @@ impl Replica {
                     && self.may_use(waiter.origin.node, session)
                     && self.state.keeps_before(session, first_incomplete)
                 {
-                    // If there is no room, the next renewal says it again.
+                    // If the batch is full, the next renewal repeats this information.
                     let _ = self.batch.push(Command::Heard { session, first_incomplete }, None, self.state.version());
                 }
                 return self.renew_for_client(waiter, sessions, effects);
@@ -103,8 +103,8 @@ impl Replica {
                 let denied = if is_known { Ok(Answer::Refused(Refused::SessionExpired)) } else { Err(Denied::Busy) };
                 return self.respond(waiter, denied, effects);
             }
-            // The master ends the session of a node, because it must take back the node's attempts in the right order.
-            // If this message is lost, the session expires.
+            // The master ends the session of a node, because it must take back the node's attempts in the correct
+            // order. If this message is lost, the session expires.
             RequestBody::Write {
                 operation: Operation::EndSession { session: ended, cause: ClientEnd::Proven },
                 ..
@@ -152,8 +152,8 @@ impl Replica {
         self.respond(waiter, denied, effects);
     }
 
-    /// Lets a repeated request wait for its earlier copy, if that one is not applied yet. Another copy would only delay
-    /// the first one on a slow link or disk (R11). Returns false if there is no earlier copy.
+    /// Attaches a repeated request to its earlier copy, if that copy has not been applied yet. A second copy in the log
+    /// would only delay the first one on a slow link or disk (R11). Returns false if there is no earlier copy.
     fn rejoin(&mut self, waiter: WaitingRequest, write: (SessionId, Seq)) -> bool {
         let placed = self.placed.values_mut().flat_map(|(_, waiters)| waiters);
         let appended = placed.filter(|placed| placed.write == Some(write)).map(|placed| &mut placed.waiter);
@@ -168,7 +168,7 @@ impl Replica {
     }
 
     /// Returns true if this process may send requests under this session. A worker that has joined with a token may use
-    /// only its own. Otherwise another client could take the answers to the worker's requests for those to its own.
+    /// only its own. Otherwise another client could mistake the responses to the worker's requests for its own.
     fn may_use(&self, node: NodeId, session: SessionId) -> bool {
         !self.state.is_worker(node) || self.state.worker_of(session) == Some(node)
     }
@@ -222,7 +222,7 @@ impl Replica {
         self.forwarded.remove(&key);
     }
 
-    /// Reports an unknown outcome for forwarded requests that will get no answer. Their clients send them again under
+    /// Reports an unknown outcome for forwarded requests that will get no response. Their clients send them again under
     /// the same numbers.
     pub(super) fn give_back_forwarded(&mut self, is_lost: impl Fn(&Forwarded) -> bool, effects: &mut Effects) {
         let lost: Vec<WaitingRequest> =
@@ -329,7 +329,7 @@ impl Replica {
     }
 }
 
-/// Returns the subject to wait for, if the answer does not contain yet what the query asks for.
+/// Returns the subject to wait for, if the response does not yet contain what the query asks for.
 fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
     match (query, answer) {
         (Query::Await(task), Answer::Task(view)) if !view.state.is_final() => Some(Subject::Task(*task)),

@@ -20,8 +20,8 @@ pub struct SavedState {
 }
 
 impl SavedState {
-    /// Returns the state with its place in the log of the old cluster. `unix_ms` is the wall clock when the backup was
-    /// made. Returns `None` if no cluster can have reached this place.
+    /// Returns the state with its position in the log of the old cluster. `unix_ms` is the wall clock when the backup
+    /// was made. Returns `None` if no cluster can have reached this position.
     #[must_use]
     pub fn new(meta: SnapMeta, unix_ms: u64, state: State) -> Option<Self> {
         let is_sound = meta.last.epoch <= EPOCH_MAX && meta.last.index.0 <= INDEX_MAX;

@@ -32,7 +32,7 @@ pub struct TaskTimes {
 /// A histogram of durations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Durations {
-    /// The numbers of durations up to each of [`Durations::ENDS_MS`] and above the one before.
+    /// The number of durations in each bucket. [`Durations::ENDS_MS`] has the upper bounds.
     pub counts: [u64; Durations::ENDS_MS.len()],
     /// The number of all durations, also of longer ones.
     pub count: u64,

@@ -1,4 +1,5 @@
-//! Upgrades: the cluster version rises by one when every node speaks the next one.
+//! Upgrades: the cluster version rises by one when every node *speaks* the next one, that is, runs a build that
+//! supports it.
 //!
 //! A node announces its build when it opens its session. The leader proposes the next version in two steps, because a
 //! process may end without the leader's knowledge, and an older build may run there now:
@@ -9,7 +10,7 @@
 //! # Invariants
 //!
 //! * The version rises only while every voter and learner is connected and speaks the next version, and no other node
-//!   with a session or an outside worker speaks less (V1 in `docs/internals/rules.md`).
+//!   with a session or an external worker speaks less (V1 in `docs/internals/rules.md`).
 //! * A node never applies an entry of a version that it does not speak. It stops, and names both versions (V4).
 
 use super::Replica;
@@ -43,7 +44,7 @@ impl Replica {
         if next > self.speaks || now < self.raising.look_at || !self.consensus.is_at_work() {
             return;
         }
-        // Each step needs the answer to a heartbeat. A new cluster refuses many requests until its version has risen.
+        // Each step needs the response to a heartbeat. A new cluster refuses many requests until its version has risen.
         self.raising.look_at = now + self.profile.heartbeat;
         let spoken = (next.0..=self.speaks.0).map(Version).take_while(|version| self.all_speak(*version));
         let Some(last) = spoken.last() else {
@@ -57,8 +58,8 @@ impl Replica {
         if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
             (self.raising.proposed, self.raising.since) = (last, None);
             effects.note(format!("the cluster version rises to {last}, because all nodes speak it"));
-            // The steps share an entry, so no client meets a version in between. If there is no room for them, a later
-            // check proposes them again.
+            // The steps share an entry, so no client sees a version in between. If the batch is full, a later check
+            // proposes them again.
             for version in (next.0..=last.0).map(Version) {
                 let _ = self.batch.push(Command::Raise { version }, None, self.state.version());
             }

@@ -1,4 +1,4 @@
-//! Questions to the master about the reasons why tasks wait.
+//! Requests to the master for the reasons why tasks wait.
 
 use super::Replica;
 use super::batch::WaitingRequest;
@@ -27,5 +27,5 @@ impl Replica {
     }
 }
 
-/// The number of questions that may wait for the master. More would delay its grants.
+/// The number of requests that may wait for the master. More would delay its grants.
 const QUESTIONS_MAX: usize = 8;

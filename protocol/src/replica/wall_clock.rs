@@ -1,5 +1,9 @@
 //! The leader's work with its wall clock: it dates each entry, and lists the dates of schedules that are due.
 //!
+//! The replicated state cannot read a clock, so the leader begins each entry with its own *date*, the wall-clock time.
+//! When a schedule is due, for example at midnight, the leader proposes a list of the due times, and applying that list
+//! submits the tasks.
+//!
 //! # Invariants
 //!
 //! * The state makes every decision. A list of dates that is old or comes twice changes nothing.
@@ -25,13 +29,14 @@ pub(super) struct WallClock {
     dated: Epoch,
     /// No list is proposed before this time, because one is in flight.
     busy_until: Nanos,
-    /// The time of the next look for schedules with a wrong date, and the last schedule of the look before.
+    /// The time of the next review of schedules whose next date is wrong, and the last schedule that the previous
+    /// review has checked.
     review: (Nanos, Option<Arc<str>>),
     /// The time at which the next date is due.
     wake_at: Nanos,
 }
 
-/// The function for cron expressions. It is no state, so all of them are equal.
+/// The function that evaluates cron expressions. It is not state, so all values compare as equal.
 #[derive(Clone, Copy, Debug)]
 struct CronFunction(NextDate);
 
@@ -89,18 +94,18 @@ impl Replica {
             }
             if now >= clock.review.0 {
                 let (ahead, last) = self.state.dates_ahead(clock.review.1.as_deref(), date, cron);
-                // A wrong clock moves all schedules, so the next look follows at once.
+                // A wrong clock moves all schedules, so the next review follows immediately.
                 clock.review = (if ahead.is_empty() { now + REVIEW_EVERY } else { now }, last);
                 due.extend(ahead);
             }
             if !due.is_empty() {
                 clock.busy_until = now + self.profile.election_timeout;
-                // If there is no room, the dates are listed again after that time.
+                // If the batch is full, the dates are listed again after that time.
                 let _ = self.batch.push(Command::Ticks(due), None, self.state.version());
             }
         }
         if let Some(next) = self.state.next_date() {
-            // Heartbeats wake a leader more often, so the limit only keeps the sum small.
+            // Heartbeats wake a leader more often anyway, so this limit only prevents an overflow.
             let wait = Duration::from_millis(next.0.saturating_sub(date.0)).min(REVIEW_EVERY);
             clock.wake_at = (now + wait).max(clock.busy_until);
         }
@@ -121,8 +126,8 @@ impl Replica {
         }
     }
 
-    /// Answers a query about tokens. Until the present leader has told the date, that of the state may be from before
-    /// an outage. The clock of this node then counts, too.
+    /// Answers a query about tokens. Until the present leader has logged a date, the state's date may be from before an
+    /// outage. In that case, this node's clock also counts for the expiry of tokens.
     pub(super) fn tokens(&self, with: Option<&TokenHash>) -> Answer {
         let is_current = self.wall_clock.dated == self.consensus.epoch() && self.is_master_fresh(self.now);
         self.state.tokens_at(with, self.wall_clock.date.filter(|_| !is_current).unwrap_or_default())
@@ -141,5 +146,5 @@ impl Hash for CronFunction {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// The time between two looks for schedules with a wrong date.
+/// The time between two reviews of schedules with a wrong date.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);

@@ -1,6 +1,6 @@
-//! The archiver's answers to reads: of tasks, and of whole files for a backup.
+//! The archiver's responses to reads: of tasks, and of whole files for a backup.
 //!
-//! A read that meets a missing or damaged file waits while the archiver asks the other nodes for it.
+//! A read that needs a missing or damaged file waits while the archiver asks the other nodes for it.
 
 use std::time::Duration;
 
@@ -77,7 +77,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         Ok(None)
     }
 
-    /// Returns an error if the system has refused a read, which says nothing about the file.
+    /// Returns an error if the file's condition is unknown, because the operating system has refused the read or the
+    /// disk is not listed yet.
     fn unless_failed(&mut self, name: FileName, error: ReadError) -> Result<(), Unavailable> {
         if let ReadError::Failed(why) = error {
             self.health.failure = Some(why);
@@ -114,6 +115,7 @@ impl<S: ArchiveDisk> BundleFiles for Archiver<S> {
     }
 }
 
-/// The time for which a read waits for a file, and the number of such reads. Clients repeat the others.
+/// The time for which a read waits for a file, and the maximum number of waiting reads. Further reads are refused, and
+/// their clients retry.
 pub(super) const PARKED_FOR: Duration = Duration::from_secs(3);
 const PARKED_MAX: usize = 256;

@@ -26,7 +26,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
     }
 
-    /// Begins to fetch a file, unless a second look finds the copy on the disk intact.
+    /// Begins to fetch a file, unless a second check finds the copy on the disk intact.
     pub(super) fn fetch(
         &mut self,
         name: FileName,

@@ -9,7 +9,7 @@ use std::fs;
 use super::*;
 use crate::consensus::oracle;
 
-/// A test case: the question, and the last line of the expected answer.
+/// A test case: the query, and the last line of the expected answer.
 struct Case {
     asked: String,
     answer: String,
@@ -38,7 +38,7 @@ fn nodes(asked: &str, key: &str) -> Vec<NodeId> {
     list(asked, key).unwrap_or_default().into_iter().map(node).collect()
 }
 
-/// Returns the answer of this crate in the format of etcd.
+/// Returns the response of this crate in the format of etcd.
 fn ours(asked: &str) -> String {
     let conf = ConfState { voters: nodes(asked, "cfg"), outgoing: nodes(asked, "cfgj"), ..ConfState::default() };
     let values = list(asked, "idx").or_else(|| list(asked, "votes")).unwrap_or_default();

@@ -1,4 +1,8 @@
 //! Errands: the long computations of a replica. Each one owns its data, so any thread can run it.
+//!
+//! Suppose that one entry ends a session that owns very many keys. Applying it on the replica's thread would delay
+//! heartbeats, so the replica hands it out as an errand. The caller runs the errand on another thread, and returns the
+//! result as an input. Freeing a large state is an errand, too.
 
 use std::sync::Arc;
 
@@ -23,19 +27,19 @@ pub(super) enum ErrandWork {
     FreeState(Box<State>),
 }
 
-/// A heavy entry with all that follows from it.
+/// A heavy entry, with the new state and the other results of applying it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AppliedEntry {
     pub(super) id: LogId,
     pub(super) commands: Vec<Command>,
     pub(super) state: State,
     pub(super) history: ChangeHistory,
-    /// One answer for each command.
+    /// One response for each command.
     pub(super) answers: Vec<Answer>,
     pub(super) events: Vec<Fact>,
     /// All changes in their order, for the monitor.
     pub(super) changes: Vec<ClusterChange>,
-    /// The changes that `history` does not take.
+    /// The changes other than key changes, which go to `history`.
     pub(super) changes_beside_keys: Vec<ClusterChange>,
     /// The changed keys, sorted.
     pub(super) keys: Vec<Arc<str>>,

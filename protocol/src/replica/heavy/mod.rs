@@ -1,7 +1,10 @@
-//! Heavy entries: another thread applies them, so that consensus goes on (R9b in `docs/internals/rules.md`).
+//! Heavy entries: another thread applies them, so that consensus continues (R9b in `docs/internals/rules.md`).
+//!
+//! An entry is *heavy* if it changes so many records that applying it would delay heartbeats. An example is the end of
+//! a session that owns very many keys.
 //!
 //! 1. The replica adds up the costs of the entries that it applies in one step. The entry with which the sum exceeds
-//!    the limit is heavy. So a long row of ordinary entries is interrupted, too.
+//!    the limit is heavy. So a long series of ordinary entries is interrupted, too.
 //! 2. Consensus counts that entry and all later ones as not applied. It still replicates, commits and votes.
 //! 3. An [`Errand`] applies the entry to a copy of the state. Meanwhile the leader proposes only urgent commands.
 //! 4. The replica adopts the copy in one step, and continues with the next entry. Another errand frees the old state.
@@ -38,7 +41,7 @@ pub(super) struct Heavy {
     errands: Vec<Errand>,
     /// The result for the next entry, during the step in which it arrives.
     applied: Option<Box<AppliedEntry>>,
-    /// The contexts of reads that consensus has confirmed in the step that met the heavy entry.
+    /// The contexts of reads that consensus has confirmed in the step that reached the heavy entry.
     reads: Vec<u64>,
 }
 
@@ -67,7 +70,8 @@ impl Heavy {
 }
 
 impl Replica {
-    /// Leaves work above this cost to errands. Call it before the first step, and [`Replica::take_errand`] after each one.
+    /// Makes errands apply the entries that exceed this cost. Call it before the first step, and call
+    /// [`Replica::take_errand`] after each step.
     pub fn offload_above(&mut self, cost: usize) {
         (self.heavy.limit, self.heavy.replayed) = (Some(cost), self.consensus.commit());
     }
@@ -77,8 +81,9 @@ impl Replica {
         self.heavy.errands.pop()
     }
 
-    /// Returns the cost of an entry. The replay after a restart counts for nothing: the node must not serve an older
-    /// state than its disk proves, for example one with a revoked token.
+    /// Returns the cost of an entry. Entries that are replayed after a restart have no cost, so they are applied
+    /// immediately. The node must not serve an older state than its disk holds, for example one in which a revoked
+    /// token is still valid.
     pub(super) fn cost_of(&self, entry: &Entry, commands: &[Command]) -> usize {
         if entry.id.index <= self.heavy.replayed {
             return 0;
@@ -110,7 +115,7 @@ impl Replica {
         }
     }
 
-    /// Replaces the state with the one after this entry, and tells all that wait for it.
+    /// Replaces the state with the one after this entry, and notifies the clients and the master.
     pub(super) fn adopt_applied(&mut self, entry: &Entry, mut applied: Box<AppliedEntry>, effects: &mut Effects) {
         assert_eq!(applied.id, entry.id, "the state has moved on during an errand");
         let before = self.change_history.newest();

@@ -2,7 +2,7 @@
 //!
 //! The history is derived from the log. It is not part of images and digests, and after a restart it begins where the
 //! snapshot ends. It drops the oldest changes first. A watch that needs them gets an error instead of a gap. A summary
-//! of the dropped changes shows if it does (see [`DroppedChanges`]).
+//! of the dropped changes shows whether a watch needs them (see [`DroppedChanges`]).
 //!
 //! # Invariants
 //!
@@ -55,9 +55,9 @@ impl ChangeHistory {
         is_half_full && self.changes[self.changes.len() / 2].revision > after
     }
 
-    /// Returns the changes for a watch, up to `newest`, the revision of the state. If the history lacks some of
-    /// them, or may lack some, it fails with `floor`. If the changes of the next revision do not fit into a message, it
-    /// fails with this revision.
+    /// Returns the changes for a watch, up to `newest`, the revision of the state. If the history lacks some of them,
+    /// or may lack some, the error is `floor`. If the changes of the next revision do not fit into a message, the error
+    /// is that revision.
     pub(in crate::replica) fn since(&self, watch: &Watch, newest: Revision) -> Result<Changes, Revision> {
         if watch.after < self.floor && self.dropped.may_concern(&watch.prefix, watch.after) {
             return Err(self.floor);
@@ -80,7 +80,8 @@ impl ChangeHistory {
             }
             told.changes.push(change.clone());
         }
-        // A transaction that opens access lists shows values that it does not contain, so its size is no bound.
+        // A transaction that opens access lists reveals values that it does not contain, so the size of the transaction
+        // does not bound the size of its changes.
         let is_too_large = bytes > MAX_ANSWER && told.changes.iter().map(encoded_len).sum::<usize>() > MAX_ANSWER;
         if is_too_large { Err(told.changes[0].revision) } else { Ok(told) }
     }
@@ -121,7 +122,7 @@ const BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The size of a change without its key and value, in bytes.
 const CHANGE_BYTES: usize = 160;
 
-/// The maximum size of one answer in bytes, unless a single revision is larger.
+/// The maximum size of one response in bytes, unless a single revision is larger.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
 
 #[cfg(test)]

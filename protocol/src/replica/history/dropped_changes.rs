@@ -3,7 +3,8 @@
 //! A client that polls a quiet prefix may continue from a revision that the history no longer holds. The summary shows
 //! if a key with this prefix has changed since then. If none has, the client misses nothing and can continue.
 //!
-//! Keys that begin alike share an entry. If there are too many entries, all beginnings are shortened.
+//! The summary stores only the *beginning* of each key, so keys that begin alike share an entry. If there are too many
+//! entries, all beginnings are shortened. For example, `jobs/17` and `jobs/18` may become `jobs/`.
 //!
 //! # Invariants
 //!
@@ -31,7 +32,7 @@ impl DroppedChanges {
         Self { last: BTreeMap::new(), len: MAX_KEY, since }
     }
 
-    /// Adds a change. Its revision is not below that of earlier ones.
+    /// Adds a change. Its revision is at least as high as all earlier ones.
     pub(in crate::replica) fn note(&mut self, key: &str, revision: Revision) {
         let beginning = beginning(key, self.len);
         if let Some(last) = self.last.get_mut(beginning) {

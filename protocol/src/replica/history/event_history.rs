@@ -1,14 +1,15 @@
 //! The last events of a replica, for clients that read or follow them.
 //!
 //! The history is derived from the log. It is not part of images and digests, and after a restart it begins where the
-//! snapshot ends. Frequent events, rare ones and observations have room of their own. So a million failed tasks do not
-//! push out the election before them.
+//! snapshot ends. Frequent events, rare ones and observations have separate limits. So a million failed tasks do not
+//! push out the election before them. An *observation* is an event that only this node has noticed, such as a broken
+//! link.
 //!
 //! # Invariants
 //!
 //! * Each event has a greater id than those before it.
 //! * No event after `dropped` was dropped.
-//! * No event is about an erased task (D48). Its removal leaves no gap.
+//! * No event is about an erased task (D48 in `docs/internals/rules.md`). Its removal leaves no gap.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -34,7 +35,7 @@ pub(in crate::replica) struct EventHistory {
     erased_ranges: u64,
 }
 
-/// An event before it has a place.
+/// An event that has no id yet. Its `predicate` is the sentence that describes it, without the subject.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct Fact {
     class: EventClass,
@@ -155,8 +156,8 @@ impl EventHistory {
         }
     }
 
-    /// Returns the events that a client asks for. `now` and `time` are the present time on the clock of this node and
-    /// on that of the cluster.
+    /// Returns the events that a client asks for. `now` and `time` are the present time by this node's clock and in
+    /// cluster time.
     pub(in crate::replica) fn page(&self, query: &EventsAfter, now: Nanos, time: ClusterTime) -> EventPage {
         let later = self.events.range((Bound::Excluded(query.after), Bound::Unbounded));
         let mut visible =
@@ -183,7 +184,8 @@ impl RecordedEvent {
     }
 
     /// Returns the event with its age. Cluster time stands still without a leader, and after a restart, this node
-    /// applies old entries late. So neither clock shows more than the age, and the greater value is the better one.
+    /// applies old entries late. So both clocks can only underestimate the age, and the greater value is the better
+    /// one.
     fn told(&self, now: Nanos, time: ClusterTime) -> ClusterEvent {
         let age = now.since(self.at).max(time.since(self.event.time));
         ClusterEvent { age, ..self.event.clone() }
@@ -193,7 +195,7 @@ impl RecordedEvent {
 /// The number of events of each class that are kept.
 const CLASS_MAX: usize = 2_048;
 
-/// The greatest number of events in one answer. They fit into a message.
+/// The greatest number of events in one response. They fit into a message.
 const PAGE_MAX: usize = 500;
 
 /// The greatest length of a sentence without its subject, in bytes.

@@ -1,8 +1,9 @@
-//! Events: this replica derives them from the entries that it applies, adds what it observes itself, and tells clients.
+//! Events, such as an election or a failed task. The replica derives them from the entries that it applies, adds what
+//! it observes itself, and reports them to clients.
 //!
 //! # Invariants
 //!
-//! * No entry is written for an event, and a successful task makes none.
+//! * No entry is written for an event, and a successful task causes none.
 //! * An event about a task, a schedule or a kind has its name as the scope. So clients with another prefix do not see
 //!   it.
 
@@ -23,7 +24,8 @@ use crate::types::{Attempt, Fence, NodeId, Revision, TaskId};
 use crate::version::Version;
 
 impl Replica {
-    /// Answers with the events after one. If there are none and the client waits, it is answered later.
+    /// Responds with the events after a given id. If there are none and the client wants to wait, it gets the response
+    /// later.
     pub(in crate::replica) fn answer_events(
         &mut self,
         waiter: WaitingRequest,
@@ -56,17 +58,18 @@ impl Replica {
         }
     }
 
-    /// Returns the answer to a query, or the query that waits for the next event.
+    /// Returns the response to a query, or the query that waits for the next event.
     fn find_events(&self, query: &EventsAfter) -> Result<Answer, EventsAfter> {
         let page = self.event_history.page(query, self.now, self.state.time());
         if query.waits && page.events.is_empty() && page.missing_up_to.is_none() {
-            // The next look can skip the events that were searched already.
+            // The next search can skip the events that were searched already.
             return Err(EventsAfter { after: page.next, ..query.clone() });
         }
         Ok(Answer::Events(Box::new(page)))
     }
 
-    /// Records the election of a master. Its first entry does not name it, so only nodes that have heard it know it.
+    /// Records the election of a master. Its first entry does not name it, so only nodes that have received its
+    /// messages know which node it is.
     pub(in crate::replica) fn note_master(&mut self, entry: &Entry) {
         let epoch = entry.id.epoch;
         // This node may apply the entry after the epoch has ended.
@@ -113,8 +116,8 @@ impl Replica {
     }
 }
 
-/// Gives `record` the events of a command that was just applied to `state`. `changes` are its changes, and the pair
-/// has the revision and the cluster version before it.
+/// Passes the events of a command that was just applied to `state` to `record`. `changes` are the command's changes,
+/// and `revision` and `version` are the values before it.
 pub(in crate::replica) fn derive_events(
     state: &State,
     command: &Command,
@@ -167,7 +170,7 @@ fn task_view(state: &State, task: TaskId) -> Option<Box<TaskView>> {
 
 /// Returns the event for the end of a task that has no result.
 fn task_end(state: &State, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
-    // This look is cheap, because most tasks succeed.
+    // This check is cheap, which matters because most tasks succeed.
     if !matches!(state.task_stage(id)?, TaskStage::Failed | TaskStage::Lost) {
         return None;
     }
@@ -187,7 +190,7 @@ fn task_end(state: &State, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
 /// Returns the event for the end of a node's session.
 fn node_end(command: &Command) -> Fact {
     match command {
-        // Only a proof of death concerns all attempts.
+        // A goodbye names a bounded range of attempts. Only a proof of death covers all of them.
         Command::Master(MasterCommand::EndNode { begun, .. }) if begun.through < Fence(u64::MAX) => {
             Fact::rare("node.left", "left the cluster")
         }

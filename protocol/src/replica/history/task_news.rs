@@ -1,10 +1,14 @@
-//! News for the [task history](crate::task_history), which the caller of the replica stores and searches.
+//! The work for the [task history](crate::task_history), which the caller of the replica stores and searches.
+//!
+//! The history is in files, and the replica performs no I/O. So when a task ends or a client searches, the replica only
+//! queues an item of [`TaskNews`], which the caller passes to the history's thread. Each end of a task has a serial
+//! number, so that gaps can be detected.
 //!
 //! # Invariants
 //!
-//! * The news account for every serial number, in order: as an end, or as skipped (D28 in `docs/internals/rules.md`).
-//! * A search follows all ends that the replica had applied when it allowed the read.
-//! * Its answer has no task that was erased by then, even if the files still have it (D48).
+//! * The items account for every serial number, in order: as an end, or as skipped (D28 in `docs/internals/rules.md`).
+//! * A search comes after all ends that the replica had applied when it allowed the read.
+//! * Its response has no task that was erased by then, even if the files still have it (D48).
 
 use crate::client::Response;
 use crate::effects::Effects;
@@ -21,13 +25,13 @@ use crate::types::NodeId;
 pub enum TaskNews {
     /// A task has ended.
     Ended(EndedTask),
-    /// The ends up to this mark will not be told.
+    /// The ends up to this mark will not be reported, for example because a snapshot has replaced their entries.
     Skipped(Mark, GapCause),
     /// A client searches.
     Asked(Box<HistoryQuestion>),
 }
 
-/// A search that waits for its answer.
+/// A search that waits for its response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HistoryQuestion {
     /// The conditions.
@@ -39,7 +43,7 @@ pub struct HistoryQuestion {
 }
 
 impl HistoryQuestion {
-    /// Returns the receiver of the answer, and the message for it.
+    /// Returns the receiver of the response, and the message for it.
     #[must_use]
     pub fn answer(&self, mut page: HistoryPage) -> (NodeId, Response) {
         page.tasks.retain(|task| !self.erased.contains(task.id));

@@ -1,6 +1,8 @@
-//! News of the tree, for a server in the same process that answers reads from its own copy.
+//! Updates of the tree of keys, for the ZooKeeper gateway, a server in the same process that answers reads from its own
+//! copy.
 //!
-//! The copy and the changes that led to it come together. So the server can report each change before any read shows it.
+//! After each step, the gateway takes a [`TreeNews`], which has both the new copy and the changes that led to it. So it
+//! can notify a client of a change before any read shows that change.
 //!
 //! # Invariants
 //!
@@ -12,7 +14,7 @@ use crate::replica::Replica;
 use crate::state::{ClusterChange, Tree, TreeChange};
 use crate::types::{Nanos, Revision};
 
-/// The news of the tree since they were last taken.
+/// The updates of the tree since the caller last took them.
 #[derive(Clone, Debug, Default)]
 pub struct TreeNews {
     /// The tree after the changes, if there are changes or its revision is new.
@@ -38,7 +40,7 @@ pub(in crate::replica) struct Untold {
 
 impl Replica {
     /// Begins to collect the changes of the tree. The caller must take them after every step. With `is_eager`, the
-    /// leader is asked to report each commit at once (R9).
+    /// leader is asked to report each commit immediately (R9).
     pub fn follow_tree(&mut self, is_eager: bool) {
         self.untold.get_or_insert_default().is_eager = is_eager;
     }
@@ -60,7 +62,7 @@ impl Replica {
         })
     }
 
-    /// Takes the changes of the tree out of those of an entry.
+    /// Moves the changes of the tree out of an entry's changes, and keeps them for the server.
     pub(in crate::replica) fn note_tree_changes(&mut self, changes: &mut Vec<ClusterChange>) {
         for change in changes.extract_if(.., |change| matches!(change, ClusterChange::Tree(_))) {
             if let (ClusterChange::Tree(change), Some(untold)) = (change, &mut self.untold) {
@@ -78,7 +80,7 @@ impl Replica {
 }
 
 impl TreeNews {
-    /// Adds later news to these. If too many changes wait, they are dropped and leave a gap.
+    /// Appends a later update to this one. If too many changes wait, they are dropped and leave a gap.
     pub fn append(&mut self, mut later: Self) {
         self.changes.append(&mut later.changes);
         self.has_gap |= later.has_gap || self.changes.len() > CHANGES_MAX;

@@ -1,12 +1,15 @@
-//! Watches: a client that asks for changes gets them at once, or as soon as there are any.
+//! Watches: a client that asks for changes gets them immediately, or as soon as there are any.
+//!
+//! For example, a client asks for the changes under `config/` after revision 40. If there are none, its query waits
+//! until an entry changes such a key.
 //!
 //! Every replica that holds the log answers from its own history. It keeps nothing about a watch except the waiting
-//! query. After each answer, the client asks again, at this replica or at another one.
+//! query. After each response, the client asks again, at this replica or at another one.
 //!
 //! # Invariants
 //!
 //! * The changes between two revisions are reported completely and in order. They are reported once if the client
-//!   continues from the revision that the last answer named.
+//!   continues from the revision that the last response named.
 //! * A replica that has not reached the revision of a query lets it wait. It reports nothing older.
 //! * An entry answers every waiting watch that it concerns. So the entries before it hold nothing for a watch that still
 //!   waits, and the history may drop their changes.
@@ -30,8 +33,9 @@ impl Replica {
         }
         match self.change_history.since(watch, self.state.revision()) {
             Err(oldest) => self.respond(waiter, Ok(Answer::Refused(Refused::Compacted { oldest })), effects),
-            // If the history will soon drop changes after this revision, the client gets a newer one at once. Otherwise
-            // a client that only waits for a short time would ask from the same revision until the changes are dropped.
+            // If the history will soon drop changes after this revision, the client gets a newer one immediately.
+            // Otherwise a client that only waits for a short time would ask from the same revision until the changes
+            // are dropped.
             Ok(Changes { changes, next }) if changes.is_empty() && !self.change_history.forgets_soon(watch.after) => {
                 // The next check can skip the changes that were searched already.
                 let watch = Watch { after: next, prefix: watch.prefix.clone() };

@@ -1,13 +1,15 @@
-//! The cut of the log after an erasure (D49).
+//! The truncation of the log after an erasure, which removes the erased data from this node's disk (D49 in
+//! `docs/internals/rules.md`).
 //!
-//! The log and the last snapshot still have the inputs and results of erased tasks, and a quiet cluster would keep both
-//! for hours. So an erasure asks for a snapshot, and asks again until the log begins behind it.
+//! Suppose that an operator erases a task. The log and the last snapshot still contain its input and result, and a
+//! quiet cluster would keep both for hours. So an erasure makes a snapshot due, and does so again until the log begins
+//! after the erasure's entry.
 
 use std::time::Duration;
 
 use crate::types::{Index, Nanos};
 
-/// The erasures that the log of this node still has.
+/// The erasures that are still in this node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct ErasureCut {
     /// The number of erased ranges after the last entry. It begins at zero, so a restart repeats the last cut, which a
@@ -32,7 +34,8 @@ impl ErasureCut {
         true
     }
 
-    /// Returns the greatest number of entries that may trail a snapshot with this last entry.
+    /// Returns how many entries may stay in the log when a snapshot ends at `last`. The entry of the erasure must not
+    /// be among them.
     pub(super) fn trailing_max(&self, last: Index) -> u64 {
         self.pending.map_or(u64::MAX, |(entry, _)| last.0.saturating_sub(entry.0))
     }
@@ -47,7 +50,8 @@ impl ErasureCut {
     }
 }
 
-/// The time from an erasure to its snapshot. Many erasures share one, and the rest of a minute is for writing it.
+/// The time from an erasure to its snapshot. Many erasures can share one snapshot, and 15 seconds remain to write it
+/// within a minute.
 const DELAY: Duration = Duration::from_secs(45);
 
 #[cfg(test)]

@@ -70,7 +70,8 @@ impl FrozenStates {
         self.asked.push((waiter, number));
     }
 
-    /// Returns a chunk. Another replica may hold the state if this one does not, so the client asks elsewhere then.
+    /// Returns a chunk. If this replica does not hold the state, another one may, so the error makes the client try
+    /// another node.
     pub(in crate::replica) fn read(&mut self, now: Nanos, of: FrozenId, place: u32) -> Result<Answer, Denied> {
         let held = self.held.get_mut(&of.number).filter(|held| held.view.id == of).ok_or(Denied::NotMaster)?;
         held.until = now + FROZEN_STATE_TIMEOUT;
@@ -104,12 +105,12 @@ impl FrozenStates {
     }
 }
 
-/// The image of a frozen state, and the place up to which it was read.
+/// The image of a frozen state, and the position up to which it was read.
 struct ImageCursor {
     state: State,
     /// The number of chunks that were read.
     read: u32,
-    /// The chunk that was read last, because its answer may have been lost. `None` after the last one.
+    /// The chunk that was read last, because its response may have been lost. `None` after the last one.
     latest: Option<Bytes>,
     /// The chunks that follow.
     rest: Box<dyn Iterator<Item = Bytes> + Send>,
@@ -127,7 +128,7 @@ impl ImageCursor {
             self.latest = self.rest.next();
             self.read = self.read.saturating_add(1);
             if self.latest.is_none() {
-                // Only this last answer may still be repeated.
+                // Only this last response may still be repeated.
                 self.state = State::default();
                 self.rest = Box::new(std::iter::empty());
             }

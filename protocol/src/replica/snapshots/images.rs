@@ -1,4 +1,5 @@
-//! Images in the replica: it saves its own state, sends chunks of it, and installs the state of another node.
+//! Images in the replica: it saves its own state, sends chunks of it, and installs the state of another node. An
+//! *image* is the encoded state, divided into chunks, and a snapshot is an image on disk.
 //!
 //! # Invariants
 //!
@@ -107,8 +108,8 @@ impl Replica {
         }
     }
 
-    /// Replaces the state with that of an image. Clients that wait for an entry in the skipped part of the log are told
-    /// that the outcome is unknown.
+    /// Replaces the state with the state in an image. Clients that wait for an entry in the skipped part of the log are
+    /// told that the outcome is unknown.
     pub(in crate::replica) fn installed(&mut self, meta: &SnapMeta, effects: &mut Effects) {
         let Some(state) = self.local_snapshots.install(meta) else {
             self.is_broken = true;

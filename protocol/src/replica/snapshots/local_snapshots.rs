@@ -1,13 +1,15 @@
-//! Images that this node saves as its own snapshot or receives from a leader. [`super::snapshot_sender`] has those
-//! that it sends.
+//! Images that this node saves as its own snapshot or receives from a leader. [`super::snapshot_sender`] handles the
+//! images that it sends. An *image* is the encoded state, divided into chunks.
 //!
-//! The receiver asks for a few chunks at a time. It gives each chunk to its store and to a restoration, so it holds the
-//! whole state when the last chunk is staged. Lost chunks are requested again. While chunks arrive, the receiver
+//! A follower that lacks entries which the leader has already removed must fetch the leader's snapshot. It asks for a
+//! few chunks at a time. It gives each chunk to its store and to a decoder, so it holds the whole state when the last
+//! chunk is *staged*, that is, written to disk. Lost chunks are requested again. While chunks arrive, the receiver
 //! continues with the image that it has begun, even if newer ones are named. Otherwise, it might never complete one.
 //!
 //! # Invariants
 //!
-//! * One image is received at a time, from one source. Chunks of two images are never mixed (F23).
+//! * One image is received at a time, from one source. Chunks of two images are never mixed (F23 in
+//!   `docs/internals/rules.md`).
 //! * At most [`WANTED_MAX`] chunks are requested and not staged.
 //! * This node begins no snapshot of its own while it receives an image, and installs no image while it writes a
 //!   snapshot.
@@ -28,7 +30,7 @@ use crate::replica::{Compaction, Fetching};
 /// The node's own snapshot, and the image that it receives.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct LocalSnapshots {
-    /// The time to wait for an answer.
+    /// The time to wait for a response.
     timeout: Duration,
     fetch: Option<IncomingImage>,
     /// The number of fetches so far.
@@ -52,7 +54,7 @@ struct IncomingImage {
     meta: SnapMeta,
     /// A newer snapshot that the same source has named since.
     newer: Option<SnapMeta>,
-    /// The number of this fetch. It distinguishes the chunks in the store from those of the previous fetch.
+    /// The number of this fetch. It distinguishes the chunks in the store from the chunks of the previous fetch.
     turn: u64,
     /// The number of chunks, known from the first one.
     count: Option<u32>,
@@ -62,7 +64,7 @@ struct IncomingImage {
     taken: u32,
     /// The number of chunks that are staged.
     staged: u32,
-    /// Chunks that arrived before their turn.
+    /// Chunks that arrived out of order.
     early: LiteMap<u32, Bytes>,
     restore: ImageRestorer,
     /// The time at which missing chunks are requested again.
@@ -149,7 +151,7 @@ impl LocalSnapshots {
         self.ask(now, effects);
     }
 
-    /// Handles a message from the source of the image. Returns an error text if the image cannot be used.
+    /// Handles a message from the source of the image. Returns an error message if the image cannot be used.
     pub(in crate::replica) fn chunk(
         &mut self,
         now: Nanos,
@@ -285,7 +287,7 @@ impl IncomingImage {
         }
     }
 
-    /// Gives the chunks in their order to the restoration and to the store.
+    /// Gives the chunks in their order to the decoder and to the store.
     fn take(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
         while let Some(chunk) = self.early.remove(&self.taken) {
             self.restore.take(&chunk)?;

@@ -7,7 +7,7 @@
 //! # Invariants
 //!
 //! * At most twice [`WANTED_MAX`] chunks are read for one peer, for at most [`PEERS_MAX`] peers.
-//! * No peer can hold up the log or the disk for ever. Only the present snapshot and the one before it count, so the
+//! * No peer can hold up the log or the disk forever. Only the present snapshot and the one before it count, so the
 //!   second snapshot after the fetched one ends its protection. While any peer fetches, a snapshot is due as
 //!   [`Compaction::while_served`] says.
 //!

@@ -1,5 +1,5 @@
-//! Catch-up of this node: it shows whether the node holds what the cluster has committed. An operator may replace the
-//! next machine only then.
+//! Catch-up of this node: it shows whether the node holds what the cluster has committed. An operator who replaces one
+//! machine after another must wait for this before the next replacement.
 //!
 //! The first append of a leader names its commit index. A follower has caught up when it has applied the log up to
 //! there, and also an entry of the leader's own epoch, and has all of that on its disk. The second condition is

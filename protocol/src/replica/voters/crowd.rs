@@ -1,14 +1,15 @@
-//! The restraint of the many nodes without the log.
+//! Slower retries for the many nodes that do not hold the log.
 //!
-//! They all lose the master at the same time. If each retried its requests as in a small cluster, the voters would be too
-//! busy to elect another one. So their clients pause longer, and are woken when a master announces itself (F38).
+//! In a large cluster, these nodes all lose the master at the same time. If each retried its requests as in a small
+//! cluster, the voters would be too busy to elect another one. So their clients multiply their retry delays by a factor
+//! that grows with the cluster, and are woken when a master announces itself (F38 in `docs/internals/rules.md`).
 
 use crate::client;
 use crate::effects::{Effects, LocalInput};
 use crate::replica::Replica;
 
 impl Replica {
-    /// Tells the client of this node if the factor of its pauses has changed.
+    /// Tells the client of this node if the factor for its retry delays has changed.
     pub(in crate::replica) fn note_crowd(&mut self, effects: &mut Effects) {
         let groups = u32::try_from(self.known_nodes.living() / GROUP).unwrap_or(u32::MAX).min(FACTOR_MAX);
         let factor = if groups > 1 && (self.is_outside() || !self.consensus.is_member()) { groups } else { 1 };
@@ -17,7 +18,7 @@ impl Replica {
         }
     }
 
-    /// Ends the long pauses of the client, because a master has announced itself.
+    /// Ends the long retry delays of the client, because a master has announced itself.
     pub(super) fn wake_client(&self, effects: &mut Effects) {
         if self.crowd > 1 {
             effects.local.push(LocalInput::Client(client::Input::MasterAnnounced));

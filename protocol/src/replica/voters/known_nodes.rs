@@ -2,18 +2,22 @@
 //! with these facts.
 //!
 //! Gossip names the members and their addresses. Links show which nodes can be reached. Acknowledgements show which
-//! voters are alive. Every node records the first two, so that a new leader knows them at once. The leader measures
+//! voters are alive. Every node records the first two, so that a new leader knows them immediately. The leader measures
 //! silences from the start of its leadership.
+//!
+//! Suppose that a voter stops responding. The leader's regular check, [`KnownNodes::look`], notes since when it has
+//! been silent. After `replace_after`, the voter counts as *lost*, and the policy chooses a replacement among the
+//! linked members.
 //!
 //! # Invariants
 //!
 //! * The voters change only after a majority of the old and of the new ones has answered a message that was sent after
-//!   the decision. Earlier answers may be an election timeout old, and the change would never end if a node had died
+//!   the decision. Earlier responses may be an election timeout old, and the change would never end if a node had died
 //!   since.
 //! * Gossip and links only find candidates and their addresses. Acknowledgements decide whether a voter is alive. Only
-//!   those of entries show that its disk works, because heartbeats are answered without the disk.
+//!   acknowledgements of entries show that its disk works, because heartbeats are answered without the disk.
 //! * A node gets a vote only if the process at its link has a session. The session says whether the node may vote, and
-//!   names its zone, so late gossip changes neither (F35).
+//!   names its zone, so late gossip changes neither (F35 in `docs/internals/rules.md`).
 //! * No check and no input walks over all members.
 //! * Nothing here is replicated or durable. Losing it costs only time.
 
@@ -68,7 +72,7 @@ pub(in crate::replica) struct KnownNodes {
     look_at: Nanos,
     /// True if this leadership was offered to a transfer target.
     has_offered: bool,
-    /// The condition that the next step waits for, as text.
+    /// The condition that the next step waits for, in words.
     waits_for: Option<String>,
 }
 
@@ -165,7 +169,8 @@ impl KnownNodes {
         self.dead.remove(&node);
     }
 
-    /// Forgets a member, unless it has a seat or the promise of one. Its successor may still appear at its address.
+    /// Forgets a member, unless it is a voter or an operator has promised it a vote. Its successor may still appear at
+    /// its address.
     pub(in crate::replica) fn forget(&mut self, node: NodeId, roster: &Roster) {
         if !roster.voters.contains(&node) && !roster.preferred.contains(&node) {
             self.remove_member(node);
@@ -177,7 +182,7 @@ impl KnownNodes {
         self.parted.remove(&node);
     }
 
-    /// Returns the number of members that gossip takes for alive.
+    /// Returns the number of members that gossip considers alive.
     pub(super) fn living(&self) -> usize {
         self.by_address.len()
     }
@@ -316,8 +321,8 @@ impl KnownNodes {
         consensus.followers(now).find(is_transfer_target).map(|follower| follower.node)
     }
 
-    /// Returns the seats for operators and the condition that the next step waits for, on the leader. Voters and
-    /// learners are present if they answered a message that was sent after `since`.
+    /// Returns the voters, learners and candidates for operators and the condition that the next step waits for, on the
+    /// leader. Voters and learners are present if they answered a message that was sent after `since`.
     pub(in crate::replica) fn seats(
         &self,
         now: Nanos,
@@ -406,7 +411,8 @@ impl KnownNodes {
         picture.learners.iter().chain(&picture.candidates).copied().filter(is_ephemeral).collect()
     }
 
-    /// Returns the observers. A leader gets no gossip about itself, so it counts as none; the next leader knows better.
+    /// Returns the observers. A leader gets no gossip about itself, so it does not count itself. The next leader
+    /// corrects that.
     fn observers(&self, picture: &Picture<'_>) -> BTreeSet<NodeId> {
         let all = picture.voters.iter().chain(&picture.learners).chain(&picture.candidates);
         all.filter(|node| self.members.get(node).is_some_and(|known| known.is_observer)).copied().collect()
@@ -434,8 +440,9 @@ impl KnownNodes {
     }
 
     /// Returns true if there is a node that may vote and was unknown when this voter fell silent. An operator who
-    /// replaces one machine after another has started it for this seat, and waits until it has the seat before the next
-    /// voter is removed. A node that restarts with its data is not new, and a voter that only reboots gets its seat back.
+    /// replaces one machine after another has started that node as the replacement, and waits until it votes before
+    /// removing the next voter. A node that restarts with its data is not new, and a voter that only reboots gets its
+    /// vote back.
     fn has_newcomer(&self, node: NodeId, silent_since: Nanos, picture: &Picture<'_>, roster: &Roster) -> bool {
         let parted = self.parted.get(&node).copied().unwrap_or(silent_since).min(silent_since);
         let may_come = |other: &&NodeId| picture.may_come(**other, roster);
@@ -473,14 +480,15 @@ impl KnownNodes {
             .find(|other| self.links.contains_key(other))
     }
 
-    /// Returns the roster with promised seats passed on: the seat of a node that is gone belongs to its successor.
+    /// Returns the roster with promised votes passed on: a vote that was promised to a node that is gone belongs to its
+    /// successor.
     pub(in crate::replica) fn inherited(&self, roster: &Roster) -> Roster {
         let mut inherited = roster.clone();
         for &node in &roster.preferred {
             let Some(successor) = self.successor(node, &roster.voters) else { continue };
             inherited.preferred.remove(&node);
             if roster.voters.contains(&successor) {
-                // The successor has a seat already, so the promised seat is one too many.
+                // The successor is a voter already, so the promised vote is one too many.
                 inherited.target = inherited.target.saturating_sub(1);
             } else if !roster.excluded.contains(&successor) {
                 inherited.preferred.insert(successor);

@@ -1,19 +1,24 @@
 //! The policy for voters: a pure function that returns the next change of the configuration.
 //!
-//! It depends on the roster and on what the leader knows of the nodes. The leader asks it again and again, and gets one
-//! step each time. The following step depends on the facts at that later time. So no operation has to be stored, and a
+//! It depends on the *roster*, the replicated settings that determine which nodes vote, and on what the leader knows of
+//! the nodes. The leader calls it repeatedly, and gets one step each time. So no operation has to be stored, and a
 //! failover between two steps loses nothing.
+//!
+//! Suppose that one of three voters is lost. The first step makes another member a learner. When that learner has
+//! caught up, a later step makes it a voter in place of the lost one. The code calls a position as a voter a `seat`.
 //!
 //! # Invariants
 //!
-//! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27).
-//! * A new voter was a learner that has caught up. A lost or excluded voter keeps a wanted seat until a learner is ready
-//!   to take it. If no other node can come, an excluded voter leaves at once.
+//! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27 in
+//!   `docs/internals/rules.md`).
+//! * A new voter was a learner that has caught up. A lost or excluded voter keeps its vote, if that vote is still
+//!   wanted, until a learner is ready to take it. If no other node can come, an excluded voter leaves immediately.
 //! * If a cluster wants three voters or more, the second voter is not added alone, unless an operator named it (D4).
-//! * A voter that was silent for a while, or is only suspected, keeps its seat. The caller decides which nodes are
+//! * A voter that was silent for a while, or is only suspected, keeps its vote. The caller decides which nodes are
 //!   `lost`.
-//! * A barred node gets no vote, even if an operator names it. A barred voter leaves when a learner is ready (F35).
-//! * If no seat is to be filled or moved, the only learners are observers. Other members hold no log.
+//! * A barred node, such as one that runs with `--never-vote`, gets no vote, even if an operator names it. A barred
+//!   voter leaves when a learner is ready (F35).
+//! * If no vote is to be filled or moved, the only learners are observers. Other members hold no log.
 
 mod choice;
 
@@ -51,18 +56,18 @@ pub(in crate::replica) struct PolicyView<'a> {
     pub(in crate::replica) barred: &'a BTreeSet<NodeId>,
     /// The zone, if any, of each node whose present process has a session.
     pub(in crate::replica) zones: &'a BTreeMap<NodeId, Option<&'a str>>,
-    /// Each stand-in with the former voters of its seat, the earliest first.
+    /// Each voter that has replaced others, with the former voters that it stands in for, the earliest first.
     pub(in crate::replica) former: &'a BTreeMap<NodeId, Vec<NodeId>>,
-    /// Nodes that an operator has promoted. Zones do not move their seats.
+    /// Nodes that an operator has promoted. Zones do not move their votes.
     pub(in crate::replica) promoted: &'a BTreeSet<NodeId>,
-    /// Learners that have kept up for long enough to take the seat of a healthy voter.
+    /// Learners that have kept up for long enough to replace a healthy voter.
     pub(in crate::replica) stable: &'a BTreeSet<NodeId>,
     /// Nodes that were given up lately although they had a link, for example because of their disk.
     pub(in crate::replica) unreliable: &'a BTreeSet<NodeId>,
 }
 
 impl PolicyView<'_> {
-    /// Returns true if this node should lose a seat that it has.
+    /// Returns true if this node must not be a voter: it is lost, excluded or barred.
     fn is_out(&self, node: NodeId) -> bool {
         self.lost.contains(&node) || self.roster.excluded.contains(&node) || self.barred.contains(&node)
     }
@@ -88,7 +93,7 @@ impl PolicyView<'_> {
 pub(in crate::replica) enum NextChange {
     /// The configuration is as wanted.
     Nothing,
-    /// No step is possible yet. The text names what is missing.
+    /// No step is possible yet. The string names what is missing.
     Wait(String),
     /// Like `Change`, but this node is to lose its vote. Leadership should be transferred first.
     HandOver {
@@ -113,7 +118,7 @@ pub(in crate::replica) fn next(view: &PolicyView<'_>) -> NextChange {
     let learners = seats.learners(view, &voters);
     let moves_votes = voters != *view.voters;
     if moves_votes && has_majority(view, view.voters) && has_majority(view, &voters) {
-        // If no present voter keeps its seat, there is no transfer target, and the leader leaves last.
+        // If no present voter keeps its vote, there is no transfer target, and the leader leaves last.
         let has_transfer_target = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
         let goes = !voters.contains(&view.leader) && has_transfer_target;
         return if goes { NextChange::HandOver { voters, learners } } else { NextChange::Change { voters, learners } };
@@ -134,17 +139,17 @@ pub(in crate::replica) fn has_majority(view: &PolicyView<'_>, voters: &BTreeSet<
     voters.intersection(view.heard).count() > voters.len() / 2
 }
 
-/// The seats of the voters, and the nodes that can take them.
+/// The voters that stay, the vacancies, and the nodes that can fill them.
 struct Seats {
-    /// Voters that keep their seats.
+    /// Voters that keep their votes.
     staying: BTreeSet<NodeId>,
-    /// The number of seats to fill.
+    /// The number of vacancies.
     missing: usize,
-    /// Learners that take a seat in this step.
+    /// Learners that become voters in this step.
     ready: BTreeSet<NodeId>,
-    /// Learners that take a seat when they have caught up.
+    /// Learners that become voters when they have caught up.
     coming: BTreeSet<NodeId>,
-    /// Members that become learners, so that they can take a seat later.
+    /// Members that become learners, so that they can become voters later.
     called: BTreeSet<NodeId>,
 }
 
@@ -169,7 +174,8 @@ impl Seats {
         seats
     }
 
-    /// Returns the seats on the way from healthy voters to better ones. No voter leaves before all new ones are stable.
+    /// Returns the next stage of a move from healthy voters to better ones. No voter leaves before all new ones are
+    /// stable.
     fn moving_to(view: &PolicyView<'_>, better: &BTreeSet<NodeId>) -> Self {
         let (new, none) = (better - view.voters, BTreeSet::new);
         if new.iter().all(|node| is_ready(view, *node) && view.stable.contains(node)) {
@@ -199,10 +205,10 @@ impl Seats {
         let comes = !self.coming.is_empty() || !self.called.is_empty();
         let excluded = |node: &NodeId| view.roster.excluded.contains(node);
         let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
-        // Voters that can still answer keep their seats first.
+        // Voters that can still answer keep their votes first.
         leaving.order_by_key(|node| (view.lost.contains(node), excluded(node)));
         for node in leaving {
-            // Without a successor, a lost voter keeps its seat, because it may return. So does a barred one, because
+            // Without a successor, a lost voter keeps its vote, because it may return. So does a barred one, because
             // the quorum may need it. An excluded one leaves.
             if unfilled > 0 && (comes || !excluded(&node)) {
                 voters.insert(node);

@@ -1,6 +1,6 @@
-//! Probation: the leader's record of how well nodes keep up. It keeps seats from moving back and forth.
+//! Probation: the leader's record of how well nodes keep up. It keeps votes from moving back and forth.
 //!
-//! A learner takes the seat of a healthy voter only after it has kept up for a time without a break, like the server
+//! A learner replaces a healthy voter only after it has kept up for a time without a break, like the server
 //! stabilization time of Consul. A new leader measures that time anew.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,5 +43,5 @@ impl Probation {
 /// The time for which a learner must keep up, in sessions: 12 s with the profile `lan`.
 const STABLE_SESSIONS: u32 = 4;
 
-/// The time for which a failure counts. Each new attempt may cost a snapshot.
+/// The time for which a failure counts. Each new attempt to make the node a voter may cost a snapshot.
 const UNRELIABLE_FOR: Duration = Duration::from_mins(30);

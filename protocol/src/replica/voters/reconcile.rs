@@ -1,6 +1,9 @@
-//! Changes of the voters on the leader, and the work of nodes that have no place in the log.
+//! Changes of the voters on the leader, and the way in which nodes without the log follow the master.
 //!
-//! A node learns here that an operator has removed it: the master repeats the message (`say_leads`), and the node
+//! Only voters and learners hold the log, so only they receive the leader's heartbeats. The master therefore announces
+//! itself to all other nodes once per renewal period, and these forward their requests to it.
+//!
+//! A node also learns here that an operator has removed it: the master repeats the message (`say_leads`), and the node
 //! believes it after a renewal period (`on_removed`).
 //!
 //! # Invariants
@@ -76,7 +79,7 @@ impl Replica {
             let is_removed = self.state.roster().removed.contains(&node);
             let message = if is_removed { founding::Message::Removed } else { founding::Message::Leads { epoch } };
             effects.send(node, message);
-            // The node may still take itself for a learner, because no leader sends it the entry that removed it.
+            // The node may still believe that it is a learner, because no leader sends it the entry that removed it.
             if let Some(dismissal) = self.consensus.dismissal(node) {
                 effects.send(node, dismissal);
             }
@@ -162,7 +165,7 @@ impl Replica {
         now < master.at + self.profile.renewal * 2 + self.profile.election_timeout
     }
 
-    /// Returns the part of this node in the log.
+    /// Returns the role of this node in the log.
     pub(in crate::replica) fn part(&self) -> Part {
         let Some(conf) = self.consensus.conf().filter(|_| !self.consensus.is_dismissed()) else { return Part::Outside };
         if conf.voters.contains(&self.node) || conf.outgoing.contains(&self.node) {
@@ -174,7 +177,7 @@ impl Replica {
         }
     }
 
-    /// Publishes the part of this node in the log if it has changed.
+    /// Publishes the role of this node in the log if it has changed.
     pub(in crate::replica) fn tell_part(&mut self, effects: &mut Effects) {
         let part = self.part();
         if part != self.told_part {

@@ -1,4 +1,5 @@
-//! Queries about the roster. The leader answers them only after it has heard from the voters again.
+//! Queries about the roster, which shows the voters. The leader answers them only after a *roll call*, that is, after
+//! it has heard from the voters again.
 //!
 //! An operator asks for the roster before the next voter is removed or its machine is replaced. The leader's knowledge
 //! may be an election timeout old, so a voter that has just died would still count as present. So a query waits until
@@ -69,7 +70,7 @@ impl Replica {
     }
 
     fn end_roll_call(&mut self, now: Nanos, RollCall { waiter, mut view, since }: RollCall, effects: &mut Effects) {
-        // The node that asks whether a seat waits for it may be the successor of the node to which the seat was
+        // A node that asks whether it was promised a vote may be the successor of the node to which the vote was
         // promised.
         view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
         (view.seats, view.waits_for) = self.known_nodes.seats(

@@ -1,7 +1,8 @@
 //! The shortlist: the members among which the leader chooses voters, at a cost that does not grow with the cluster.
 //!
 //! Each check looks at the next [`WINDOW`] linked nodes, in a circle, and at the best ones of earlier checks. So the
-//! leader of a small cluster sees every node in every check, and that of 4,096 nodes within 32 checks.
+//! leader of a small cluster sees every node in every check, and the leader of 4,096 nodes sees each one within 32
+//! checks.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +50,7 @@ impl Shortlist {
 /// The number of links that one check looks at.
 const WINDOW: usize = 128;
 
-/// The number of nodes that are kept between checks: enough for all seats, however they are spread.
+/// The number of nodes that are kept between checks: enough to replace all voters, however they are spread over zones.
 const KEPT: usize = 32;
 
 #[cfg(test)]

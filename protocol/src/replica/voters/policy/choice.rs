@@ -1,13 +1,17 @@
-//! The choice among the nodes that may vote: for an open seat, and for the seat of a healthy voter.
+//! The choice among the nodes that may vote: to fill a vacancy, or to replace a healthy voter.
+//!
+//! A healthy voter is replaced in two cases. If one zone has a majority of the voters, a vote moves to another zone, so
+//! that the cluster survives the loss of a zone. And if a former voter returns, it takes its vote back from its
+//! *stand-in*, the voter that replaced it.
 //!
 //! As with the redundancy zones of Consul's autopilot, a spare node in the zone of a lost voter comes first, and one in
-//! another zone is better than an open seat. Unlike there, the number of voters does not follow from the zones.
+//! another zone is better than a vacancy. Unlike there, the number of voters does not follow from the zones.
 //!
 //! # Invariants
 //!
-//! * A healthy voter loses its seat only while there are three voters or more, and all of them answer.
-//! * Such moves end. A move to another zone shrinks the majority of a zone (F36). A return never enlarges it, and
-//!   shortens a line of former voters (F37).
+//! * A healthy voter loses its vote only while there are three voters or more, and all of them answer.
+//! * Such moves end. A move to another zone shrinks the majority of a zone (F36 in `docs/internals/rules.md`). A return
+//!   never enlarges it, and shortens a line of former voters (F37).
 
 use std::collections::BTreeSet;
 
@@ -16,14 +20,14 @@ use crate::sorting::CollectTree as _;
 use crate::state::majority_zone;
 use crate::types::NodeId;
 
-/// Returns the nodes that should take the `missing` seats beside the `staying` voters.
+/// Returns the nodes that should fill the `missing` vacancies beside the `staying` voters.
 pub(super) fn takers(view: &PolicyView<'_>, staying: &BTreeSet<NodeId>, missing: usize) -> BTreeSet<NodeId> {
     let preferred = &view.roster.preferred;
     let (named, others): (Vec<NodeId>, Vec<NodeId>) =
         view.eligible().into_iter().partition(|node| preferred.contains(node));
     let mut voters = staying.clone();
     voters.extend(named.into_iter().take(missing));
-    // Seats that operators promised to certain nodes are not free for others.
+    // Votes that operators have promised to certain nodes are not available to others.
     for _ in preferred.len()..missing {
         let Some(node) = best(view, &voters, &others) else { break };
         voters.insert(node);
@@ -31,7 +35,7 @@ pub(super) fn takers(view: &PolicyView<'_>, staying: &BTreeSet<NodeId>, missing:
     &voters - staying
 }
 
-/// Returns the voters that should follow the present ones although no seat is open.
+/// Returns the voters that should follow the present ones although there is no vacancy.
 pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
     let is_known = |node: &NodeId| view.zones.contains_key(node);
     if view.voters.len() < 3 || !view.voters.is_subset(view.heard) || !view.voters.iter().all(is_known) {
@@ -42,7 +46,7 @@ pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
     returned(view, &spare).or_else(|| spread(view, &spare))
 }
 
-/// Returns the voters after former ones have taken their seats back.
+/// Returns the voters after former ones have taken their votes back.
 fn returned(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let lines = view.former.iter().filter(|(stand_in, _)| view.voters.contains(stand_in));
     let pairs = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&former| (stand_in, former)));
@@ -53,7 +57,8 @@ fn returned(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>>
     options.find(|voters| voters != view.voters && excess(voters) <= excess(view.voters))
 }
 
-/// Returns the voters after one seat has left a zone with a majority. With two zones, one always has it.
+/// Returns the voters after one vote has moved out of a zone with a majority. That needs three zones, because one of
+/// two always has a majority.
 fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let (zone, _) = majority(view, view.voters)?;
     let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect_tree();
@@ -66,7 +71,7 @@ fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     Some(moved(view, &[(old, new)]))
 }
 
-/// Returns the best of `nodes` for a seat beside these voters.
+/// Returns the best of `nodes` to join these voters.
 fn best(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
     nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
         let beside = voters_beside(view, voters, *node);
@@ -89,7 +94,7 @@ fn majority<'a>(view: &'a PolicyView<'_>, voters: &BTreeSet<NodeId>) -> Option<(
     majority_zone(&zones, voters.len())
 }
 
-/// Returns the voters after these moves, each from a voter to another node. The first move of a seat counts.
+/// Returns the voters after these moves, each from a voter to another node. The first move of a voter counts.
 fn moved(view: &PolicyView<'_>, moves: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
     let next = |voter: &NodeId| moves.iter().find(|(old, _)| old == voter).map_or(*voter, |(_, new)| *new);
     view.voters.iter().map(next).collect()

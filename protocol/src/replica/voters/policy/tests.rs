@@ -148,7 +148,7 @@ impl Bench {
         })
     }
 
-    /// Carries out the steps of the policy until there are no more. Returns them and the last answer.
+    /// Carries out the steps of the policy until there are no more. Returns them and the last response.
     fn run(&mut self) -> (Vec<String>, NextChange) {
         self.steps.clear();
         loop {
@@ -389,7 +389,8 @@ fn a_lost_voter_is_replaced_while_a_promised_seat_waits() {
 fn a_seat_promised_while_another_node_takes_it_keeps_no_successor_out() {
     let mut bench = Bench::new(&[1, 2, 3], &[4]);
     bench.promote(4).lose(3).run();
-    // One of four seats is empty. While node 5 takes it, an operator promises it to node 6, which is not there.
+    // One of four voters is missing. While node 5 fills the vacancy, an operator promises it to node 6, which is
+    // absent.
     bench.here.insert(NodeId(5));
     bench.slow = nodes(&[5]);
     assert_eq!(bench.why_stuck(), format!("{} to catch up", NodeId(5)));
