@@ -2,8 +2,8 @@
 //!
 //! `cargo run -p tenure-protocol --example core_speed`
 //!
-//! A step is one input to one core: a message, a proposal, a completed batch, a tick. Messages are handed over in memory and
-//! disks answer at once, so nothing but the cores is measured (and the queue between them).
+//! A step is one input to one core: a message, a proposal, a completed batch, a tick. Messages are handed over in
+//! memory and disks answer immediately, so nothing but the cores is measured (and the queue between them).
 
 #![allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "a measurement looks at the clock")]
 

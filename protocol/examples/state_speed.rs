@@ -1,7 +1,7 @@
 //! Time that the state needs to apply a command: `cargo run -p tenure-protocol --example state_speed`.
 //!
-//! Prints nanoseconds of CPU time for one command of each kind, applied one after the other to a state that grows by them,
-//! and ends by itself.
+//! Prints nanoseconds of CPU time for one command of each kind, applied one after the other to a state that grows by
+//! them, and then exits.
 #![allow(clippy::disallowed_types)] // it measures, so it needs the clock that a machine must not have
 
 use std::hint::black_box;

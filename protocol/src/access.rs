@@ -1,5 +1,8 @@
 //! Authorization: the requests that a client may make.
 //!
+//! For example, a token with the role `submitter` and the prefix `photos/` may submit a task of the type
+//! `photos/resize`, but may not read the key `billing/total`.
+//!
 //! [`judge`] decides for all of them, whether they arrive over HTTP or over a link. A client has a role, and its names
 //! may be limited to a prefix. Both come from its token. Clients that need no token have [`Access::all`].
 //!
@@ -7,7 +10,7 @@
 //!
 //! * Every request type is matched without a wildcard. So a new request does not compile before it has a role.
 //! * Batches and transactions are judged item by item.
-//! * With a prefix, a client neither changes nor reads the objects of other names, and no answer has such a name
+//! * With a prefix, a client neither changes nor reads the objects of other names, and no response has such a name
 //!   ([`Access::visible`]). Its lists have its own objects ([`CheckedRead`]). It sees the nodes and the counts of the
 //!   whole cluster.
 //! * The changes that a client causes are judged like its requests: the effects of its results ([`judge_effects`]), and
@@ -112,8 +115,8 @@ pub fn judge_effects(access: &Access, effects: &[TaskEffect]) -> Result<(), Forb
     })
 }
 
-/// Returns the stored schedule whose task an operation submits, at once or at the next date. Another client may have
-/// set it, so the caller must pass it to [`judge_schedule`].
+/// Returns the stored schedule whose task an operation submits, immediately or at its next scheduled time. Another
+/// client may have set it, so the caller must pass it to [`judge_schedule`].
 #[must_use]
 pub fn started_schedule(operation: &Operation) -> Option<&str> {
     let Operation::Schedule(operation) = operation else { return None };
@@ -134,7 +137,7 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
 ///
 /// [`Forbidden`] if the client may not use their kinds or limits.
 pub fn judge_schedule(access: &Access, schedule: &ScheduleDefinition) -> Result<(), Forbidden> {
-    // A stored schedule has no once key, so it names no session.
+    // A stored schedule has no idempotency key, so it names no session.
     Judge::new(access).schedule(schedule)
 }
 
@@ -191,7 +194,8 @@ impl<'a> Judge<'a> {
         }
     }
 
-    /// Only a node can prove an identity, so a client that claims one must be allowed to pass every access list anyway.
+    /// Only a node can prove a ZooKeeper identity. A client that claims one must therefore be an admin, who passes
+    /// every access list anyway.
     fn caller(&self, caller: &Caller) -> Result<(), Forbidden> {
         if *caller == Caller::ANYONE { Ok(()) } else { self.need(ClientRole::Admin, AccessScope::Everything) }
     }

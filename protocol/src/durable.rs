@@ -65,8 +65,8 @@ pub struct Snapshot {
     pub chunks: Vec<Bytes>,
 }
 
-/// The ballot of a node that wants to create the cluster. A higher ballot wins. Ballots are ordered by round, then by
-/// node.
+/// The ballot of a node that wants to create the cluster. A higher ballot wins, as in Paxos. Ballots are ordered by
+/// round, then by node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Ballot {
     /// The round. It grows with every attempt of the founder.
@@ -95,7 +95,7 @@ pub struct Persist {
     /// The number of the batch. It grows by one with every batch. `Persisted { seq }` confirms this batch and all
     /// earlier ones.
     pub seq: u64,
-    /// The founding promise: from now on the node accepts no genesis with a smaller ballot.
+    /// The bootstrap promise: from now on the node accepts no genesis with a smaller ballot.
     pub promised: Option<Ballot>,
     /// The accepted genesis. It sets the cluster identity, the configuration, `HardState { epoch: 1 }` and the log's
     /// base `LogId { epoch: 1, index: 1 }`.
@@ -105,7 +105,8 @@ pub struct Persist {
     /// Removes this entry and all later ones, before `append`.
     pub truncate_from: Option<Index>,
     /// Installs the staged image as the snapshot, before `append`. Removes the log entries up to `last`, if the log
-    /// holds the entry `last` with the same epoch, and otherwise the whole log. `last` becomes the base (S3).
+    /// holds the entry `last` with the same epoch, and otherwise the whole log. `last` becomes the base (S3 in
+    /// `docs/internals/rules.md`).
     pub install: Option<Box<SnapMeta>>,
     /// Removes the entries up to this one, which becomes the base. A stored snapshot covers them.
     pub compact_to: Option<LogId>,
@@ -122,7 +123,7 @@ pub struct Durable {
     pub node: NodeId,
     /// The incarnation of this process. It is durable before it is used.
     pub incarnation: Incarnation,
-    /// The founding promise.
+    /// The bootstrap promise.
     pub promised: Ballot,
     /// The accepted genesis, if there is one.
     pub genesis: Option<Genesis>,
@@ -206,7 +207,7 @@ impl Durable {
         }
     }
 
-    /// Carries out one piece of work on images and returns the answer. A real store does the same in small steps.
+    /// Carries out one piece of work on images and returns the response. A real store does the same in small steps.
     ///
     /// # Panics
     ///

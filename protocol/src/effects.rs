@@ -78,7 +78,7 @@ pub enum Event {
     Authority(Option<MasterAuthority>),
     /// Start this task attempt.
     Start(worker::Run),
-    /// Stop this task attempt, because its right ends.
+    /// Stop this task attempt, because it may no longer run.
     Abort {
         /// The attempt.
         attempt: Attempt,
@@ -87,7 +87,7 @@ pub enum Event {
         /// The reason.
         why: worker::AbortCause,
     },
-    /// News of an outside worker at this node.
+    /// An event about an external worker at this node.
     Outside(worker::Address, worker::ExternalWorkerEvent),
     /// The worker was told to drain, and it holds no attempts any more.
     Drained,
@@ -116,7 +116,7 @@ pub enum Event {
     Note(String),
     /// A line for the log that needs the attention of an operator.
     Warning(String),
-    /// This node must stop. The text gives the reason, for example a failed store.
+    /// This node must stop. The string gives the reason, for example a failed store.
     Fatal(String),
     /// The invariant monitor of this node has seen a broken promise.
     Violation(Box<replica::Violation>),
@@ -138,7 +138,7 @@ pub enum Role {
     Halted,
 }
 
-/// The part that a node has in the replicated log.
+/// The role that a node has in the replicated log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Part {
     /// Holds no log. The node is only a worker and a client.

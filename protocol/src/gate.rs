@@ -1,5 +1,8 @@
 //! Holds back messages until the data that they depend on is durable.
 //!
+//! For example, a follower must not acknowledge entries before its fsync has returned. The acknowledgement names the
+//! batch with these entries in its field `after`, and waits here until the store reports that batch as durable.
+//!
 //! # Invariants
 //!
 //! * A message whose `after` names a batch passes only when [`DiskGate::open`] was called for that batch or a later one.
@@ -57,7 +60,7 @@ fn is_said_by(earlier: &Outgoing, later: &Outgoing) -> bool {
     };
     let says_no_less = match (old.verdict, new.verdict) {
         (AppendVerdict::Matched(old), AppendVerdict::Matched(new)) => old <= new,
-        // The leader gets a new hint with the answer to every probe.
+        // The leader gets a new hint with the response to every probe.
         (AppendVerdict::Rejected { .. }, _) => true,
         (AppendVerdict::Matched(_), AppendVerdict::Rejected { .. }) => false,
     };

@@ -10,7 +10,7 @@
 //! # Invariants
 //!
 //! * Equal states have equal images, chunk by chunk. Chunks of two nodes are never mixed: a transfer names its source
-//!   (F23).
+//!   (F23 in `docs/internals/rules.md`).
 //! * A staged image has no effect until a batch installs it (`Persist::install`). A store may drop it at a restart.
 
 use bytes::Bytes;
@@ -35,17 +35,17 @@ pub enum ImageWork {
         /// A frozen copy of the state. It shares all unchanged parts with the live state.
         state: Box<State>,
     },
-    /// Drop the previous snapshot, because no node reads it any more. This request has no answer.
+    /// Drop the previous snapshot, because no node reads it any more. This request has no response.
     Forget {
         /// The last entry of that snapshot. If the store does not hold it, there is nothing to do.
         last: LogId,
     },
     /// Note the version of the cluster beside the data, so that a build that does not speak it refuses the data. This
-    /// request has no answer.
+    /// request has no response.
     Version(Version),
     /// Read one chunk of the current or the previous snapshot.
     Read {
-        /// The node that asked for the chunk. It is repeated in the answer.
+        /// The node that asked for the chunk. It is repeated in the response.
         to: NodeId,
         /// The last entry of the snapshot.
         last: LogId,
@@ -56,7 +56,7 @@ pub enum ImageWork {
     Stage {
         /// The last entry of the snapshot that the chunk belongs to.
         last: LogId,
-        /// The number of the transfer that the chunk belongs to. It is repeated in the answer.
+        /// The number of the transfer that the chunk belongs to. It is repeated in the response.
         turn: u64,
         /// The number of the chunk, counted from zero and without gaps.
         place: u32,
@@ -65,7 +65,7 @@ pub enum ImageWork {
     },
 }
 
-/// The answer of the store to a piece of [`ImageWork`]. There is no variant for errors: any failure is reported as a
+/// The response of the store to a piece of [`ImageWork`]. There is no variant for errors: any failure is reported as a
 /// failure of the whole store.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ImageWorkDone {

@@ -1,7 +1,7 @@
 //! The plan of a node's links: the addresses that it dials, and the links that it closes.
 //!
 //! The links of a cluster form a star around the holders of the log, which are the voters and learners. The plan is
-//! only a hint. No lease, lock or other right depends on it.
+//! only a hint. No lease, lock or other coordination primitive depends on it.
 //!
 //! | this node | dials |
 //! |---|---|
@@ -13,7 +13,7 @@
 //!
 //! * The number of targets does not grow with the number of members, and no update walks over all members.
 //! * A link is closed only if both nodes say that they are in a cluster and hold no log. A newcomer would dial its join
-//!   list again at once, and a member whose tags have not arrived may be the master.
+//!   list again immediately, and a member whose tags have not arrived may be the master.
 //! * An address belongs to the node that was seen there last.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,10 +30,10 @@ use crate::types::NodeId;
 /// [`Self::take_needless`].
 #[derive(Clone, Debug, Default)]
 pub struct LinkPlan {
-    /// The part of this node in the log. `None` until it is in a cluster.
+    /// The role of this node in the log, such as voter or learner. `None` until it is in a cluster.
     part: Option<Part>,
     listed: BTreeSet<SocketAddr>,
-    /// The other living members, with their addresses and parts.
+    /// The other living members, with their addresses and roles in the log.
     members: BTreeMap<NodeId, (SocketAddr, Option<Part>)>,
     by_address: BTreeMap<SocketAddr, NodeId>,
     holders: BTreeSet<NodeId>,
@@ -45,7 +45,7 @@ pub struct LinkPlan {
     /// The unlinked members that a holder dials in this round.
     called: Vec<NodeId>,
     round: u64,
-    /// The targets that the caller has taken last.
+    /// The targets that the caller received from the last call of `take_targets`.
     taken: DialTargets,
 }
 
@@ -61,7 +61,7 @@ impl LinkPlan {
         self.listed = addresses.into_iter().collect();
     }
 
-    /// Notes that this node is in a cluster, with this part in the log.
+    /// Notes that this node is in a cluster, with this role in the log.
     pub fn set_part(&mut self, part: Part) {
         self.part = Some(part);
     }
@@ -102,8 +102,8 @@ impl LinkPlan {
         self.index(node);
     }
 
-    /// Chooses the next members that a holder dials, of those that had no link for a whole round. A firewall may let
-    /// connections pass in this direction only.
+    /// Chooses the next members that a holder dials, among those that have had no link for a whole round. A firewall
+    /// may allow connections only from the holder to the member.
     pub fn next_round(&mut self) {
         self.round += 1;
         let last = std::mem::take(&mut self.called).pop().unwrap_or(NodeId(0));
@@ -114,7 +114,7 @@ impl LinkPlan {
         }
     }
 
-    /// Returns the addresses to dial. Links to other addresses stay.
+    /// Returns the addresses to dial. Links to other addresses stay open.
     #[must_use]
     pub fn targets(&self) -> DialTargets {
         let called = self.called.iter().filter(|_| holds_log(self.part));
@@ -163,7 +163,8 @@ impl LinkPlan {
 }
 
 /// Returns the time after which a node dials a replacement for a link on which the peer's kernel has acknowledged
-/// nothing. A leader then usually has its new links before it loses its quorum, and long before a session expires (F42).
+/// nothing. A leader then usually has its new links before it loses its quorum, and long before a session expires (F42
+/// in `docs/internals/rules.md`).
 #[must_use]
 pub fn stall_limit(profile: &Profile) -> Duration {
     if is_on(Bug::KeepsStalledLinks) { profile.session * 2 } else { profile.election_timeout / 2 }

@@ -32,13 +32,13 @@ pub enum Body {
     ToMaster(worker::ToMaster),
     /// From a client to a node, or from a node to the leader on behalf of a client.
     Request(client::Request),
-    /// The answer to a request. It goes to the client, or to the node that forwarded the request.
+    /// The response to a request. It goes to the client, or to the node that forwarded the request.
     Response(client::Response),
     /// Replica to replica: chunks of a snapshot.
     Image(image::Message),
-    /// Master to the node of an outside worker. Only sent since version 4.
+    /// Master to the node of an external worker. Only sent since version 4.
     ToOutside(worker::Address, master::ToWorker),
-    /// The node of an outside worker to the master. Only sent since version 4.
+    /// The node of an external worker to the master. Only sent since version 4.
     FromOutside(worker::FromOutside),
     /// Replica to replica: reports about the archive, and its files. Only sent since version 10.
     Archive(archive::Message),
@@ -50,13 +50,13 @@ pub enum MessageClass {
     /// Votes, heartbeats, acknowledgements and session renewals of nodes. They are small, useless when late, and sent
     /// again if lost. At most 64 messages and 64 KiB are in flight. If the window is full, the message is dropped.
     Control,
-    /// Requests, answers, task dispatches and log entries. At most 448 KiB are in flight. If the window is full, the
+    /// Requests, responses, task dispatches and log entries. At most 448 KiB are in flight. If the window is full, the
     /// link is busy.
     Data,
     /// Chunks of snapshots, backups and archive files. At most 512 KiB are in flight. If the window is full, the link is busy.
     Bulk,
-    /// The messages of [sharded actors](crate::sharding), which are no [`Body`]. At most 256 KiB are in flight, so they
-    /// take no credit from the cluster's own messages, and cannot queue up in front of them.
+    /// The messages of [sharded actors](crate::sharding), which are not a [`Body`]. At most 256 KiB are in flight, so
+    /// they take no credit from the cluster's own messages, and cannot queue up in front of them.
     Application,
 }
 
@@ -65,7 +65,7 @@ impl Body {
     ///
     /// # Errors
     ///
-    /// [`wire::WireError`] if the bytes are too many, or are no message.
+    /// [`wire::WireError`] if the input is too long, or is not a valid message.
     pub fn decode(bytes: &[u8]) -> Result<Self, wire::WireError> {
         wire::decode(bytes, wire::MAX_ENCODED)
     }
@@ -94,8 +94,8 @@ impl Body {
 /// The number of bytes of the data class that may be in flight on one link.
 pub const DATA_WINDOW: usize = 448 * 1024;
 
-/// The largest number of nodes in an answer in the data class. A longer list may have megabytes, and its class would
-/// drop dispatches and other answers until it is sent.
+/// The largest number of nodes in a response in the data class. A longer list may have megabytes, and its class would
+/// drop dispatches and other responses until it is sent.
 const LISTED_MAX: usize = 256;
 
 /// The largest number of attempts in a worker's renewal that still travels in the control class.

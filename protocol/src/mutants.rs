@@ -13,7 +13,7 @@ state::deliberate_bugs! {
 
     /// Sends messages before the data that they depend on is durable.
     GateStandsOpen,
-    /// Takes the refusal of one try of a call for the answer to all its tries (D9).
+    /// Treats the rejection of one try of a call as the outcome of all its tries (D9 in `docs/internals/rules.md`).
     RefusalSpeaksForAll,
     /// Lets a worker continue when its session has ended by its own clock (D5).
     OutlivesItsSession,
@@ -27,13 +27,13 @@ state::deliberate_bugs! {
     AnswersEarly,
     /// Leaves attempts granted that their worker does not hold (F11).
     NeverReconciles,
-    /// Counts the lifetime of a session from the answer to a renewal instead of its request (F10).
+    /// Counts the lifetime of a session from the response to a renewal instead of its request (F10).
     CountsFromAnswer,
     /// Lets an application use its session until the cluster says that it has ended (F10).
     WaitsToBeTold,
-    /// Lets work under a right continue when the right has ended by the clock, for example after a pause.
+    /// Lets work under a lock continue when the lock has expired by the clock, for example after a pause.
     WorksUntilTold,
-    /// Ends work one safety margin after the end of its right, instead of one margin before it.
+    /// Ends work one safety margin after the end of its lock, instead of one margin before it.
     MarginBehindTheEnd,
     /// Lets work continue while the session is valid, although the cluster has ended its claim.
     HeedsSessionsOnly,
@@ -61,9 +61,9 @@ state::deliberate_bugs! {
     ProbesWithLastTry,
     /// Runs suspect tasks, under which workers have died, beside other tasks, which then fail with them.
     SuspectsRunTogether,
-    /// Raises the cluster version when most of the nodes speak the next one, instead of all.
+    /// Raises the cluster version when most of the nodes support the next one, instead of all.
     RaisesWithMost,
-    /// Takes the build that the last process of a node announced for the one that runs there now.
+    /// Assumes that a node still runs the build that its previous process announced.
     RaisesForOldRuns,
     /// Raises the cluster version without asking nodes that hold the log and have no session.
     RaisesWithoutTheSilent,
@@ -73,7 +73,7 @@ state::deliberate_bugs! {
     SlowDiskDeposes,
     /// Applies an entry only when it is on the node's own disk, although a quorum of other disks has it (R9a).
     AwaitsOwnDisk,
-    /// Lets a task keep contested permits while no worker has room for it (M15).
+    /// Lets a task keep contested permits while no worker can take it (M15).
     WaitsWithPermits,
     /// Lets the ZooKeeper gateway answer reads from its copy of the tree without a proof that it is new enough (K6).
     ReadsOldTree,
@@ -81,47 +81,47 @@ state::deliberate_bugs! {
     RepliesWithoutLease,
     /// Lets a worker confirm a stop before the handler has returned (D14).
     ConfirmsStopEarly,
-    /// Renews the lease of an outside worker although its session may end before (D19).
+    /// Renews the lease of an external worker although its session may end before (D19).
     LeaseOutlivesSession,
-    /// Lets the master obey the node that an outside worker has left (D18).
+    /// Lets the master obey the node that an external worker has left (D18).
     HearsFormerNode,
-    /// Starts an attempt at the new node of an outside worker, although the worker may have had it before (D18).
+    /// Starts an attempt at the new node of an external worker, although the worker may have had it before (D18).
     ForgetsLastFence,
     /// Compares the offer of a `Hello` only once and only with the log, although another one is in flight (D21).
     OverlooksPendingOffer,
-    /// Takes the answer to an earlier request as proof that the master knows the worker's new offer (D21).
+    /// Takes the response to an earlier request as proof that the master knows the worker's new offer (D21).
     TrustsOldWelcome,
-    /// Keeps the idle slot of a waiting parent from tasks of its own depth for ever (D41).
+    /// Keeps the idle slot of a waiting parent from tasks of its own depth forever (D41).
     LendsOnlyToChildren,
-    /// Gives the slot of a waiting parent to the next task of its depth at once (D40).
+    /// Gives the slot of a waiting parent to the next task of its depth immediately (D40).
     IgnoresDepths,
     /// Lets the command of a hook wait for a slot (M13).
     HasNoExtraSlot,
-    /// Gives the processors of a waiting parent to the next one, although both keep memory (M14).
+    /// Gives the CPUs of a waiting parent to the next one, although both keep memory (M14).
     LendsToResourceHolders,
     /// Gives no children to a worker that is ending (D42).
     EndsWithoutChildren,
-    /// Lets a prefetched attempt wait for a slot for ever (D43).
+    /// Lets a prefetched attempt wait for a slot forever (D43).
     KeepsPrefetched,
     /// Starts a granted attempt although the worker's resources do not suffice (M2).
     TrustsTheGrant,
-    /// Forgets the devices of the attempts that an outside worker brings along (M2).
+    /// Forgets the devices of the attempts that an external worker brings along (M2).
     ForgetsMovedDevices,
-    /// Answers that a worker would take a task for which it has no room (M6).
+    /// Reports that a worker would take a task for which it has no capacity (M6).
     WaitsWithoutReason,
-    /// Lets small tasks overtake a large one for ever (M3).
+    /// Lets small tasks overtake a large one forever (M3).
     NeverEarmarks,
     /// Lets tenants take turns, whatever they hold (M7).
     IgnoresShares,
     /// Lets any task with a time limit pass an earmark (M8).
     BackfillsTooLong,
-    /// Lets the small tasks of other tenants overtake a large one for ever (M9).
+    /// Lets the small tasks of other tenants overtake a large one forever (M9).
     YieldsToAllTenants,
     /// Lets small members take all places of a job while a large one waits (M3).
     KeepsNoPlaceInJob,
-    /// Keeps processors idle for a task that waits for a GPU (M4).
+    /// Keeps CPUs idle for a task that waits for a GPU (M4).
     EarmarksEverything,
-    /// Keeps the processors of a waiting parent (M5).
+    /// Keeps the CPUs of a waiting parent (M5).
     LendsNoProcessors,
     /// Lets further parents overtake a task that has given its permits back (M5).
     EarmarksOnlyWithPermits,
@@ -129,7 +129,7 @@ state::deliberate_bugs! {
     TellsNoDate,
     /// Lets the host of a singleton release its grant before the instance has stopped (H1).
     ReleasesBeforeTheStop,
-    /// Lets a host go on after the failure of a message without a caller, which is then lost (H5).
+    /// Lets a host continue after the failure of a message without a caller, which is then lost (H5).
     SkipsFailedMessages,
     /// Passes messages to a singleton before the log has taken them out of the mailbox (H10).
     PassesBeforeTaking,
@@ -177,7 +177,7 @@ state::deliberate_bugs! {
     BlamesTasksForLostContact,
     /// Gives tasks to a flapping worker as to any other (M16).
     NeverPausesWorkers,
-    /// Lets results for which the link had no room wait for the next renewal (F43).
+    /// Lets results that did not fit on a congested link wait for the next renewal (F43).
     ResultsWaitForRenewals,
     /// Reports an outcome without waiting for the copy of its output (O1).
     ReportsBeforeCopying,

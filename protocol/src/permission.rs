@@ -1,8 +1,10 @@
 //! Permissions of the processes behind links: which messages each of them may send.
 //!
+//! For example, a worker may report a result to the master, but it may not vote in an election.
+//!
 //! Members hold the secret of the cluster and are trusted. A worker that has joined with a token runs tasks, and calls
 //! the cluster for itself. It takes no part in elections, in the log or in the creation of clusters, and gives no
-//! orders. [`judge`] decides about its requests, as about those of all clients. The leader accepts them only under a
+//! orders. [`judge`] decides about its requests, as it does for all clients. The leader accepts them only under a
 //! session that the worker has opened.
 //!
 //! # Invariants

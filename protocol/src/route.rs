@@ -26,7 +26,8 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
     }
 }
 
-/// Returns the inputs for a new link to a peer. There are none for an outside client, because it only sends requests.
+/// Returns the inputs for a new link to a peer. There are none for a client without a node, because it only sends
+/// requests.
 #[must_use]
 pub fn link_up(node: NodeId, incarnation: Incarnation, is_node: bool) -> Vec<LocalInput> {
     if !is_node {
@@ -50,7 +51,7 @@ pub fn worker_up(node: NodeId, incarnation: Incarnation) -> Vec<LocalInput> {
     ]
 }
 
-/// Returns the input for a message that was not sent because the link has no room. The master needs to know about
+/// Returns the input for a message that was not sent because the link is congested. The master needs to know about
 /// dispatches, and the worker about its requests and results.
 #[must_use]
 pub fn unsent(to: NodeId, body: &Body) -> Option<LocalInput> {
@@ -79,7 +80,7 @@ fn unsent_by_worker(sender: Option<worker::Address>, message: &worker::ToMaster)
     Some(LocalInput::Worker(worker::Input::Unsent { message, sender }))
 }
 
-/// Returns the inputs for a link that has room again.
+/// Returns the inputs for a link that is no longer congested.
 #[must_use]
 pub fn writable(node: NodeId) -> [LocalInput; 2] {
     [LocalInput::Master(master::Input::Writable { node }), LocalInput::Worker(worker::Input::Writable)]

@@ -1,15 +1,16 @@
-//! Reads of a client with a prefix. A list of all names becomes the list of the client's own.
+//! Reads of a client whose token has a prefix. A request for a list of all names returns only the client's own.
 //!
-//! A replica knows no tokens, so the node that has the client's token asks for it, perhaps several times:
+//! Suppose that a token with the prefix `photos/` lists all schedules. The replica knows nothing of tokens, so the node
+//! that has received the request narrows the query and filters the response. That may take several queries:
 //!
-//! * Keys, counters, schedules, jobs, surveys, sets of shards and kinds of actor are asked for with the client's prefix.
-//! * Lists in the order of names begin at the prefix, and end behind it.
-//! * Tasks and sessions are in the order of their ids, so those of others are read and left out.
+//! * Keys, counters, schedules, jobs, surveys, sets of shards and kinds of actor are queried with the client's prefix.
+//! * Lists in the order of names begin at the prefix, and end after its last name.
+//! * Tasks and sessions are in the order of their ids, so the rows of other teams are read and left out.
 //!
 //! # Invariants
 //!
-//! * Other names make no page shorter. So a client that takes a short page for the end misses nothing. A page of tasks
-//!   may be short or empty, but it names the place at which the search continues.
+//! * Filtering never makes a page shorter, so a client that takes a short page for the end of the list misses nothing.
+//!   A page of tasks may be short or empty, but it names the position at which the search continues.
 //! * A wait for a change of the nodes does not end with a change that the client cannot see.
 
 use super::{Access, AccessRequest, ClientRole, Forbidden, Unnamed, judge};
@@ -17,8 +18,8 @@ use crate::state::{
     ActorQuery, Answer, HeldQuery, JobQuery, Query, RightId, RightKind, ScheduleRange, ShardQuery, WorkerView,
 };
 
-/// One read of a client. The caller sends [`CheckedRead::query`] to the cluster, and passes the answer to
-/// [`CheckedRead::take`], until that returns the answer for the client.
+/// One read of a client. The caller sends [`CheckedRead::query`] to the cluster, and passes the response to
+/// [`CheckedRead::take`], until that returns the response for the client.
 #[derive(Debug)]
 pub struct CheckedRead<'a> {
     access: &'a Access,
@@ -29,14 +30,14 @@ pub struct CheckedRead<'a> {
     found: Option<Answer>,
 }
 
-/// The end of a read.
+/// The condition under which a read is complete.
 #[derive(Clone, Copy, Debug)]
 enum Goal {
     /// The first answer.
     Answer,
     /// A page with this number of rows, or the end of the list.
     Rows(usize),
-    /// Nodes whose visible parts have another sum than this.
+    /// A list of nodes whose visible parts have a different checksum than this.
     OtherNodes(u64),
 }
 
@@ -51,7 +52,7 @@ impl<'a> CheckedRead<'a> {
         let goal = if access.prefix.is_empty() { Goal::Answer } else { narrow(&mut query, &access.prefix) };
         let unnamed = match goal {
             Goal::Answer => judge(access, AccessRequest::Read(&query))?,
-            // The answers are filtered, so only the role counts.
+            // The responses are filtered, so only the role counts.
             Goal::Rows(_) | Goal::OtherNodes(_) => judge(&without_prefix(access.role), AccessRequest::Read(&query))?,
         };
         Ok((Self { access, query, goal, found: None }, unnamed))
@@ -63,7 +64,7 @@ impl<'a> CheckedRead<'a> {
         &self.query
     }
 
-    /// Takes the answer to the last query. Returns the answer for the client, or `None` if another query is needed.
+    /// Takes the response to the last query. Returns the response for the client, or `None` if another query is needed.
     pub fn take(&mut self, answer: Answer) -> Option<Answer> {
         match self.goal {
             Goal::Answer => self.take_answer(answer),
@@ -72,10 +73,11 @@ impl<'a> CheckedRead<'a> {
         }
     }
 
-    /// Continues a list of keys behind a page of which nothing is visible, because a client continues behind its last key.
+    /// Filters a single response. If a page of keys has no visible key, it queries the next page itself, because a
+    /// client can only continue after a key that it has seen.
     fn take_answer(&mut self, mut answer: Answer) -> Option<Answer> {
         if let (Answer::Found { next, .. }, Query::NewestWithKey(_)) = (&mut answer, &self.query) {
-            // A task without a record has no kind that tells its team.
+            // A task without a record has no task type that shows which team it belongs to.
             next.take_if(|_| !self.access.prefix.is_empty());
         }
         if let (Answer::Keys(page), Query::List(list)) = (&answer, &mut self.query)
@@ -110,7 +112,8 @@ impl<'a> CheckedRead<'a> {
     }
 }
 
-/// Turns a query into the first one for a client with this prefix. Other queries stay as they are, for [`judge`].
+/// Narrows a query to the first one that is sent for a client with this prefix. Other queries stay as they are, for
+/// [`judge`].
 fn narrow(query: &mut Query, prefix: &str) -> Goal {
     let page = |limit: &mut u32| Goal::Rows(std::mem::replace(limit, PAGE).min(PAGE) as usize);
     match query {
@@ -171,7 +174,7 @@ fn name_after(last: &str, prefix: &str) -> Option<String> {
     (last < prefix || last.starts_with(prefix)).then(|| just_before(prefix).max(last.to_owned()))
 }
 
-/// Does the same for rights, which are ordered by their kinds first.
+/// Like [`name_after`], for coordination primitives, which are ordered by their kinds first.
 fn right_after(last: &RightId, prefix: &str) -> Option<RightId> {
     match name_after(&last.name, prefix) {
         Some(name) => Some(RightId::new(last.kind, name.as_str())),
@@ -182,7 +185,8 @@ fn right_after(last: &RightId, prefix: &str) -> Option<RightId> {
     }
 }
 
-/// Returns a name that comes shortly before the prefix. A list begins behind a name, and the prefix is a name, too.
+/// Returns a name that comes shortly before the prefix. A list begins after a given name, and the prefix itself may be
+/// a name that must be listed.
 fn just_before(prefix: &str) -> String {
     let mut name = prefix.to_owned();
     if let Some(earlier) = name.pop().and_then(|last| ('\0'..last).next_back()) {
@@ -231,5 +235,5 @@ fn without_prefix(role: ClientRole) -> Access {
     Access { role, prefix: String::new() }
 }
 
-/// The largest page that a replica returns. Each query asks for it, because most rows may be those of other names.
+/// The largest page that a replica returns. Each query asks for it, because most rows may belong to other teams.
 const PAGE: u32 = 1_000;

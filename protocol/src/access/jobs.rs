@@ -1,7 +1,7 @@
-//! The requests about a job whose role depends on what the job holds.
+//! Authorization of the requests about a job whose required role depends on the job's contents.
 //!
-//! A submitter cancels and pauses any job, as it cancels any task. But it does not destroy commands, because only an
-//! operator could submit them again.
+//! A submitter may cancel and pause any job, as it may cancel any task. But it may not destroy shell commands, for
+//! example by removing a job that has some, because only an operator could submit them again.
 
 use super::{Access, ClientRole, EXEC, Forbidden};
 use crate::state::{JobAction, JobSetting, JobSettings, JobView};
@@ -34,7 +34,7 @@ fn destroys_command(action: &JobAction, JobView { kinds, settings, .. }: &JobVie
     let has_command = hook_is_command || kinds.contains(EXEC);
     let destroys = |change: &JobSetting| match change {
         JobSetting::OnFailure(_) => hook_is_command,
-        // A shorter time removes the job, too.
+        // A shorter retention period removes the job, too.
         JobSetting::Keep(keep) => {
             has_command && keep.unwrap_or(JobSettings::KEEP) < settings.keep.unwrap_or(JobSettings::KEEP)
         }

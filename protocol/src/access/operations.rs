@@ -1,4 +1,8 @@
 //! The role and the names that each operation needs.
+//!
+//! Each case calls `need` with the lowest role that may make the request, and with the name that the token's prefix
+//! must cover. A task or session that is named only by its id is collected, so that the caller can look up its name and
+//! check it. A *command* is a task that runs a shell command.
 
 use super::{AccessScope, ClientRole, EXEC, Forbidden, Judge, judge_effects};
 use crate::state::compat::{attached_to, schedule_of};
@@ -19,11 +23,11 @@ impl Judge<'_> {
                 options.values().try_for_each(|options| self.task_options(&options.unpack()))?;
                 tasks.iter().try_for_each(|task| self.task_spec(task))?;
                 plans.values().try_for_each(|plan| self.task_limits(&plan.limits))?;
-                // The end of a task shows if it was successful.
+                // Waiting for a task reveals whether it has succeeded, so the client must be allowed to see it.
                 plans.values().flat_map(|plan| &plan.after).try_for_each(|task| self.task(Observer, *task))
             }
             Operation::Cancel { task, .. } | Operation::Report { task, .. } => self.task(Submitter, *task),
-            // The state gives no other input to a command, which only an operator may choose.
+            // The state refuses to change the input of a command, so a submitter cannot use this to run its own.
             Operation::Remedy { task, .. } => self.task(Submitter, *task),
             Operation::AddUndo { task, by, .. } => self.task(Submitter, *task).and_then(|()| self.stored_task(by)),
             Operation::Undo { task, by, .. } => {
@@ -62,7 +66,7 @@ impl Judge<'_> {
             }
             Operation::Withdraw { right, .. } => self.need(Submitter, AccessScope::Name(&right.name)),
             Operation::Idempotent(request) => {
-                // The scopes share their memory evenly, so a team must not use several of them.
+                // The scopes of idempotency keys share their memory evenly, so a team may use only its own scope.
                 let is_own = *request.scope == *self.access.prefix;
                 self.need(Submitter, if is_own { AccessScope::Common } else { AccessScope::Everything })?;
                 self.operation(&request.write.clone().into())
@@ -186,14 +190,15 @@ impl Judge<'_> {
         self.has_command |= task.kind == EXEC;
         let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
         self.need(role, AccessScope::Name(&task.kind))?;
-        // A command reaches all names through its node. A prefix such as `e` must not allow that by chance.
+        // A command can reach all names through its node. A prefix such as `e`, which happens to cover `exec`, must not
+        // allow that.
         if task.kind == EXEC && self.access.prefix != EXEC {
             self.need(role, AccessScope::Everything)?;
         }
         let Some(key) = &task.once_key else { return Ok(()) };
         match attached_to(key) {
             Some(session) => self.session(session),
-            // The date of a schedule would submit nothing if its key were taken.
+            // This key belongs to another team's schedule, which would submit nothing if the key were already used.
             None if schedule_of(key).is_some_and(|name| !self.access.covers(name)) => {
                 self.need(role, AccessScope::Name(key)).and(self.need(role, AccessScope::Everything))
             }
@@ -218,7 +223,7 @@ impl Judge<'_> {
         if options.schedule.is_some() {
             self.need(ClientRole::Operator, AccessScope::Everything)?;
         }
-        // A notice can name any task.
+        // A hook's notice can name any task, and lets the hook read it.
         if options.hook_for.as_ref().is_some_and(|notice| notice.may_read) {
             self.need(ClientRole::Submitter, AccessScope::Everything)?;
         }
@@ -226,7 +231,7 @@ impl Judge<'_> {
             self.need(ClientRole::Submitter, AccessScope::Name(name))?;
         }
         if let Some(mut hook) = options.on_failure.as_ref().and_then(PackedHook::unpack) {
-            // The state refuses a further level.
+            // The state refuses a hook that has a hook itself.
             hook.task.options.on_failure = None;
             self.stored_task(&hook.task)?;
         }
@@ -243,7 +248,7 @@ impl Judge<'_> {
     }
 
     fn transaction(&mut self, transaction: &Transaction) -> Result<(), Forbidden> {
-        // A transaction takes room in the log, even if it only reads.
+        // A transaction takes space in the log, even if it only reads.
         self.need(ClientRole::Submitter, AccessScope::Common)?;
         for condition in &transaction.when {
             let scope = match condition {

@@ -1,4 +1,7 @@
 //! The role and the names that each query needs.
+//!
+//! Each case calls `need` with the lowest role that may make the query, and with the name that the token's prefix must
+//! cover. `task` and `tasks` collect ids whose task types the caller must still check.
 
 use super::{AccessScope, ClientRole, Forbidden, Judge};
 use crate::state::compat::schedule_of;
@@ -34,7 +37,7 @@ impl Judge<'_> {
             Query::Waits(tasks) => self.tasks(Observer, tasks),
             // The inputs are for clients that may submit such tasks again.
             Query::Details(tasks, TaskPart::Input) => self.tasks(ClientRole::Submitter, tasks),
-            // A worker asks this for its commands.
+            // A worker reads this to run its commands.
             Query::Uploads(_) => self.need(ClientRole::Submitter, AccessScope::Everything),
             // The node that runs the hook asks this.
             Query::FailedTask { .. } => self.need(ClientRole::Submitter, AccessScope::Everything),
@@ -83,16 +86,16 @@ impl Judge<'_> {
             | Query::ResourceDemands { prefix }
             | Query::LaterDemands { prefix }
             | Query::Held(HeldQuery::Count(prefix)) => self.need(Observer, AccessScope::Name(prefix)),
-            // The tasks of others are left out of the answer.
+            // The tasks of others are left out of the response.
             Query::Held(HeldQuery::Find { .. }) => self.need(Observer, AccessScope::Common),
             Query::TaskHistory(search) => {
                 let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
                 let mut names = search.names().map(String::as_str).chain(key);
-                // Searches for a text would reveal an input piece by piece.
+                // Searches for a substring would reveal an input piece by piece.
                 let role = if search.command.is_some() { ClientRole::Submitter } else { Observer };
                 names.try_for_each(|name| self.need(role, AccessScope::Name(name)))
             }
-            // A task of another client's kind is left out of the answer.
+            // A task of another client's kind is left out of the response.
             Query::TaskWithKey(key) | Query::NewestWithKey(key) => {
                 self.need(Observer, AccessScope::Name(schedule_of(key).unwrap_or(key)))
             }

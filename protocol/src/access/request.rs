@@ -15,7 +15,7 @@ pub enum AccessRequest<'a> {
     HandOver,
     /// Opens a session for the requests of the client.
     Register,
-    /// Opens a session that can own keys and rights.
+    /// Opens a session that can own keys, locks and other primitives.
     Open(&'a OpenSession),
     /// Renews sessions.
     Renew(&'a [SessionId]),

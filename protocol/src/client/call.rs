@@ -1,4 +1,7 @@
-//! A call: one request of the client, from its start to its answer.
+//! A call: one request of the client, from its start to its response.
+//!
+//! A call consists of one or more *tries*, each of which sends the request to one node. The client counts the tries
+//! that were certainly refused, so that it can tell the application whether a failed write may have been applied.
 //!
 //! # Invariants
 //!
@@ -39,15 +42,15 @@ pub(super) struct PendingCall {
     pub(super) avoid: Option<NodeId>,
     /// The last node that did not answer. It is asked only if there is no other one.
     pub(super) silent: Option<NodeId>,
-    /// True if that node may be asked next nevertheless.
+    /// True if the silent node may be asked next nevertheless.
     pub(super) is_pardoned: bool,
 }
 
 /// The request of a call. The field `call` is the number that the application gave it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum CallPurpose {
-    /// A write of the application. `place` is its session and number, once it has them. `is_kept` is true if it opens a
-    /// session that the client keeps alive.
+    /// A write of the application. `place` is its session and its sequence number there, once it has them. `is_kept` is
+    /// true if it opens a session that the client keeps alive.
     Write { call: u64, operation: Operation, place: Option<(SessionId, Seq)>, is_kept: bool },
     /// A read of the application.
     Read { call: u64, query: Query, consistency: Consistency },
@@ -64,11 +67,11 @@ pub(super) enum CallPurpose {
 /// The event that a call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum CallPhase {
-    /// A place in a session.
+    /// A sequence number in a session.
     Queued,
     /// A link to a node that can be asked.
     Stranded,
-    /// The answer of this node, until this time at the latest.
+    /// The response of this node, until this time at the latest.
     Asked(NodeId, Nanos),
     /// The end of a pause.
     Pausing(Nanos),

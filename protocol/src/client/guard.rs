@@ -1,13 +1,15 @@
-//! Guards for work under a right: they decide whether the next step of the work may begin.
+//! Guards for work under a lock or another coordination primitive: they decide whether the next step of the work may
+//! begin.
 //!
-//! A right ends with its session, whose end is counted by the holder's clock (F10). It ends earlier if another client
-//! gives back this one claim in the holder's name, and the cluster reports that. Timers show neither: they may be late,
-//! and they stand still while the machine sleeps. So the clock is read before each step of the work.
+//! A lock ends with its session, whose end is counted by the holder's clock (F10 in `docs/internals/rules.md`). It ends
+//! earlier if another client releases this one claim in the holder's name, and the cluster reports that. A timer is not
+//! enough to detect the end, because it may be late, and it stands still while the machine sleeps. So the clock is read
+//! before each step of the work.
 //!
 //! # Invariants
 //!
-//! * A step that takes no longer than the margin ends before its right.
-//! * A right that was reported as ended allows no further step, whatever the clock shows.
+//! * A step that takes no longer than the margin ends before its lock.
+//! * A lock that was reported as ended allows no further step, whatever the clock shows.
 
 use std::time::Duration;
 
@@ -35,7 +37,7 @@ impl Validity {
         }
     }
 
-    /// Returns the time for which the right is certainly still valid.
+    /// Returns the time for which the session or claim is certainly still valid.
     #[must_use]
     pub fn left(self, now: Nanos) -> Duration {
         match self {
@@ -45,10 +47,10 @@ impl Validity {
     }
 }
 
-/// The safety margin before the end of a right, and the interval of checks.
+/// The safety margin before the end of a lock or another primitive, and the interval of checks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuardPolicy {
-    /// The time before the end of the right at which the work stops. It covers one step and a late scheduler.
+    /// The time before the end of the lock at which the work stops. It covers one step and a late scheduler.
     pub margin: Duration,
     /// The longest time between two checks of the clock.
     pub look: Duration,

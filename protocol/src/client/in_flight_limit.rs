@@ -2,8 +2,8 @@
 //!
 //! The window of a session limits how much the cluster must store for one client. A slow cluster, for example an
 //! unoptimised build on a busy machine, needs a lower limit. Writes in flight delay the leader's heartbeats, and a
-//! leader that works on them for an election timeout loses its role. So the limit follows the time that answers take,
-//! as in TCP Vegas: it doubles with every round of quick answers and halves with every round of slow ones.
+//! leader that works on them for an election timeout loses its role. So the limit follows the time that responses take,
+//! as in TCP Vegas: it doubles with every round of quick responses and halves with every round of slow ones.
 //!
 //! # Invariants
 //!
@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use crate::state::bounds::WINDOW;
 
-/// The limit, and the answer time on which it depends.
+/// The limit, and the response time on which it depends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct InFlightLimit {
-    /// An answer that takes no longer is quick. One that takes more than twice as long is slow.
+    /// A response that takes no longer is quick. One that takes more than twice as long is slow.
     quick: Duration,
-    /// Twice the limit, because a slow answer lowers the limit by one half.
+    /// The limit in units of half a write, because each slow response lowers it by half a write.
     halves: u64,
 }
 

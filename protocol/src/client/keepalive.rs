@@ -1,9 +1,10 @@
-//! The sessions that a client keeps alive for its application.
+//! The sessions that a client keeps alive for its application. The code calls them *kept* sessions.
 //!
 //! The application must learn of the end of a session before another client can get what the session owned. So the
 //! client counts the end from the time at which it first sent the renewal, which is before the log received it. It also
-//! subtracts the largest difference between its clock and the one that stamps the log (F10). If no renewal is answered
-//! by then, the session has ended for the application, even if the cluster still knows it.
+//! subtracts the largest difference between its clock and the one that stamps the log (F10 in
+//! `docs/internals/rules.md`). If no renewal is answered by then, the session has ended for the application, even if
+//! the cluster still knows it.
 //!
 //! # Invariants
 //!

@@ -1,5 +1,9 @@
 //! The state machine of the client.
 //!
+//! Each call of the application becomes a [`PendingCall`]. A read is sent immediately. A write first waits in `queue`
+//! for a *place* in the client's session, that is, for a sequence number. Each step handles its input, then the calls
+//! whose time has come, and then opens, renews or closes the session as needed.
+//!
 //! # Invariants
 //!
 //! * `wakes` contains every call at exactly the time that [`PendingCall::wake`] returns.
@@ -28,9 +32,9 @@ pub struct Client {
     config: Config,
     /// Nodes to which a link is up.
     links: BTreeSet<NodeId>,
-    /// The last leader that an answer named.
+    /// The last leader that a response named.
     leader: Option<NodeId>,
-    /// The last node that was asked in turn.
+    /// The node that was last chosen in the rotation over all links.
     turn: NodeId,
     next_number: u64,
     /// All calls by request number. They are boxed, because the map moves its values whenever one leaves.
@@ -46,7 +50,7 @@ pub struct Client {
     probes: Probes,
     /// Writes that wait for a place in a session, oldest first.
     queue: BTreeSet<u64>,
-    /// Writes that were refused for lack of room. They pause before they return to `queue`.
+    /// Writes that were refused as busy. They pause before they return to `queue`.
     put_off: BTreeSet<u64>,
     /// True if the session is to be closed as soon as no write of it is in flight.
     is_closing: bool,
@@ -139,7 +143,7 @@ impl Client {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
             return;
         }
-        // A request that exceeds a limit would be lost in transit, without an answer.
+        // A request that exceeds a limit would be lost in transit, without a response.
         let checked = match &purpose {
             CallPurpose::Write { operation, .. } => check_operation(operation),
             CallPurpose::Read { query, .. } => check_query(query),
@@ -190,7 +194,7 @@ impl Client {
             CallPurpose::HandOver { to, epoch, .. } => RequestBody::HandOver { to: *to, epoch: *epoch },
             CallPurpose::Write { operation, place, .. } => {
                 let (session, seq) = place.expect("a write is asked only with a place in a session");
-                // An ended session has no stored answers, so the number of this call will do.
+                // An ended session has no stored responses, so the number of this call will do.
                 let first_incomplete = self.open(session).map_or(seq, |open| open.first_incomplete());
                 RequestBody::Write { session, seq, first_incomplete, operation: operation.clone() }
             }
@@ -202,7 +206,7 @@ impl Client {
             CallPurpose::Read { query, .. } if query.waits() => self.config.timeout.max(AWAIT_TIMEOUT),
             // Early repetitions would add to the load of a slow master. The replica reports a change of the master.
             _ if self.crowd > 1 => self.config.timeout * 2,
-            // A missing answer is rare, and most often means that the leader is frozen. By the end of this time,
+            // A missing response is rare, and most often means that the leader is frozen. By the end of this time,
             // another node may lead.
             _ if call.silent.is_none() => self.config.timeout / 2,
             // Do not wait long for the node that did not answer: another node may begin to lead at any moment, and only
@@ -226,8 +230,9 @@ impl Client {
         }
     }
 
-    /// Returns the node to ask: the replica of this process, else the leader, else every node in turn. The node to
-    /// avoid is asked only if the only other one is silent. The silent node is asked only if there is no other one.
+    /// Returns the node to ask: the replica of this process, else the leader, else the next node in the rotation. The
+    /// node to avoid is asked only if the only other one is silent. The silent node is asked only if there is no other
+    /// one.
     fn target(&self, avoid: Option<NodeId>, silent: Option<NodeId>) -> Option<NodeId> {
         let own = Some(self.config.node).filter(|_| self.config.local_replica);
         if own.is_some() && own != avoid && own != silent {
@@ -326,7 +331,7 @@ impl Client {
         }
     }
 
-    // ---- answers ----
+    // ---- responses ----
 
     fn on_response(&mut self, now: Nanos, response: Response, effects: &mut Effects) {
         let number = response.origin.number;
@@ -360,8 +365,8 @@ impl Client {
         }
     }
 
-    /// Sends the calls that pause for lack of a leader to the new leader at once. The call that brought the news keeps
-    /// its pause, so that two nodes that name each other are not asked without end.
+    /// Sends the calls that are waiting for a leader to the new leader immediately. The call that brought the news
+    /// keeps its pause, so that two nodes that name each other are not asked in a tight loop.
     fn ask_the_new_leader(&mut self, now: Nanos, messenger: Option<u64>, effects: &mut Effects) {
         let waits = |call: &PendingCall| {
             matches!(call.phase, CallPhase::Pausing(_))
@@ -399,7 +404,7 @@ impl Client {
             CallPurpose::Register => {
                 self.session = match answer {
                     Answer::Registered(id) => ClientSession::Open(ActiveSession::new(id, now + self.config.ttl / 3)),
-                    // The session was refused: the writes that wait for it get this answer.
+                    // The session was refused: the writes that wait for it get this response.
                     refused => {
                         self.refuse_queue(&refused, effects);
                         ClientSession::None
@@ -434,7 +439,7 @@ impl Client {
                 call.refuse();
             }
             call.last = Some(denied);
-            // If the nodes that answer do not lead, the silent one may do so by now.
+            // If the nodes that respond are not the leader, the silent one may be by now.
             call.is_pardoned = denied == Denied::NotMaster && call.has_paused_often();
             if let CallPhase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
@@ -448,9 +453,9 @@ impl Client {
         }
     }
 
-    /// Lets a write that was certainly refused for lack of room give up its place in the session while it pauses.
-    /// Otherwise it would block the window for all later calls. At most [`PUT_OFF_MAX`] writes do so. Beyond that, a
-    /// task submission fails as busy; other writes keep their place, because there may still be room for them.
+    /// Lets a write that was certainly refused as busy give up its place in the session while it pauses. Otherwise it
+    /// would block the window for all later calls. At most [`PUT_OFF_MAX`] writes do so. Beyond that, a task submission
+    /// fails as busy; other writes keep their place, because the cluster may still accept them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
         let Some(PendingCall { purpose: CallPurpose::Write { operation, .. }, .. }) =
             self.asked.get(&number).map(Box::as_ref).filter(|call| call.tries_in_doubt() == 0)
@@ -592,7 +597,7 @@ impl Client {
     /// Returns true if the queue is long and a write has little time left. If it began at this point, it might end with
     /// an unknown outcome.
     fn is_too_late(&self, now: Nanos, number: u64) -> bool {
-        // Most lines are short, and this is asked before each write.
+        // The queue is usually short, and this is checked before each write.
         if self.queue.len() <= self.pace.limit() {
             return false;
         }
@@ -615,7 +620,7 @@ impl Client {
         self.ask(now, number, effects);
     }
 
-    /// Closes the session if the application wants that and no write is left. The client does not wait for an answer:
+    /// Closes the session if the application wants that and no write is left. The client does not wait for a response:
     /// if the message is lost, the session expires.
     fn close(&mut self, effects: &mut Effects) {
         let ClientSession::Open(open) = &mut self.session else { return };
@@ -669,7 +674,7 @@ impl Client {
                         effects.publish.push(Event::Kept { session, until });
                     }
                 }
-                // This is no answer to a renewal. The next try may get one.
+                // This is not a valid response to a renewal. The next try may get one.
                 _ => {
                     self.renew_next(session, now + self.config.timeout);
                     self.keepalive.renew_next(session, now + self.config.timeout);
@@ -756,11 +761,11 @@ impl Client {
 /// The number of writes that may be put off without a place in the session.
 pub const PUT_OFF_MAX: usize = WINDOW as usize;
 
-/// The number of calls that may be in progress, including those that wait in the queue. This is enough to wait for as
-/// many tasks at once.
+/// The number of calls that may be in progress, including those that wait in the queue. This is enough to wait for that
+/// many tasks concurrently.
 pub const CALLS_MAX: usize = 65_536;
 
-/// The lower limit of [`Config::timeout`]. No answer comes sooner.
+/// The lower limit of [`Config::timeout`]. No response comes sooner.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 
 /// A timeout that is longer than any process lives.

@@ -1,10 +1,10 @@
-//! Inputs of the client, its requests to nodes, and their answers.
+//! Inputs of the client, its requests to nodes, and their responses.
 //!
 //! # Invariants
 //!
 //! * A request carries all that identifies it when it arrives twice: its origin, and for a write also its session and
 //!   number.
-//! * [`Denied`] and [`CallError`] distinguish "certainly not done" from "maybe done" (D9).
+//! * [`Denied`] and [`CallError`] distinguish "certainly not done" from "maybe done" (D9 in `docs/internals/rules.md`).
 
 use std::time::Duration;
 
@@ -44,7 +44,7 @@ pub enum Input {
     },
     /// This process is one of many that lose the master together. It retries less often, by this factor (F38).
     Crowd(u32),
-    /// A master has announced itself, so calls that pause for lack of one are sent at once.
+    /// A master has announced itself, so calls that are waiting for one are sent immediately.
     MasterAnnounced,
     /// The nodes belong to another cluster than before, which gives the ids of our sessions to other clients (Q5).
     ClusterReplaced,
@@ -90,7 +90,7 @@ pub enum Consistency {
 /// number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Request {
-    /// The origin of the request, by which the answer finds its way back.
+    /// The origin of the request, by which the response finds its way back.
     pub origin: Origin,
     /// True if a node has forwarded the request. It is forwarded at most once.
     pub forwarded: bool,
@@ -105,7 +105,7 @@ pub struct Origin {
     pub node: NodeId,
     /// The request's number at this client. A retry has the same number.
     pub number: u64,
-    /// The number of the try. It distinguishes a late or repeated refusal of one try from the answer to another.
+    /// The number of the try. It distinguishes a late or repeated refusal of one try from the response to another.
     pub turn: u32,
 }
 
@@ -129,8 +129,8 @@ pub enum RequestBody {
     Renew {
         /// The sessions, at most [`MAX_RENEWED`](crate::state::bounds::MAX_RENEWED).
         sessions: Vec<SessionId>,
-        /// The client's own session, if it is among them, and its first request without an answer. The cluster may
-        /// forget its answers to earlier requests.
+        /// The client's own session, if it is among them, and its first request without a response. The cluster may
+        /// forget its responses to earlier requests.
         heard: Option<(SessionId, Seq)>,
     },
     /// Executes an operation once.
@@ -139,7 +139,7 @@ pub enum RequestBody {
         session: SessionId,
         /// The number of the request in this session.
         seq: Seq,
-        /// The first request without an answer. The client holds the answers of all requests before it.
+        /// The first request without a response. The client holds the responses of all requests before it.
         first_incomplete: Seq,
         /// The operation.
         operation: Operation,
@@ -161,14 +161,14 @@ pub enum RequestBody {
     },
 }
 
-/// The answer to a request. Lost: the client sends the request again. Repeated: ignored.
+/// The response to a request. Lost: the client sends the request again. Repeated: ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Response {
     /// The origin of the request.
     pub origin: Origin,
-    /// The leader at the time of the answer, as far as the answering node knows.
+    /// The leader at the time of the response, as far as the answering node knows.
     pub leader: Option<NodeId>,
-    /// The answer.
+    /// The response.
     pub result: Result<Answer, Denied>,
 }
 
@@ -186,10 +186,10 @@ pub enum Denied {
     Unknown,
 }
 
-/// Reason why a call has no answer.
+/// Reason why a call has no response.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum CallError {
-    /// No node gave an answer before the timeout.
+    /// No node gave a response before the timeout.
     #[error("no answer within {waited:?}")]
     Deadline {
         /// True if the work may have been done nevertheless.
@@ -235,7 +235,7 @@ pub struct Config {
     pub local_replica: bool,
     /// The session's time to live.
     pub ttl: Duration,
-    /// The usual time to wait for an answer before another node is asked.
+    /// The usual time to wait for a response before another node is asked.
     pub timeout: Duration,
     /// The first request number. It differs in every process of the same node.
     pub first_number: u64,

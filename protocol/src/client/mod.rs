@@ -1,4 +1,4 @@
-//! The client: it sends the requests of one process to the cluster, retries them, and matches the answers.
+//! The client: it sends the requests of one process to the cluster, retries them, and matches the responses.
 //!
 //! 1. The client sends a request to one node at a time. It sends it again under the same number until it is answered or
 //!    its timeout ends.
@@ -8,10 +8,10 @@
 //! # Invariants
 //!
 //! * A call is completed exactly once, at its timeout at the latest, unless the application forgets it.
-//! * "Certainly not done" is reported only if every try was certainly refused (D9).
+//! * "Certainly not done" is reported only if every try was certainly refused (D9 in `docs/internals/rules.md`).
 //! * A write moves to another session only if it was certainly not done in the first one (F9).
-//! * At most [`WINDOW`](crate::state::bounds::WINDOW) writes of a session are in flight, so that none is refused for
-//!   lack of room (F9). The limit is lower while answers are slow (`in_flight_limit.rs`).
+//! * At most [`WINDOW`](crate::state::bounds::WINDOW) writes of a session are in flight, so that none is refused as
+//!   busy (F9). The limit is lower while responses are slow (`in_flight_limit.rs`).
 
 mod call;
 mod guard;

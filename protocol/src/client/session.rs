@@ -1,9 +1,12 @@
 //! The session of a client, and the numbers of its requests.
 //!
+//! Each write gets the next number of the session, by which the cluster recognises a retry. The cluster stores the
+//! responses from the first incomplete number on, so a new number must lie within a window after that one.
+//!
 //! # Invariants
 //!
 //! * Each number is used once per session, in order and without gaps.
-//! * `incomplete` contains exactly the numbers whose answers the client still waits for.
+//! * `incomplete` contains exactly the numbers whose responses the client still waits for.
 
 use std::collections::BTreeSet;
 
@@ -37,7 +40,7 @@ impl ActiveSession {
         Self { id, renew_at, next: Seq(1), incomplete: BTreeSet::new() }
     }
 
-    /// Takes the next number, if the window has room for it.
+    /// Takes the next number, if it is within the window.
     pub(super) fn take(&mut self) -> Option<Seq> {
         let seq = self.next;
         if seq.0 >= self.first_incomplete().0 + WINDOW {
@@ -53,7 +56,7 @@ impl ActiveSession {
         self.incomplete.remove(&seq);
     }
 
-    /// Returns the first number without an answer. The client holds the answers of all requests before it.
+    /// Returns the first number without a response. The client holds the responses of all requests before it.
     pub(super) fn first_incomplete(&self) -> Seq {
         self.incomplete.first().copied().unwrap_or(self.next)
     }

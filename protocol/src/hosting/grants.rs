@@ -1,5 +1,9 @@
 //! The grants of one member of a set of shards, as a sequence of events.
 //!
+//! The cluster reports a member's *holding*, the complete list of its current grants. [`Grants::update`] compares each
+//! holding with the previous one, so that a host can react to each change: a shard was granted, was revoked and must be
+//! released, or has ended.
+//!
 //! # Invariants
 //!
 //! * A grant is reported once as granted, then at most once as revoked, and once as ended.
@@ -21,7 +25,7 @@ pub struct Grants {
 /// A change of one grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum GrantEvent {
-    /// The member holds the shard. If the grant is revoked already, that event follows at once.
+    /// The member holds the shard. If the grant is revoked already, that event follows immediately.
     Granted(ShardGrant),
     /// The member must stop its work, and then release the grant.
     Revoked(ShardGrant),

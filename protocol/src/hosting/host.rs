@@ -1,6 +1,13 @@
 //! The host of a singleton, or of the durable actors of one kind, for the life of one session.
 //!
-//! The host fetches batches, has them run, and reports the turns. Reports that are ready at the same time share a write.
+//! Suppose that a client sends a message to a durable actor. The host that holds the actor's shard fetches the message
+//! as part of a *batch*, the waiting messages of one actor, which the revision in its *stamp* identifies. The host has
+//! its driver run the *turns*, one for each message, and then reports their results to the log. Reports that are ready
+//! at the same time share a write.
+//!
+//! If another host may have tried a batch before, this host first *announces* it to the log. A batch is *suspect* if
+//! two hosts have ended while its first message waited. It may be the cause, so suspects run one at a time. A
+//! *holdover* is a turn that continues here after the shard has moved to another host.
 //!
 //! # Invariants
 //!
@@ -35,14 +42,15 @@ pub struct ActorHost {
     session: SessionId,
     /// The version of the code.
     version: u32,
-    /// The version that the cluster has at least.
+    /// A lower bound of the cluster version.
     cluster: Version,
     membership: HostMembership,
     seen: Grants,
     grants: BTreeMap<Fence, HostedGrant>,
     /// The batches in progress.
     batches: BTreeMap<BatchId, HostedBatch>,
-    /// The suspect ones among them. Only the first has begun, so that the end of this process blames no other.
+    /// The suspect batches among them. Only the first has begun, so that a crash of this process is not blamed on the
+    /// others.
     suspects: VecDeque<BatchId>,
     /// The durable actors with a batch that is announced or runs, each with the batch that must wait for it.
     busy: BTreeMap<Arc<str>, Option<MessageBatch>>,
@@ -55,7 +63,7 @@ pub struct ActorHost {
     is_fetching: bool,
     /// The fence of the singleton that is starting.
     starting: Option<Fence>,
-    /// The number of messages that a singleton takes at once.
+    /// The maximum number of messages that a singleton takes in one batch.
     capacity: usize,
     orders: VecDeque<HostOrder>,
 }
@@ -84,7 +92,7 @@ enum BatchStage {
     Working,
     /// The last batches are in progress.
     Revoked,
-    /// The singleton was told to stop, or ends by itself.
+    /// The singleton was told to stop, or is stopping itself.
     Stopping,
     /// The last reports are in flight.
     Stopped,
@@ -235,7 +243,8 @@ impl ActorHost {
         if !self.is_singleton() {
             self.busy.insert(batch.key.clone(), None);
         }
-        // A batch that became ready after the grant has had no other host, unless it was a holdover.
+        // A batch that became ready after the grant needs no announcement. It has had no other host, unless it was a
+        // holdover.
         if !self.is_singleton() && Fence::from(stamp) > fence {
             return self.run(batch);
         }
@@ -247,7 +256,8 @@ impl ActorHost {
         }
     }
 
-    /// Returns true if a batch must wait for newer code. It would fail here, and has no caller to tell.
+    /// Returns true if a batch must wait for a host with newer code. It would fail here, and its first message has no
+    /// caller to receive the error.
     fn must_leave(&self, MessageBatch { state, messages, .. }: &MessageBatch) -> bool {
         state.as_ref().is_some_and(|state| state.version > self.version)
             && messages.first().is_some_and(|first| !first.is_call)
@@ -375,7 +385,7 @@ impl ActorHost {
         }
     }
 
-    /// Asks for as many batches as there is room for. A singleton gets one at a time, so the others stay in the log.
+    /// Asks for as many batches as the host can take. A singleton gets one at a time, so the others stay in the log.
     fn fetch(&mut self) {
         let room = if self.is_singleton() { 1 } else { BATCHES_MAX }.saturating_sub(self.batches.len());
         // A member that drains gets no batches, and must hear of its revocations.
@@ -410,13 +420,13 @@ fn storable(result: TurnResult) -> TurnResult {
 /// The number of durable actors of one kind that a host runs at the same time.
 const BATCHES_MAX: usize = 4_096;
 
-/// The number of turns with which a shard is released, so that their keys fit into one operation.
+/// The maximum number of holdovers when a shard is released, so that their keys fit into one operation.
 const HOLDOVERS_MAX: usize = 1_024;
 
 /// The stamp of a report that is about no batch.
 const NO_STAMP: Revision = Revision(0);
 
-/// The number of batches in one answer.
+/// The number of batches in one response.
 const FETCH_MAX: usize = 256;
 
 /// The number of writes in flight. Further reports wait, and then share one.

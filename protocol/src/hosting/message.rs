@@ -1,4 +1,7 @@
 //! The inputs and orders of an [`ActorHost`](super::ActorHost).
+//!
+//! The host's driver carries out each [`HostOrder`], and passes its result back as a [`HostInput`]. The module `host`
+//! explains batches, stamps and turns.
 
 use crate::state::{ActorOperation, Fetch, HostWork, Mail, MessageBatch, ShardOperation, TurnResult};
 use crate::types::{Fence, MessageId, Revision};
@@ -7,17 +10,17 @@ use crate::version::Version;
 /// Inputs of the host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum HostInput {
-    /// The answer to [`HostOrder::Fetch`].
+    /// The response to [`HostOrder::Fetch`].
     Mail(Mail),
-    /// The answer to [`HostOrder::Fetch`] if the session is no member any more.
+    /// The response to [`HostOrder::Fetch`] if the session is no member any more.
     Left,
     /// The cluster has accepted the drain of this member.
     Draining,
     /// The cluster has this version.
     Version(Version),
-    /// The singleton with this fence has started. No message is taken before, so a failed start loses none.
+    /// The singleton with this fence has started. No message is taken before that, so a failed start loses none.
     Started(Fence),
-    /// The singleton can handle so many messages soon. It takes no more, because they would be lost with it.
+    /// The singleton can handle this many messages soon. It takes no more, because they would be lost with it.
     Capacity(usize),
     /// The end of [`HostOrder::Run`].
     Ran {
@@ -30,11 +33,12 @@ pub enum HostInput {
     },
     /// The singleton with this fence has answered a call.
     Reply(Fence, MessageId, TurnResult),
-    /// The answer to the [`HostOrder::Report`] with this number.
+    /// The response to the [`HostOrder::Report`] with this number.
     Judged(u64, Vec<bool>),
-    /// The singleton with this fence has failed or ends by itself. Further messages stay in the log for the next one.
+    /// The singleton with this fence has failed or is stopping itself. Further messages stay in the log for the next
+    /// one.
     Ending(Fence),
-    /// The singleton with this fence has stopped, after [`HostOrder::Stop`] or by itself.
+    /// The singleton with this fence has stopped, after [`HostOrder::Stop`] or on its own initiative.
     Stopped(Fence),
 }
 
@@ -51,6 +55,6 @@ pub enum HostOrder {
     Report(u64, ActorOperation),
     /// Stops the singleton with this fence.
     Stop(Fence),
-    /// Releases grants. The host needs no answer.
+    /// Releases grants. The host needs no response.
     Release(ShardOperation),
 }

@@ -1,9 +1,14 @@
 //! The run of a batch: the turns of one durable actor, gathered for one report.
 //!
+//! A *turn* is the handling of one message. For a batch of three messages, the driver repeats [`BatchRun::message`] and
+//! [`BatchRun::record`] three times, and each turn sees the state that the previous one has left. [`BatchRun::finish`]
+//! then returns all replies and effects with the final state, for one write to the log.
+//!
 //! # Invariants
 //!
 //! * A failed turn leaves no trace: the next turn sees the state from before it (H6 in `docs/internals/rules.md`).
-//! * No turn follows a failure that is no reply, because that message may be tried again first (H5).
+//! * After a failure that is not returned to a caller as its reply, no further turn follows, because that message may
+//!   be retried first (H5).
 //! * The turns of a run fit into one operation.
 
 use std::collections::VecDeque;
@@ -25,7 +30,7 @@ pub struct BatchRun {
     state: Option<(Bytes, u32)>,
     version: u32,
     retry: ActorRetry,
-    /// True if the cluster knows rejections, answers and policies.
+    /// True if the cluster version supports rejections, awaited answers and retry policies.
     has_version_8: bool,
     turns: Turns,
     /// The size of the results and effects so far, in bytes.
@@ -117,7 +122,7 @@ impl BatchRun {
         }
     }
 
-    /// Takes over the state and the effects of a turn, and returns its reply.
+    /// Adopts the state and the effects of a turn, and returns its reply.
     fn apply(&mut self, Handled { reply, state, effects }: Handled) -> Bytes {
         let versioned = state.clone().map(|state| (state, self.version));
         if versioned != self.state {
@@ -162,7 +167,7 @@ pub(super) fn too_large(size: usize, limit: usize, unit: &str) -> ActorFailure {
     ActorFailure::Refused(format!("{size} {unit} exceed the limit of {limit}"))
 }
 
-/// The size in bytes, and the number of effects, from which on no further turn joins a run.
+/// The size in bytes, and the number of effects, at which a run takes no further turn.
 const RUN_BYTES: usize = 128 * 1024;
 const RUN_EFFECTS: usize = 1_024;
 

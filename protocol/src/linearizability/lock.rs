@@ -42,7 +42,7 @@ pub enum LockAct {
     Look(BTreeMap<ClaimId, Fence>),
 }
 
-/// The state of a lock, as far as the answers have revealed it.
+/// The state of a lock, as far as the responses have revealed it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LockState {
     holders: BTreeMap<ClaimId, LockHolder>,

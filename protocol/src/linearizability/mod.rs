@@ -1,22 +1,22 @@
 //! A linearizability checker for the histories that clients have observed.
 //!
-//! The history of one object (a key, a task, a lock) is a set of operations, here called acts. Each has a begin and, if
+//! The history of one object (a key, a task, a lock) is a set of operations, here called acts. Each has a start and, if
 //! its outcome is known, an end. The history is linearizable if there is an order of the acts with two properties:
 //!
-//! * An act that ended before another one began stands before it.
-//! * A single object that executes the acts in this order, one after the other, gives the observed answers.
+//! * An act that ended before another one began comes before it.
+//! * A single object that executes the acts in this order, one after the other, gives the observed responses.
 //!
-//! An act of unknown outcome may stand anywhere after its begin, or be left out.
+//! An act of unknown outcome may come anywhere after its start, or be left out.
 //!
-//! The search is the one of Wing and Gong ("Testing and verifying concurrent objects", 1993) with the memory of Lowe
-//! ("Testing for linearizability", 2017): a state that was reached with the same acts is searched only once. The
+//! The search is the one of Wing and Gong ("Testing and verifying concurrent objects", 1993) with the memoization of
+//! Lowe ("Testing for linearizability", 2017): a state that was reached with the same acts is searched only once. The
 //! histories of different objects are checked separately, because a set of objects is linearizable exactly if each of
 //! them is.
 //!
 //! # Invariants
 //!
 //! * The checker knows nothing of logs, epochs or nodes. It uses only what a client could have recorded.
-//! * If a history is too hard to check, the checker says so and gives no wrong answer.
+//! * If a history is too hard to check, the checker says so and gives no wrong verdict.
 
 mod lock;
 mod register;
@@ -33,15 +33,15 @@ pub use task::{CancelAnswer, ModelEnd, ModelStage, ModelState, ObservedStage, Ta
 
 /// The sequential behaviour of an object, which one client after the other uses.
 pub trait Model {
-    /// The state of the object, as far as the answers have revealed it.
+    /// The state of the object, as far as the responses have revealed it.
     type State: Clone + Ord;
-    /// An operation with its answer.
+    /// An operation with its response.
     type Act: PartialEq;
 
     /// Returns the state before the first act.
     fn initial(&self) -> Self::State;
 
-    /// Returns the state after this act, or `None` if the object could not have given this answer. An act of unknown
+    /// Returns the state after this act, or `None` if the object could not have given this response. An act of unknown
     /// outcome has taken effect here. The case in which it has no effect is the order that leaves it out.
     fn after(&self, state: &Self::State, act: &Self::Act) -> Option<Self::State>;
 
@@ -50,7 +50,7 @@ pub trait Model {
         one == other
     }
 
-    /// Returns the rank of this act, if its answer reveals one, for example a revision. Acts with a rank stand in the
+    /// Returns the rank of this act, if its response reveals one, for example a revision. Acts with a rank come in the
     /// order of their ranks. This must follow from [`Model::after`] too. The rank only makes the search much shorter.
     fn rank(&self, act: &Self::Act) -> Option<u64> {
         let _ = act;
@@ -63,7 +63,7 @@ pub trait Model {
 pub struct Timed<A> {
     /// The time at which the client sent the request, or a little earlier.
     pub begin: u64,
-    /// The time at which the client received the answer, or a little later. `None` if the outcome is unknown: the act
+    /// The time at which the client received the response, or a little later. `None` if the outcome is unknown: the act
     /// may take effect at any later time, or never.
     pub end: Option<u64>,
     /// The act.

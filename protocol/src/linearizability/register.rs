@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * The revision of a write is greater than that of every write before it, also if no client has learned it.
+//! * The revision of a write is greater than the revisions of all earlier writes, even if no client has learned it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub struct RegisterModel {
     read: BTreeSet<u64>,
 }
 
-/// An act on a key, with its answer. Values are represented by numbers.
+/// An act on a key, with its response. Values are represented by numbers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RegisterAct {
     /// A write or a removal, if the key is as expected.
@@ -29,19 +29,19 @@ pub enum RegisterAct {
         value: Option<u64>,
         /// The condition.
         expect: Expect,
-        /// The answer.
+        /// The response.
         answer: WriteAnswer,
     },
     /// A read that returned this value with its revision, or no value.
     Read(Option<(u64, Revision)>),
 }
 
-/// The answer to a write.
+/// The response to a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteAnswer {
     /// The write was done at this revision.
     Done(Revision),
-    /// The key was not as expected. The answer may contain its revision, which is zero if the key has no value.
+    /// The key was not as expected. The response may contain its revision, which is zero if the key has no value.
     Conflict(Option<Revision>),
     /// There was no value to remove.
     NotFound,
@@ -67,7 +67,7 @@ pub enum ModelValue {
     Unseen,
 }
 
-/// A revision, as far as answers have revealed it.
+/// A revision, as far as responses have revealed it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum KnownRevision {
     /// This revision.
@@ -100,7 +100,7 @@ impl RegisterModel {
         if self.read.contains(&value) { ModelValue::Value(value) } else { ModelValue::Unseen }
     }
 
-    /// Returns the answer to a write. If the outcome was unknown, a read may have revealed it.
+    /// Returns the response to a write. If the outcome was unknown, a read may have revealed it.
     fn told(&self, value: Option<u64>, answer: WriteAnswer) -> WriteAnswer {
         match value.and_then(|value| self.seen.get(&value)) {
             Some(revision) if answer == WriteAnswer::Unknown => WriteAnswer::Done(*revision),

@@ -1,8 +1,13 @@
-//! The search for a valid order of acts. It remembers every dead end.
+//! The search for a valid order of *acts*, the operations of a history. It is a depth-first search that remembers every
+//! dead end.
+//!
+//! For example, suppose that a read overlaps a write and returns the new value. The search may try the read first, but
+//! the model rejects that, so it puts the write before the read. An act of unknown outcome, such as a write that timed
+//! out, may take effect at any later time, or never.
 //!
 //! # Invariants
 //!
-//! * An act stands after all acts that had ended before it began.
+//! * An act comes after all acts that had ended before it began.
 //! * An act of unknown outcome is added to the order only if it changes the effect of the next act. Otherwise the order
 //!   without it is just as good. So writes that no client has seen cost next to nothing, however many there are.
 //! * A state that was reached with fewer acts of unknown outcome is not searched again with more of them. The acts that
@@ -34,9 +39,9 @@ pub fn check<M: Model>(model: &M, acts: &[Timed<M::Act>]) -> Result<(), CheckFai
 struct OrderSearch<'a, M: Model> {
     model: &'a M,
     acts: &'a [Timed<M::Act>],
-    /// The positions of the acts of known outcome, sorted by their begin.
+    /// The positions of the acts of known outcome, sorted by their start time.
     known: Vec<usize>,
-    /// The positions of the acts of unknown outcome, sorted by their begin.
+    /// The positions of the acts of unknown outcome, sorted by their start time.
     doubtful: Vec<usize>,
     /// The acts in `known` that have a rank, sorted by rank.
     ranked: Vec<(u64, usize)>,

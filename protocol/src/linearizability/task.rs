@@ -19,12 +19,12 @@ use crate::types::Fence;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct TaskModel;
 
-/// An act on a task, with its answer.
+/// An act on a task, with its response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskAct {
     /// The task was submitted.
     Submit(Delivery),
-    /// A later submission with the same once key returned this task.
+    /// A later submission with the same idempotency key returned this task.
     Name,
     /// An attempt was started.
     Start {
@@ -39,7 +39,7 @@ pub enum TaskAct {
     Look(Option<ObservedStage>),
 }
 
-/// The answer to a cancellation.
+/// The response to a cancellation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CancelAnswer {
     /// The task ended because of this cancellation.
@@ -72,7 +72,7 @@ pub enum ModelEnd {
     Lost,
 }
 
-/// The state of a task, as far as the answers have revealed it.
+/// The state of a task, as far as the responses have revealed it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ModelState {
     /// The stage of the task.
@@ -90,7 +90,7 @@ pub enum ModelStage {
     Absent,
     /// Submitted and not ended. Contains the least number of attempts that were granted.
     Live(u32),
-    /// Ended, but no answer has revealed in which way.
+    /// Ended, but no response has revealed in which way.
     Over,
     /// Ended in this way.
     Ended(ModelEnd),

@@ -27,14 +27,14 @@ pub enum ShardFrame {
     Responses(Vec<Response>),
 }
 
-/// A request of a sender. Its batches, questions and messages take their ids from one counter.
+/// A request of a sender. Its batches, status requests and messages take their ids from one counter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Request {
     /// Messages for one actor, from a sender that cannot read [`Response::Settled`], or before cluster version 11.
     Deliver(Batch),
     /// Asks which of these batches and calls the host is not working on. Answered with [`Response::Unknown`].
     Ask {
-        /// The id of the question.
+        /// The id of the request.
         id: u64,
         /// The ids of unsettled batches and unanswered calls.
         open: Vec<u64>,
@@ -95,7 +95,7 @@ pub enum Response {
     Reply(u64, Result<Bytes, DeliveryFailure>),
     /// The host is not working on these batches and calls, and will not begin to.
     Unknown {
-        /// The id of the question.
+        /// The id of the request.
         question: u64,
         /// The ids of the batches and calls.
         ids: Vec<u64>,
@@ -114,7 +114,7 @@ pub enum Response {
     },
 }
 
-/// The reason why a message was not handled, or a call not answered.
+/// The reason why a message was not handled, or a call got no reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeliveryFailure {
     /// The message was not sent, because the kind of actor had no host until its deadline.

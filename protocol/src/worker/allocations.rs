@@ -1,13 +1,15 @@
 //! The resources and the GPUs that the attempts of one worker hold.
 //!
-//! The master counts them, too. But it cannot know all: a handler may outlast its session, and an offer may shrink
-//! while a grant is in flight. If a grant names a GPU that has a holder, the worker hands it back. Its offer then lists
-//! the GPUs of that moment's holders, until these return.
+//! The master counts them, too, but its count can be wrong: a handler may outlast its session, and an offer may shrink
+//! while a grant is in flight. So the worker checks each grant. For example, if a grant names a GPU that an old handler
+//! still uses, the worker hands the grant back. Its offer then lists the GPUs that are in use at that moment as taken,
+//! until their handlers return.
 //!
 //! # Invariants
 //!
 //! * An attempt holds its allocation until its handler has returned.
-//! * An attempt starts only if its amounts are free, and no GPU is in two allocations (M2).
+//! * An attempt starts only if its amounts are free, and no GPU is in two allocations (M2 in
+//!   `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 
@@ -51,7 +53,7 @@ impl Allocations {
         (fits || is_on(Bug::TrustsTheGrant)).then_some(Allocation { resources, gpu_ids })
     }
 
-    /// Returns those of these GPUs that have a holder.
+    /// Returns the GPUs among `gpu_ids` that are in use.
     pub(super) fn held(&self, gpu_ids: &[String]) -> GpuSet {
         (0..gpu_ids.len()).filter(|&position| self.holds(&gpu_ids[position])).collect()
     }
@@ -74,7 +76,7 @@ impl Allocations {
         self.0.is_empty()
     }
 
-    /// Returns the attempts that keep resources while they wait, the oldest first, with their processors.
+    /// Returns the attempts that keep resources while they wait, the oldest first, with their CPUs.
     pub(super) fn resource_holders(&self) -> impl Iterator<Item = (Fence, u64)> {
         let resource_holders = self.0.iter().filter(|(_, (_, held))| held.resources.has_kept());
         resource_holders.map(|(&fence, (_, held))| (fence, held.resources.cpus))

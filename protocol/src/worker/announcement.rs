@@ -1,7 +1,8 @@
 //! The worker's knowledge of whether the master has heard its present offer.
 //!
-//! Only a `Hello` carries the offer, and it may be lost. A `Welcome` names no offer, but the time of the request that it
-//! answers. After a change, every request is a `Hello`. So the answer to any later request confirms the change (D21).
+//! Only a `Hello` carries the offer, and it may be lost. A `Welcome` does not name an offer, but it names the time of
+//! the request to which it responds. After a change, every request is a `Hello`, so the response to any later request
+//! confirms the change (D21 in `docs/internals/rules.md`).
 
 use crate::mutants::{Bug, is_on};
 use crate::types::Nanos;
@@ -25,7 +26,8 @@ impl OfferAnnouncement {
         self.last_request = Some(now);
     }
 
-    /// Records the answer to a request. Requests at the same time cannot be told apart, so they count as the earlier one.
+    /// Records the response to a request. Requests at the same time cannot be told apart, so they count as the earlier
+    /// one.
     pub(super) fn on_answer(&mut self, sent: Nanos) {
         self.outdated_request.take_if(|outdated| *outdated < sent || is_on(Bug::TrustsOldWelcome));
     }

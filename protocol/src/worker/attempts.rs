@@ -1,4 +1,9 @@
-//! Attempts that a worker knows: running, ended but not yet judged by the log, or gone.
+//! The attempts that a worker knows.
+//!
+//! An attempt is *running* until its handler returns. It is then *ended* until the log has *judged* its result, that
+//! is, recorded or rejected it. After that it is *gone*, like an attempt that was stopped or handed back. The worker
+//! remembers gone attempts, so that a repeated dispatch does not start one again. Each attempt is identified by its
+//! fence, the fencing token of its grant.
 //!
 //! # Invariants
 //!
@@ -39,7 +44,7 @@ pub(super) struct Running {
     pub(super) deadline: Nanos,
     /// True if its handler was told to stop because of that time.
     pub(super) is_late: bool,
-    /// The time for which it goes on after its session has lapsed.
+    /// The time for which it continues after its session has lapsed.
     pub(super) survive_outage: Duration,
     pub(super) depth: Depth,
 }
@@ -59,7 +64,7 @@ pub(super) struct UnjudgedResult {
     pub(super) outcome: Outcome,
 }
 
-/// An attempt that neither runs nor waits for its judgement.
+/// An attempt that is neither running nor waiting for the log to judge its result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Gone {
     attempt: Attempt,

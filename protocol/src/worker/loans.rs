@@ -1,16 +1,21 @@
-//! The slots that the waiting handlers of a worker lend (D17).
+//! The slots that the waiting handlers of a worker lend (D17 in `docs/internals/rules.md`).
 //!
-//! A parent lends its slot only to other depths (D40). But it may need any task, for example one that writes a key. So
-//! if a slot stays idle, one parent after the other is **overdue**, and lends to any task until its attempt ends (D41).
+//! A handler that waits for another task is called a *parent*. It lends its slot, because otherwise a worker full of
+//! parents could never run their children. The slot goes only to tasks of other *depths*, that is, other levels of
+//! nesting, so that it does not just admit the next parent (D40).
 //!
-//! Among resource holders, which keep memory or devices while they wait, that risks a deadlock. So it takes a long
-//! [`Stall`] (M14).
+//! But a parent may depend on any task, for example on one that writes a key. So if a slot stays idle, one parent after
+//! another becomes **overdue**, and then lends to any task until its attempt ends (D41).
+//!
+//! A resource holder keeps its memory or devices while it waits, so admitting more of them risks a deadlock. That
+//! therefore happens only after a long [`Stall`] (M14).
 //!
 //! # Invariants
 //!
-//! * While a slot is idle again and again, each waiting parent is overdue in the end. So no bound holds work up for
-//!   ever.
-//! * The pause grows with each overdue parent. So their number follows the square root of the time, and not the queue.
+//! * If a slot keeps being idle, each waiting parent eventually becomes overdue, so the limits for depths cannot block
+//!   work forever.
+//! * The delay grows with each overdue parent, so their number grows with the square root of the time, however long the
+//!   queue is.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,9 +30,9 @@ use crate::types::{Fence, Nanos};
 pub(super) struct Loans {
     /// The attempts that lend their slots.
     lent: BTreeSet<Fence>,
-    /// Those of them that wait for tasks, by depth.
+    /// The attempts in `lent` that wait for tasks, by depth.
     parents: BTreeSet<(Depth, Fence)>,
-    /// Those of these that are not overdue.
+    /// The attempts in `parents` that are not overdue.
     bounded: BTreeSet<Fence>,
     /// The attempts that have ever waited for tasks, each with true if it is overdue.
     known: BTreeMap<Fence, bool>,
@@ -155,7 +160,8 @@ fn count<T>(lenders: &BTreeSet<T>) -> u32 {
 /// The greatest number of slots that the handlers of one worker lend.
 pub const LENT_MAX: u32 = 16_384;
 
-/// The time for which a slot is idle before the first parent is overdue. Each further one takes so much longer.
+/// The time for which a slot must be idle before the first parent is overdue. Each further parent waits this much
+/// longer than the previous one.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The time after which waiting resource holders are stalled.

@@ -1,9 +1,13 @@
 //! The state machine of the worker in one process of a node.
 //!
+//! Each step first handles expired deadlines, then the input, and then updates the offer and sends the messages that
+//! are due. The module `worker` describes the protocol with the master.
+//!
 //! # Invariants
 //!
 //! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
-//!   their fences. So a grant with a lower fence that is not held was lost on the way or has ended here (F11).
+//!   their fences. So a grant with a lower fence that is not held was lost on the way or has ended here (F11 in
+//!   `docs/internals/rules.md`).
 //! * An attempt that is gone never runs again. If it is dispatched again, the worker hands it back.
 //! * A worker that is told to stop holds each attempt until its handler has returned, so that no other node starts it
 //!   before. `Goodbye` waits for the handlers, but only for a limited time.
@@ -68,16 +72,17 @@ pub struct Worker {
     /// The factor by which the master has stretched the session, according to the last `Welcome`.
     stretch: u32,
     run_state: RunState,
-    /// True if the program of an outside worker is ending. Its session stays until it leaves.
+    /// True if the program of an external worker is ending. Its session stays until it leaves.
     is_closed: bool,
-    /// The slots and kinds of the programs outside of this node. `None` if there never were any.
+    /// The slots and task types of programs outside of this node, which the node offers beside its own. `None` if there
+    /// never were any.
     shares: Option<Vec<Share>>,
     /// The kinds that this node cannot run at present.
     withheld: Vec<String>,
     /// The number of slots that waiting handlers lend, and the highest such number so far.
     lent: u32,
     most_lent: u32,
-    /// The bounds on the use of these slots.
+    /// The limits on the use of the lent slots.
     nesting: Option<Nesting>,
     keeper_room: Option<KeeperRoom>,
     pub(super) prefetch: Prefetch,
@@ -259,7 +264,8 @@ impl Worker {
         }
     }
 
-    /// Ends all handlers at once, because their session has ended. Those that are stopping lose the rest of their time.
+    /// Stops all handlers immediately, because their session has ended. Handlers that are already stopping lose the
+    /// rest of their grace period.
     pub(super) fn abort_all(&mut self, effects: &mut Effects) {
         self.hurry_stopping(effects);
         let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
@@ -298,10 +304,10 @@ impl Worker {
         }
         match message {
             ToWorker::Here { .. } => self.meet_again(now),
-            // An answer to an earlier process of this node. It came too late and arrived on the link of this process.
+            // A response to an earlier process of this node. It came too late and arrived on the link of this process.
             ToWorker::Welcome { incarnation, .. } if incarnation != self.config.incarnation => {}
             ToWorker::Welcome { session, ttl, sent, .. } => {
-                // The answer to a request of this process, which cannot have been sent later than now.
+                // The response to a request of this process, which cannot have been sent later than now.
                 let sent = sent.min(now);
                 self.announcement.on_answer(sent);
                 self.stretch = self.config.profile.stretch_of(ttl);
@@ -339,7 +345,7 @@ impl Worker {
         if self.lapsed.take().is_some_and(|lapsed| lapsed.id == offered.id) {
             effects.note(format!("the session of this worker continues, with {} attempts", self.running()));
         } else if !is_same {
-            // Attempts of an older session have lost their right to run with that session.
+            // Attempts of an older session lost their permission to run when that session ended.
             self.abort_all(effects);
         }
         if is_same && self.is_welcome {
@@ -352,7 +358,7 @@ impl Worker {
         self.refused = None;
     }
 
-    /// Logs the reason once. The worker keeps asking, because the cluster may have room for it later.
+    /// Logs the reason once. The worker keeps asking, because the cluster may accept it later.
     fn on_refused(&mut self, why: Refused, effects: &mut Effects) {
         if self.refused.as_ref() == Some(&why) {
             return;
@@ -374,8 +380,8 @@ impl Worker {
         let has_right = self.session.is_some_and(|session| session.id == grant.session);
         let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
         if !has_right && !is_known {
-            // Either the answer about our session is lost or in flight; then the master dispatches this again after the
-            // next answer. Or the grant is for an earlier process of this node, which may have started it.
+            // Either the response about our session is lost or in flight; then the master dispatches this again after
+            // the next answer. Or the grant is for an earlier process of this node, which may have started it.
             return;
         }
         self.seen = self.seen.max(fence);
@@ -417,7 +423,7 @@ impl Worker {
         self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
         if never_started && self.prefetch.is_expected() {
             self.prefetch.pause(now);
-            // The master takes this worker for full until its next request.
+            // The master considers this worker full until its next request.
             self.speak_at = self.speak_at.min(now + FULL_PAUSE);
         }
     }
@@ -475,8 +481,8 @@ impl Worker {
         }
     }
 
-    /// Hands an attempt back whose program outside of this node is lost. Its handler still has to return. If that
-    /// program had a result ready, the result may still be reported.
+    /// Hands an attempt back because its external program is lost. Its handler still has to return. If the program had
+    /// a result ready, the result may still be reported.
     fn on_lost(&mut self, now: Nanos, fence: Fence, may_have_started: bool, effects: &mut Effects) {
         let lost = if may_have_started { self.attempts.stop(fence) } else { self.attempts.call_off(fence) };
         if let Some(Running { attempt, .. }) = lost {
@@ -498,8 +504,8 @@ impl Worker {
                 effects.note("some of them wait for other tasks, so children may still start here");
             }
             self.run_state = RunState::Draining(Nanos::NEVER);
-            // `Goodbye` is sent after the answer to a `Hello`. The known master may have lost its role without any sign
-            // here, above all if it is this node. The next master answers the `Hello`, and so it receives the
+            // `Goodbye` is sent after the response to a `Hello`. The known master may have lost its role without any
+            // sign here, above all if it is this node. The next master answers the `Hello`, and so it receives the
             // `Goodbye`.
             self.announce_offer(now);
         }
@@ -569,8 +575,8 @@ impl Worker {
         }
     }
 
-    /// Sends a message again for which the link had no room. Returns the size of its result in bytes, or `None` if the
-    /// message is no longer needed.
+    /// Sends a message again that did not fit on the congested link. Returns the size of its result in bytes, or `None`
+    /// if the message is no longer needed.
     pub(super) fn send_again(&mut self, now: Nanos, message: UnsentMessage, effects: &mut Effects) -> Option<usize> {
         self.listener().filter(|_| self.run_state != RunState::Gone)?;
         let UnsentMessage::Result(fence) = message else {
@@ -596,7 +602,7 @@ impl Worker {
             return;
         }
         self.run_state = RunState::Gone;
-        // Handlers that have not returned by now lose their right to run with the session.
+        // Handlers that have not returned by now lose their permission to run with the session.
         self.abort_all(effects);
         if let Some(WorkerSession { id, .. }) = self.session.take() {
             let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.attempts.begun() };
@@ -611,7 +617,7 @@ impl Worker {
         }
     }
 
-    /// Returns the interval between two requests. The long session of an outside worker leaves no time to spare,
+    /// Returns the interval between two requests. The long session of an external worker leaves no time to spare,
     /// because it must cover the lease of the program.
     fn renewal(&self) -> Duration {
         let stretch = if self.session.is_some() && !self.is_outside { self.stretch } else { 1 };

@@ -72,27 +72,27 @@ pub enum Input {
         /// The use of its slot from now on.
         loan: Loan,
     },
-    /// The program of an outside worker has this attempt, so its time limit runs.
+    /// The program of an external worker has this attempt, so its time limit runs.
     Began {
         /// The fence of the attempt's grant.
         fence: Fence,
         /// The time for which it has run already, before a move.
         ran: Duration,
     },
-    /// An input for an outside worker.
+    /// An input for an external worker.
     Outside(Address, OutsideInput),
-    /// A message to the master was not sent, because the link had no room.
+    /// A message to the master was not sent, because the link was congested.
     Unsent {
         /// The message.
         message: UnsentMessage,
         /// The external worker that has sent it, or `None` for the node's own worker.
         sender: Option<Address>,
     },
-    /// A link that had no room has some again.
+    /// A congested link can take messages again.
     Writable,
 }
 
-/// A message to the master that waits for room on the link. The messages are sent again in this order.
+/// A message to the master that waits until the link is writable. The messages are sent again in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum UnsentMessage {
     /// `Hello` or `Renew`, on which the session depends.
@@ -117,7 +117,7 @@ impl Input {
 /// The tasks that may use the slot of a running attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Loan {
-    /// No task: the handler works.
+    /// No task: the handler is working.
     None,
     /// Tasks of other depths: the handler waits for a task.
     ToChildren,
@@ -237,7 +237,7 @@ pub struct Config {
     pub incarnation: Incarnation,
     /// The task kinds, labels and slots that it offers.
     pub offer: WorkerOffer,
-    /// The ids of its GPUs, without duplicates. Their number replaces that in the offer.
+    /// The ids of its GPUs, without duplicates. Their number replaces the number in the offer.
     pub gpu_ids: Vec<String>,
     /// The timers.
     pub profile: crate::Profile,

@@ -6,16 +6,16 @@
 //! 3. It reports the result of each attempt until the log has judged it, that is, recorded or refused it. This may take
 //!    several masters.
 //!
-//! A node also runs one such state machine for each outside worker: see [`Workers`].
+//! A node also runs one such state machine for each external worker: see [`Workers`].
 //!
 //! # Invariants
 //!
-//! * Messages from an epoch below the highest one seen are ignored (F8).
+//! * Messages from an epoch below the highest one seen are ignored (F8 in `docs/internals/rules.md`).
 //! * An attempt starts at most once per fence. An attempt that was handed back, stopped or judged does not start again.
 //! * When the session ends by the worker's clock, its attempts are told to stop. The session ends later in the
 //!   replicated state, if clock rates differ by at most 10 % (F26).
-//! * An attempt that survives outages goes on for its time beyond that, unless a master says that the session has ended.
-//!   A welcome to the same session adopts it (D26).
+//! * An attempt that survives outages continues for its `survive_outage` time after that, unless a master says that the
+//!   session has ended. A welcome to the same session adopts it (D26).
 //! * Neither a failure nor a stop is reported before the handler has returned (D14).
 //! * A result is reported until it is judged, or until the worker leaves.
 

@@ -1,15 +1,20 @@
-//! An outside worker at its present node: a [`Worker`] that the node runs for a program, and the lease of that program.
+//! An external worker at its present node. "Outside" in the identifiers is the older name for these workers.
+//!
+//! An external worker is a program that fetches tasks over HTTP, such as a Python process. It cannot talk to the
+//! master, so the node runs a [`Worker`] on its behalf, and gives the program a lease.
 //!
 //! 1. The program registers. The node gets a session for it, and passes its attempts on (`intake`, `handout`).
-//! 2. The program sends signs of life. Each answer lets it run its attempts for its time to live, counted from the
-//!    request. The node answers only while the session lasts longer than that.
-//! 3. If the node does not answer, the program moves to another one, and names the attempts that it has. They go on.
+//! 2. The program sends heartbeats. Each response lets it run its attempts for its time to live, counted from the
+//!    request. The node responds only while the session lasts longer than that.
+//! 3. If the node does not respond, the program moves to another one, and names the attempts that it has. They keep
+//!    running.
 //! 4. If the program is silent for its time to live, its attempts are handed back. If its node is lost, too, they are
 //!    taken back when the session ends.
 //!
 //! # Invariants
 //!
-//! * The lease of the program ends before its session, and before the node hands an attempt back for its silence (D19).
+//! * The lease of the program ends before its session, and before the node hands an attempt back for its silence (D19
+//!   in `docs/internals/rules.md`).
 //! * After a move, no attempt starts that the program may have had before (D18).
 //! * A worker that has lost its session ends. It never gets another one.
 //! * In an outage, the node hands back no attempt that survives it. The program brings it along with a move (D26).
@@ -32,16 +37,16 @@ use crate::profile::shortened;
 use crate::state::{Options, Program, Refused, WorkerOffer};
 use crate::types::{Fence, Incarnation, Nanos, NodeId, SessionId};
 
-/// An outside worker during its stay at one node.
+/// The identity of an external worker while it is connected to one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address {
     /// The id of the worker.
     pub worker: NodeId,
-    /// The number of its moves before this stay.
+    /// The number of times that it had moved to another node before it came to this one.
     pub moves: Incarnation,
 }
 
-/// A message that a node sends to the master for an outside worker.
+/// A message that a node sends to the master for an external worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FromOutside {
     /// The worker.
@@ -52,12 +57,12 @@ pub struct FromOutside {
     pub message: ToMaster,
 }
 
-/// Inputs for an outside worker.
+/// Inputs for an external worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum OutsideInput {
     /// The program registers at this node.
     Register(Box<WorkerRegistration>),
-    /// The program has sent a sign of life with this number. It is answered with [`ExternalWorkerEvent::Renewed`].
+    /// The program has sent a heartbeat with this number. It is answered with [`ExternalWorkerEvent::Renewed`].
     Heard(u64),
     /// The program takes this many attempts at a time from now on.
     Slots(u32),
@@ -96,28 +101,28 @@ pub struct Moved {
     pub session: SessionId,
     /// The attempts that it has and that are granted or stopping under this session, with the options of their tasks.
     pub held: Vec<(Grant, Options)>,
-    /// The GPUs of those of these attempts that have some.
+    /// The GPUs of each attempt in `held` that has some.
     pub gpu_ids: BTreeMap<Fence, Vec<String>>,
     /// The highest fence that it has ever got.
     pub last_fence: Fence,
 }
 
-/// Events about an outside worker.
+/// Events about an external worker.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ExternalWorkerEvent {
     /// Pass this attempt on to the program, unless it has brought it along.
     Start(Run),
     /// Report the attempts up to this fence as lost, unless the program has fetched them.
     Recall(Fence),
-    /// The signs of life up to this number may be answered.
+    /// The heartbeats up to this number may be answered.
     Renewed(u64),
     /// The lease of the program has run out. Its attempts must be reported as lost.
     Silent,
-    /// This node no longer speaks for the worker. The cluster has refused it, if there is a reason.
+    /// This node no longer represents the worker. The cluster has refused it, if there is a reason.
     Ended(Option<Refused>),
 }
 
-/// An outside worker at this node.
+/// An external worker at this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OutsideWorker {
     pub(super) address: Address,
@@ -127,13 +132,13 @@ pub(super) struct OutsideWorker {
     silent_at: Option<Nanos>,
     /// The latest end of a lease from the former node. That node renews it until it learns of the move.
     former_lease: Nanos,
-    /// The last sign of life that waits for a renewal of the session.
+    /// The last heartbeat that waits for a renewal of the session.
     unanswered: Option<u64>,
     had_session: bool,
 }
 
 impl OutsideWorker {
-    /// Creates an outside worker beside the worker of the node.
+    /// Creates an external worker beside the worker of the node.
     pub(super) fn new(
         own: &Worker,
         address: Address,
@@ -162,7 +167,7 @@ impl OutsideWorker {
         worker
     }
 
-    /// Handles a sign of life.
+    /// Handles a heartbeat.
     pub(super) fn hear(&mut self, now: Nanos, number: u64) {
         if self.silent_at.is_some_and(|silent_at| now < silent_at) {
             self.unanswered = Some(number);
@@ -173,7 +178,7 @@ impl OutsideWorker {
     pub(super) fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) -> bool {
         let mut inner = Effects::new();
         if self.silent_at.take_if(|silent_at| *silent_at <= now).is_some() {
-            // Without a master, the node answers no sign of life, so the silence says nothing about the program.
+            // Without a master, the node answers no heartbeat, so the silence says nothing about the program.
             let could_answer = self.machine.session_end().is_some_and(|end| now + shortened(self.program.ttl) <= end);
             if !could_answer && self.program.can_move && self.machine.has_survivors() {
                 return false;
@@ -206,7 +211,7 @@ impl OutsideWorker {
         bytes
     }
 
-    /// Ends the worker at this node without a word to the master. Its session stays, for a move or until it expires.
+    /// Ends the worker at this node without notifying the master. Its session stays, for a move or until it expires.
     pub(super) fn end(mut self, effects: &mut Effects) {
         self.machine.abort_all(effects);
         self.tell(ExternalWorkerEvent::Ended(self.machine.refusal().cloned()), effects);
@@ -217,7 +222,7 @@ impl OutsideWorker {
         self.machine.next_deadline().min(self.silent_at.unwrap_or(Nanos::NEVER))
     }
 
-    /// Turns the effects of the state machine into those of an outside worker.
+    /// Converts the effects of the inner state machine into messages and events of an external worker.
     fn pass_on(&self, inner: Effects, effects: &mut Effects) {
         for outgoing in inner.send {
             let Body::ToMaster(message) = outgoing.body else { continue };

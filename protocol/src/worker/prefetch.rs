@@ -1,7 +1,8 @@
-//! Prefetching: the attempts that wait at the node for a slot of a fast program (D43).
+//! Prefetching: the attempts that wait at the node for a slot of a fast program (D43 in `docs/internals/rules.md`).
 //!
 //! A short task takes less time than the commit that refills its slot. So a busy worker asks for about as many further
-//! attempts as it ends in one [`WINDOW`]. They stay at the node, which therefore knows that they have not begun.
+//! attempts as it ends in one [`WINDOW`]. They stay at the node, which therefore knows that they have not begun. An
+//! attempt that gets no slot soon is *recalled*: it goes back to the master, so that another worker can run it.
 //!
 //! # Invariants
 //!
@@ -22,7 +23,7 @@ pub(super) struct Prefetch {
     window: Option<BusyPeriod>,
     /// The number of attempts that the worker asks for beyond its slots.
     size: u32,
-    /// The time until which a grant may rest on an offer with a size above zero.
+    /// The time until which a grant may still be based on an offer that allowed prefetching.
     expected_until: Option<Nanos>,
     /// The attempts that came without a free slot and have not ended, each with the time of its recall.
     queued: VecDeque<(Nanos, Fence)>,
@@ -71,7 +72,7 @@ impl Prefetch {
         self.window = (self.size > 0).then_some(BusyPeriod { end: now + WINDOW, results: 0 });
     }
 
-    /// Asks for nothing for a while, because the present tasks do not suit it.
+    /// Stops prefetching for [`PAUSE`], because the present tasks do not suit it.
     pub(super) fn pause(&mut self, now: Nanos) {
         self.counts_from = self.counts_from.and(Some(now + PAUSE));
         (self.size, self.window) = (0, None);
@@ -120,7 +121,7 @@ impl BusyPeriod {
 /// The greatest number of attempts that a worker asks for beyond its slots.
 pub const PREFETCH_MAX: u32 = 64;
 
-/// The least one. A slower worker hardly waits for commits.
+/// The smallest number that it asks for. A slower worker hardly waits for commits.
 const PREFETCH_MIN: u32 = 16;
 
 /// The longest time for which an attempt waits for a slot at the node.

@@ -1,12 +1,15 @@
-//! All workers of a node: its own one, and the outside workers that work through it.
+//! All workers of a node: its own one, and the external workers that work through it.
+//!
+//! Each of them is a separate state machine with its own session. This module routes the inputs to them. An external
+//! worker can move between nodes, and its time at one node is called a *stay*.
 //!
 //! # Invariants
 //!
 //! * An input about an attempt goes to the worker that has started it. So a worker is not accepted while handlers of its
 //!   earlier stay have not returned.
-//! * A node that shuts down waits for its outside workers. If it must stop before, it leaves their sessions alone,
-//!   because their programs may go on.
-//! * A request or a result for which the link had no room is sent again as soon as it has some.
+//! * A node that shuts down waits for its external workers. If it must stop before, it leaves their sessions alone,
+//!   because their programs may continue at another node.
+//! * A request or a result that did not fit on a congested link is sent again as soon as the link is writable.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,13 +29,13 @@ use crate::types::{Fence, Nanos, NodeId, SessionId, TaskId};
 pub struct Workers {
     own: Worker,
     outside: BTreeMap<NodeId, OutsideWorker>,
-    /// The next deadline of each outside worker.
+    /// The next deadline of each external worker.
     deadlines: BTreeSet<(Nanos, NodeId)>,
-    /// The attempts of outside workers whose handlers have not returned, each with its task and its time limit.
+    /// The attempts of external workers whose handlers have not returned, each with its task and its time limit.
     started: BTreeMap<Fence, (Address, TaskId, Duration)>,
-    /// The messages for which the link to the master had no room, with their senders.
+    /// The messages that did not fit on the link to the master, with their senders.
     unsent: BTreeSet<(UnsentMessage, Option<Address>)>,
-    /// The nodes that have spoken as master. Outside workers learn only of the links to these, because a voter has a
+    /// The nodes that have spoken as master. External workers learn only of the links to these, because a voter has a
     /// link to every node.
     masters: BTreeSet<NodeId>,
     is_leaving: bool,
@@ -41,7 +44,7 @@ pub struct Workers {
 }
 
 impl Workers {
-    /// Creates the worker of a node, without outside workers.
+    /// Creates the worker of a node, without external workers.
     #[must_use]
     pub fn new(config: Config, now: Nanos) -> Self {
         let (outside, deadlines, started, masters) = Default::default();
@@ -63,7 +66,8 @@ impl Workers {
         due.into_iter().for_each(|id| self.step_outside(now, id, effects, |_| Input::Tick));
         if let Input::Message { from, message } | Input::Outside(_, OutsideInput::Message { from, message }) = &input {
             self.masters.insert(*from);
-            // The link reports room only after it has refused a message, and it may have accepted all of the last ones.
+            // A link reports that it is writable only after it has refused a message, and it may have accepted all of
+            // the last ones.
             if matches!(message, ToWorker::FinishAck { .. }) {
                 self.send_unsent(now, 0, effects);
             }
@@ -97,7 +101,7 @@ impl Workers {
         self.own.next_deadline().min(self.deadlines.first().map_or(Nanos::NEVER, |&(deadline, _)| deadline))
     }
 
-    /// Returns the number of attempts that run here, including those of outside workers.
+    /// Returns the number of attempts that run here, including the attempts of external workers.
     #[must_use]
     pub fn running(&self) -> usize {
         self.own.running() + self.started.len()
@@ -122,7 +126,7 @@ impl Workers {
     }
 
     /// Sends waiting messages until their results exceed this many bytes, and then one more. If the link refuses that
-    /// message, it will report when it has room again.
+    /// message, it will report when it is writable again.
     fn send_unsent(&mut self, now: Nanos, mut room: usize, effects: &mut Effects) {
         while let Some((message, sender)) = self.unsent.pop_first().filter(|_| !is_on(Bug::ResultsWaitForRenewals)) {
             let sent = match sender {
@@ -223,7 +227,7 @@ impl Workers {
         }
     }
 
-    /// Lets `prepare` change an outside worker, and gives the worker the input that it returns.
+    /// Lets `prepare` change an external worker, and gives the worker the input that it returns.
     fn step_outside(
         &mut self,
         now: Nanos,

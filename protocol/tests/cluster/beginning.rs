@@ -37,7 +37,8 @@ impl World {
         }
     }
 
-    /// Starts another node at the address of an existing one. The old node may be paused, disconnected or just go on.
+    /// Starts another node at the address of an existing one. The old node may be paused, disconnected or still
+    /// running.
     pub fn replace(&mut self) {
         let Some(replacement) = self.options.replaced_at_founding else { return };
         let (at, spare) = (replacement.at, self.hosts.len() - 1);

@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * Peers notice only a crash at once. They are not told of a pause or of a cut connection (D5).
+//! * A crash is the only fault that peers notice immediately. They are not told of a pause or of a cut connection (D5).
 //! * After the faults have ended, no new one begins, and everything that was broken is repaired.
 
 use protocol::effects::LocalInput;

@@ -240,7 +240,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Submits tasks whose handlers do not end by themselves, through a healthy node.
+    /// Submits tasks whose handlers run until they are stopped, through a healthy node.
     fn submit(&mut self, count: usize, adapt: impl Fn(usize, &mut TaskSpec)) {
         let is_healthy = |at: &usize| self.fault.spares_attempts(*at);
         let voters = self.world.check.oracle.conf.iter().flat_map(|conf| &conf.voters);

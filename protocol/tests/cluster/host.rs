@@ -4,7 +4,7 @@
 //!
 //! * A crash loses the state machines, the handlers and the data that was not synced. Of the written batches, the first
 //!   few may have reached the disk, each as a whole.
-//! * The state machines are connected like those of the actors: every message between two of them takes some time.
+//! * The state machines are connected as they are in a real node: every message between two of them takes some time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -81,11 +81,11 @@ pub struct Host {
     pub lost: Vec<(NodeId, Disk)>,
     /// Running handlers, each with the session of its grant.
     pub running: BTreeMap<Fence, SessionId>,
-    /// Handlers that have not returned, also if they were told to stop. One that has lost its session ends at once.
+    /// Handlers that have not returned, also if they were told to stop. One that has lost its session ends immediately.
     pub handlers: BTreeMap<Fence, TaskId>,
     /// The resources of all handlers that have not returned, also of earlier sessions.
     pub holders: BTreeMap<Fence, Holder>,
-    /// The attempts that it holds for outside workers.
+    /// The attempts that it holds for external workers.
     pub relayed: BTreeMap<Fence, Relayed>,
     /// The attempts, also relayed ones, that wait for other tasks and lend their slots.
     pub lenders: BTreeMap<Fence, Loan>,
@@ -588,8 +588,8 @@ pub fn result(task: TaskId, fence: Fence) -> Outcome {
 /// The date at the beginning of each run.
 const DATE: u64 = 1_780_000_000_000;
 
-/// A bit that distinguishes the values that tasks write from those of clients.
+/// A bit that distinguishes the values that tasks write from the values that clients write.
 const EFFECT: u64 = 1 << 63;
 
-/// The kinds of task that every node runs. A task of the last kind never ends by itself.
+/// The kinds of task that every node runs. A task of the last kind runs until it is stopped.
 pub const KINDS: [&str; 4] = ["quick", "flaky", "slow", "hanging"];

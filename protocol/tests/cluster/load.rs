@@ -1,4 +1,4 @@
-//! Loads that last: slow disks, nodes that rarely get the processor, and more tasks than the workers take.
+//! Loads that last: slow disks, nodes that rarely get the CPU, and more tasks than the workers take.
 //!
 //! | load | drawn | checked |
 //! |---|---|---|
@@ -28,7 +28,7 @@ pub struct SlowDisks {
     pub sync: (u64, u64),
 }
 
-/// Nodes that get the processor only for short turns, as on a machine with many busy processes.
+/// Nodes that get the CPU only for short turns, as on a machine with many busy processes.
 #[derive(Clone, Copy, Debug)]
 pub struct Starvation {
     /// The starved hosts, one bit for each.
@@ -64,7 +64,7 @@ impl SlowDisks {
         }
     }
 
-    /// Returns disks that are slow on all hosts and for ever.
+    /// Returns disks that are slow on all hosts and forever.
     pub fn everywhere(sync: (u64, u64)) -> Self {
         Self { hosts: u64::MAX, during: (0, u64::MAX), sync }
     }
@@ -149,7 +149,7 @@ impl World {
         }
     }
 
-    /// Takes the processor from a node until its next turn.
+    /// Takes the CPU from a node until its next turn.
     pub fn starve(&mut self, at: usize) {
         let Some(load) = self.options.starvation.filter(|load| self.time < load.during.1) else { return };
         let (wait, turn) = (self.dice.between(MS, load.wait), self.dice.between(MS / 10, load.turn));

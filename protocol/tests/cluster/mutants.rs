@@ -69,7 +69,7 @@ fn every_deliberate_bug_is_found() {
     let scripted: Vec<Bug> = SCRIPTED.iter().chain(STARVING).chain(OF_STEPS).map(|it| it.0).collect();
     let is_for_chance = |bug: &Bug| !elsewhere.contains(bug) && !scripted.contains(bug) && !GRAY.contains(bug);
     let bugs = asked().map_or_else(|| Bug::all().filter(is_for_chance).collect(), |bug| vec![bug]);
-    // Number of seeds in which the swarm must find a bug: about ten minutes of processor time in the profile `sim`.
+    // Number of seeds in which the swarm must find a bug: about ten minutes of CPU time in the profile `sim`.
     let seeds = crate::number("TENURE_SEEDS").unwrap_or(1_400);
     let next = AtomicUsize::new(0);
     let survivors = Mutex::new(Vec::new());
@@ -277,7 +277,7 @@ const OF_STEPS: &[(Bug, &str, &str)] = &[
     (State(EndDropsSignals), "W24", include_str!("scripts/events/w24_a_signal_starts_its_task.txt")),
 ];
 
-/// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their seats. Bugs of plans
+/// Returns the settings of a run. Bugs of upgrades need many of them, and nodes that lose their votes. Bugs of plans
 /// need a cluster that has some, bugs of the tree need ZooKeeper's clients, and bugs of hosting need shards and actors.
 fn options(bug: Bug, seed: u64) -> Options {
     let drawn = Options::draw(seed);
@@ -358,7 +358,7 @@ fn options(bug: Bug, seed: u64) -> Options {
 }
 
 /// Returns a seed that is tried first, for bugs that few seeds find. It only saves time: if a change of the simulator
-/// makes it miss the bug, the search goes on with all seeds, and prints the one to put here.
+/// makes it miss the bug, the search continues with all seeds, and prints the one to put here.
 fn known_seed(bug: Bug) -> Option<u64> {
     match bug {
         State(JudgesWithoutFence) | Machine(CountsFromAnswer) | Machine(RaisesWithoutTheSilent) => Some(11),

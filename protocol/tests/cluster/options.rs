@@ -139,14 +139,14 @@ pub struct Options {
     pub slow_disks: Option<SlowDisks>,
     /// True if they are the only fault. No new epoch may begin then.
     pub has_only_slow_disks: bool,
-    /// Nodes that rarely get the processor.
+    /// Nodes that rarely get the CPU.
     pub starvation: Option<Starvation>,
     /// Submissions of more tasks than the workers take.
     pub backlog: Option<Backlog>,
     /// Calls about tasks that wait for a time, for others or for limits, about schedules, and orders of operators. With
     /// them, handlers also add undo records.
     pub plans: u64,
-    /// The number of outside workers. They register as soon as the cluster has version 4.
+    /// The number of external workers. They register as soon as the cluster has version 4.
     pub programs: usize,
     /// Welcomes of the master before which a handler begins or ceases to wait, and attempts that a program polls for
     /// too late.
@@ -161,7 +161,7 @@ pub struct Options {
     pub has_prefetch: bool,
     /// True if workers offer resources, and tasks ask for them.
     pub has_resources: bool,
-    /// True if nodes run commands, which never end by themselves.
+    /// True if nodes run commands, which run until they are stopped.
     pub has_commands: bool,
     /// True if the handlers of nodes return no effects, so that their results refill their slots (J12).
     pub has_plain_results: bool,

@@ -30,7 +30,7 @@ pub struct Report {
     pub lost: usize,
     /// Calls answered.
     pub answered: u64,
-    /// Calls without an answer.
+    /// Calls without a response.
     pub unanswered: u64,
     /// Histories of a key, a task or a lock that were too complex to check.
     pub unjudged: usize,

@@ -69,13 +69,13 @@ pub fn replay(seed: u64) -> String {
     format!("TENURE_SEED={seed} cargo test -p tenure-protocol --test cluster replay -- --nocapture")
 }
 
-/// Returns the processor time of this thread, in seconds.
+/// Returns the CPU time of this thread, in seconds.
 #[cfg(feature = "mutants")]
 pub fn cpu_seconds() -> f64 {
     cpu_nanos() as f64 / 1e9
 }
 
-/// Returns the processor time of this thread, in nanoseconds, or zero if the system does not report it.
+/// Returns the CPU time of this thread, in nanoseconds, or zero if the system does not report it.
 fn cpu_nanos() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     text.split(' ').next().and_then(|number| number.parse().ok()).unwrap_or(0)

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * Messages between a master and a worker keep their order, are never repeated, and are lost with their link (F8).
-//! * A request is never repeated. Otherwise no answer could be certain about the effect of the other copy (D9).
+//! * A request is never repeated. Otherwise no response could be certain about the effect of the other copy (D9).
 
 use std::net::SocketAddr;
 
@@ -58,7 +58,7 @@ impl World {
         if self.options.has_only_slow_disks && matches!(body, Body::Consensus(_)) {
             return self.transmit_in_order(from, to, body);
         }
-        // Links never repeat a request. Otherwise no answer could be certain about the effect of the other copy (D9).
+        // Links never repeat a request. Otherwise no response could be certain about the effect of the other copy (D9).
         let may_repeat = !self.is_calm && !matches!(body, Body::Request(_));
         if may_repeat && self.options.twice > 0 && self.dice.happens(self.options.twice) {
             let due = self.time + self.way_of(&body);

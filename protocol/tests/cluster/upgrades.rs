@@ -63,5 +63,5 @@ impl World {
     }
 }
 
-/// The newest version in the simulation: one more than that of this build.
+/// The newest version in the simulation: one more than this build's version.
 const LAST: Version = Version(Version::NEWEST.0 + 1);

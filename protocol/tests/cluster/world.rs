@@ -62,11 +62,11 @@ pub struct World {
     pub net: Net,
     /// The checks and the data that they keep.
     pub check: Checker,
-    /// The work that could go on, since the faults have ended.
+    /// The work that could proceed, since the faults have ended.
     pub stalls: Stalls,
     /// The calls of the clients.
     pub history: History,
-    /// For each right, the greatest fence that was shown to an external system.
+    /// For each coordination primitive, the greatest fence that was shown to an external system.
     pub sinks: BTreeMap<RightId, Fence>,
     /// The clients of the ZooKeeper gateways.
     pub zookeeper: Clients,
@@ -76,9 +76,9 @@ pub struct World {
     pub workflows: Workflows,
     /// The store, and the facts about the files of tasks.
     pub files: FileWorld,
-    /// The outside workers.
+    /// The external workers.
     pub programs: Vec<Program>,
-    /// Number of steps of work under rights.
+    /// Number of steps of work under locks and other primitives.
     pub worked: u64,
     /// Random numbers.
     pub dice: Dice,
@@ -119,9 +119,9 @@ pub enum Seen {
     Said(usize, Event),
     /// A decision of the log.
     Decided(Decided),
-    /// An outside worker begins an attempt, which it has fetched from this host.
+    /// An external worker begins an attempt, which it has fetched from this host.
     Fetched(Attempt, usize),
-    /// A line about a client of a ZooKeeper gateway, or about an outside worker.
+    /// A line about a client of a ZooKeeper gateway, or about an external worker.
     Line(String),
     /// An action of a member or a caller in this host.
     Did(usize, String),
@@ -160,7 +160,7 @@ pub(crate) enum Happening {
     Keep { at: usize, run: u64, due: u64 },
     /// A handler ends.
     Handled { at: usize, run: u64, fence: Fence, outcome: Outcome },
-    /// Work under a right wakes up.
+    /// Work under a lock or another primitive wakes up.
     Work { at: usize, run: u64, claim: ClaimId, due: u64 },
     /// One side notices that its link is gone.
     Broken { at: usize, peer: usize, generation: u64 },
@@ -180,7 +180,7 @@ pub(crate) enum Happening {
     Leave { at: usize, run: u64 },
     /// A pause may have ended.
     Resume { at: usize },
-    /// A starved node loses the processor for a while.
+    /// A starved node loses the CPU for a while.
     Starve { at: usize },
     /// Random faults begin.
     Strike,
@@ -192,7 +192,7 @@ pub(crate) enum Happening {
     Server { at: usize, run: u64, what: ToServer },
     /// An event of one of ZooKeeper's clients.
     Client { client: usize, what: ToClient },
-    /// An event of an outside worker.
+    /// An event of an external worker.
     Program { program: usize, what: ToProgram },
     /// An event of a member of a set of shards, or of a caller of actors.
     Hosting { at: usize, run: u64, what: ToHosting },

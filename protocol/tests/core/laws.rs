@@ -249,7 +249,7 @@ impl Laws {
             law(follows, world, "Epochs never fall along a log", || format!("n{} {} after {last}", at + 1, entry.id));
             last = entry.id;
         }
-        // Without a configuration in the log, that of the genesis is in force.
+        // Without a configuration in the log, the configuration of the genesis is in force.
         let newest = entries.iter().rev().chain(before.iter().rev()).find_map(configuration);
         let is_in_force = newest.is_none_or(|conf| core.conf() == Some(conf));
         law(is_in_force, world, "The newest configuration is in force", || format!("n{} {:?}", at + 1, core.conf()));

@@ -64,7 +64,7 @@ pub struct Node {
     pub applied: Vec<Entry>,
     /// The latest authority that the core has published.
     pub authority: Option<MasterAuthority>,
-    /// The reason why the core stopped for good.
+    /// The reason why the core stopped permanently.
     pub fatal: Option<String>,
     /// True if the node has given up its log. Its identity never starts again.
     pub is_retired: bool,
@@ -344,7 +344,7 @@ impl World {
         }
     }
 
-    /// Starts an election at this node at once.
+    /// Starts an election at this node immediately.
     pub fn campaign(&mut self, at: usize) {
         let now = self.local(at);
         let mut effects = Vec::new();
@@ -433,7 +433,7 @@ impl World {
         self.step(at, Input::Persisted { seq });
     }
 
-    /// Repairs a disk: everything written is synced at once, and later writes within a millisecond.
+    /// Repairs a disk: everything written is synced immediately, and later writes within a millisecond.
     pub fn mend_disk(&mut self, at: usize) {
         let node = &mut self.nodes[at];
         node.is_disk_stuck = false;
@@ -451,7 +451,8 @@ impl World {
         self.step(at, Input::Staged { meta });
     }
 
-    /// Writes a snapshot of the applied state at once. Of the entries in it, only the last `trailing` stay in the log.
+    /// Writes a snapshot of the applied state immediately. Of the entries in it, only the last `trailing` stay in the
+    /// log.
     pub fn save(&mut self, at: usize, trailing: u64) {
         if let Some(meta) = self.next_image(at) {
             self.note_saved(at, meta, trailing);

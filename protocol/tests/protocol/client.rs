@@ -630,7 +630,7 @@ const RENEWED: Answer = Answer::Renewed { ended: Vec::new() };
 
 #[test]
 fn a_session_of_the_application_ends_a_time_to_live_after_it_was_asked_for_by_the_slowest_clock() {
-    // Counted from the request, because the log counts from a time before the answer arrives (F10).
+    // Counted from the request, because the log counts from a time before the response arrives (F10).
     let mut bench = Bench::with_session();
     let asked = bench.now;
     let work = CallWork::Keep(OpenSession { ttl: 6 * SECOND, about: About::default() });

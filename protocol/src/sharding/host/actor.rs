@@ -1,4 +1,8 @@
-//! The life of one key on a host: its queue, and one instance after the other.
+//! The life of one key on a host: its queue of messages, and its successive instances.
+//!
+//! An *instance* is one run of the key's actor. The first message for a key starts an instance, which handles the
+//! queued messages one at a time, and is stopped when it is idle or its shard moves. If it fails, the next instance
+//! continues with the queue. A batch is *settled* when the host has told its sender what has become of its messages.
 //!
 //! # Invariants
 //!
@@ -45,12 +49,12 @@ struct InstanceRecord {
 enum InstancePhase {
     Starting,
     Idle,
-    /// It has this message, whose batch is out of the queue meanwhile.
+    /// The instance is handling this message. The message's batch is out of the queue meanwhile.
     Handling(Box<(WaitingMessage, QueuedBatch)>),
     Stopping,
 }
 
-/// The instances in a row that have ended before their first message.
+/// A series of instances that have ended before their first message, and the delay until the next start.
 #[derive(Debug)]
 struct FailedStarts {
     since: Nanos,
@@ -180,7 +184,7 @@ impl HostedActor {
         if outcome != MessageOutcome::NotTaken {
             (instance.has_taken_message, self.failed_starts, self.has_warned) = (true, None, false);
         }
-        // The driver reports the outcome of a call by itself.
+        // The driver reports the outcome of a call separately.
         let (id, is_cast) = (waiting.message.id, !waiting.message.is_call);
         match outcome {
             MessageOutcome::NotTaken if !is_on(Bug::DropsUntakenMessages) => batch.put_back(waiting),
@@ -321,7 +325,7 @@ impl InstanceRecord {
 }
 
 impl HostContext<'_> {
-    /// Tells a caller at once, because the batch of its call may not be settled for a long time.
+    /// Reports a failure to a caller immediately, because the batch of its call may not be settled for a long time.
     fn fail_call(&mut self, batch: &QueuedBatch, id: u64, why: DeliveryFailure) {
         if self.responses.close(batch.from, id).is_some() {
             self.responses.send(batch.from, Response::Reply(id, Err(why)));

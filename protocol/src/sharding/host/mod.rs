@@ -1,12 +1,13 @@
 //! The host of the sharded actors of one kind, for the life of one session.
 //!
-//! This file keeps the grants and admits the batches. `actor` decides what happens to each key.
+//! This file tracks the grants of shards, and accepts or rejects batches. `actor` decides what happens to each key, and
+//! the module `sharding` describes the path of a message.
 //!
 //! # Invariants
 //!
 //! * An instance starts only under a grant that the host has not released, and only when the key's previous instance
 //!   has ended.
-//! * An instance that has not stopped within the stop timeout is killed, so no actor holds up its shard for ever.
+//! * An instance that has not stopped within the stop timeout is killed, so no actor holds up its shard forever.
 //! * The unsettled batches take at most [`ACTOR_BYTES`] for one actor, and [`TOTAL_BYTES`] and two reserves in all.
 
 mod actor;
@@ -209,7 +210,8 @@ impl ShardHost {
     }
 
     fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) {
-        // The sender may have given a late batch up, and sent later messages. If not, it sends the batch again.
+        // A batch is late if a later request has overtaken it. Its sender may have given it up and sent later messages,
+        // so it must not run. Otherwise the sender sends it again.
         let is_late = !self.responses.note_request(now, from, batch.id);
         let depth = callers.as_ref().map_or(0, |callers| callers.depth);
         match if is_late { Err(Response::Retry(batch.id)) } else { self.admit(now, from, &batch, depth) } {
@@ -221,7 +223,7 @@ impl ShardHost {
         }
     }
 
-    /// Makes sure that the host knows the key of a batch and has room for the batch, or returns the refusal.
+    /// Makes sure that the host knows the key of a batch and has buffer space for the batch, or returns the refusal.
     fn admit(&mut self, now: Nanos, from: Endpoint, batch: &Batch, depth: u8) -> Result<(), Response> {
         let HostSettings { shards, version, max_actors, .. } = self.settings;
         let number = shard_of(batch.key.as_bytes(), shards);
@@ -249,7 +251,8 @@ impl ShardHost {
         }
     }
 
-    /// Actors that hang can fill the buffer, but not the reserves for the other actors.
+    /// Returns true if the batch fits into the buffer. Actors that hang can fill the buffer, but not the reserves for
+    /// the other actors.
     fn has_room_for(&self, batch: &Batch) -> bool {
         let has_no_backlog = || self.actors.get(&batch.key).is_none_or(|actor| actor.bytes == 0);
         let reserves = || if batch.size() <= SMALL_BATCH_BYTES { 2 } else { 1 };
@@ -261,7 +264,8 @@ impl ShardHost {
         depth == 0 && self.quiescing_node.is_some_and(|own| own != from.node)
     }
 
-    /// Answers a question. A sender asks four times per second while it waits, so expired calls need no timer.
+    /// Tells a sender which of its batches and calls the host does not know. A waiting sender asks four times per
+    /// second, so expired calls need no timer.
     fn on_question(&mut self, now: Nanos, from: Endpoint, question: u64, mut ids: Vec<u64>) {
         self.responses.note_request(now, from, question);
         let keys = ids.iter().filter_map(|id| self.responses.key_of(from, *id)).cloned().collect_tree::<BTreeSet<_>>();
@@ -321,7 +325,7 @@ impl ShardHost {
     }
 }
 
-/// The size of the unsettled batches of one actor from which on it gets no more, in bytes.
+/// The size of one actor's unsettled batches at which it gets no more, in bytes.
 const ACTOR_BYTES: usize = 4 << 20;
 
 /// The same limit for all actors together.

@@ -1,4 +1,5 @@
-//! The messages that a host keeps for one actor, and the responses that settle their batches.
+//! The messages that a host keeps for one actor, and the responses that settle their batches. To *settle* a batch is to
+//! tell its sender what has become of each message.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,7 +15,8 @@ pub(super) struct QueuedBatch {
     /// The size of all its messages, in bytes.
     pub(super) size: usize,
     pub(super) depth: u8,
-    /// True if the sender can only send the whole batch again, and knows no newer responses.
+    /// True if the sender uses the older protocol: it can only send the whole batch again, and cannot read the newer
+    /// responses.
     is_indivisible: bool,
     len: usize,
     waiting: VecDeque<WaitingMessage>,
@@ -69,7 +71,8 @@ impl QueuedBatch {
         self.failed.push((id, why));
     }
 
-    /// Fails the waiting calls that match, and returns their ids with the failure as the sender can read it.
+    /// Fails the waiting calls that match, and returns their ids with the failure, in a form that the sender's version
+    /// can read.
     pub(super) fn fail_calls(
         &mut self,
         why: &DeliveryFailure,

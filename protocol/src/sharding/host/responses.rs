@@ -19,7 +19,7 @@ pub(super) struct Responses {
 
 #[derive(Debug, Default)]
 struct SenderExchange {
-    /// The highest id of the sender's batches and questions.
+    /// The highest id of the sender's batches and status requests.
     highest: u64,
     /// Its unsettled batches and unanswered calls, each with the key of its actor.
     open: BTreeMap<u64, Arc<str>>,
@@ -27,7 +27,7 @@ struct SenderExchange {
 }
 
 impl Responses {
-    /// Notes a batch or a question. Returns false if a later one of the same sender has overtaken it.
+    /// Notes a batch or a status request. Returns false if a later one of the same sender has overtaken it.
     pub(super) fn note_request(&mut self, now: Nanos, from: Endpoint, id: u64) -> bool {
         let sender = self.senders.entry(from).or_default();
         let is_newest = id > sender.highest || is_on(Bug::AcceptsLateBatches);
@@ -79,7 +79,7 @@ impl Responses {
     }
 }
 
-/// The size from which on a frame takes no further response, in bytes.
+/// The size at which a frame takes no further response, in bytes.
 const FRAME_BYTES: usize = 128 << 10;
 
 /// The time for which the highest id of a silent sender is kept. No frame travels that long: a link that carries

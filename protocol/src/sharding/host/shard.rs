@@ -4,11 +4,12 @@
 //! A. Neither shard can move before its handler has returned, so each must still serve the other's call. But a shard
 //! that served all calls would never become empty.
 //!
-//! So a revoked shard takes a call only if the call is deeper than the message of one of its running instances. The
-//! least depth in the shard then never falls, and rises when its oldest handlers have returned, so the shard becomes
-//! empty. And a handler only ever waits for a shard whose instances are all deeper than itself, so shards alone form no
-//! cycle. A cycle through a busy actor ends because a sender raises the depth of a call that keeps being refused (H20 in
-//! `docs/internals/rules.md`).
+//! Every call therefore has a *depth*: zero if it comes from outside of an actor, and otherwise one more than the
+//! message whose handler makes it. A revoked shard takes a call only if the call is deeper than the message of one of
+//! its running instances. The least depth in the shard then never falls, and rises when its oldest handlers have
+//! returned, so the shard becomes empty. And a handler only ever waits for a shard whose instances are all deeper than
+//! itself, so shards alone form no cycle. A cycle through a busy actor ends because a sender raises the depth of a call
+//! that keeps being refused (H20 in `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 

@@ -34,7 +34,7 @@ pub enum ShardHostInput {
     Quiesce(NodeId),
     /// Take all messages again.
     Reopen,
-    /// Stop all actors in order, whatever the cluster says.
+    /// Stop all actors gracefully, whatever the cluster says.
     Close,
     /// All actors are being killed, so return their messages to the senders.
     Abort,

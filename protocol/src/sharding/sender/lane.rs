@@ -1,4 +1,7 @@
-//! The buffer of a sender for one key.
+//! The buffer of a sender for one key, which is called a *lane*.
+//!
+//! Messages wait in the lane while the key's previous batch is in flight, and then leave together as the next batch.
+//! The *depth* of a call counts the handlers that wait for it; `host::shard` explains why a moving shard needs it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -15,7 +18,7 @@ use crate::types::Nanos;
 pub(super) struct LaneTotals {
     pub(super) bytes: usize,
     pub(super) messages: usize,
-    /// The id of the last marked message.
+    /// The id of the last message that a shutdown waits for. `marked_messages` counts these messages.
     pub(super) mark: u64,
     pub(super) marked_messages: usize,
 }
@@ -111,7 +114,7 @@ impl KeyLane {
     }
 }
 
-/// The size from which on a batch takes no further message, in bytes.
+/// The size at which a batch takes no further message, in bytes.
 const BATCH_BYTES: usize = 128 << 10;
 
 /// The wait after which a call from a handler counts as one level deeper. With a longer one, a cycle takes longer to end.

@@ -1,5 +1,9 @@
 //! The sender of messages to the sharded actors of one kind.
 //!
+//! The sender buffers the messages for each key in a *lane*, and sends them to the key's host in batches. Four times
+//! per second, a *review* expires the messages that have waited too long, and asks the hosts about the batches that
+//! they have not settled. The module `sharding` describes the whole path of a message.
+//!
 //! # Invariants
 //!
 //! * A key has at most one batch in flight.
@@ -118,7 +122,7 @@ impl ShardSender {
         Self { version, ..Self::default() }
     }
 
-    /// Returns true if the buffers can take another message for this key, from code at this [depth](Callers::depth).
+    /// Returns true if the buffers can take another message for this key, sent from this [depth](Callers::depth).
     #[must_use]
     pub fn has_room(&self, key: &str, depth: u8) -> bool {
         let (own, all) = (self.lanes.get(key).map_or(0, |lane| lane.bytes), self.totals.bytes);
@@ -138,7 +142,7 @@ impl ShardSender {
         self.totals.messages
     }
 
-    /// Returns the number of those that are no calls.
+    /// Returns the number of buffered or unsettled messages that are not calls.
     #[must_use]
     pub fn casts(&self) -> usize {
         let in_flight = self.hosts.values().flat_map(|debts| debts.batches.values()).flat_map(|it| &it.messages);
@@ -285,7 +289,7 @@ impl ShardSender {
                 }
             }
             Response::Unknown { question, mut ids } => {
-                // A call that was refused may have been sent again since the question.
+                // A call that was refused may have been sent again since the request.
                 ids.retain(|id| debts.calls.get(id).is_none_or(|call| call.batch < question));
                 self.give_up(now, host, ids, orders);
             }
@@ -368,7 +372,8 @@ impl ShardSender {
         }
     }
 
-    /// Ends what has waited too long, and asks about the rest.
+    /// Fails the messages that have waited too long, gives up on silent hosts, and asks the hosts about the remaining
+    /// batches.
     fn review(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.expire_waiting(now, orders);
         let holders = self.placement.as_ref().map(|placement| placement.hosts.clone()).unwrap_or_default();
@@ -434,17 +439,17 @@ impl Debts {
     }
 }
 
-/// The capacity of the buffers, in bytes. A key takes no more than it leaves free, so one key takes at most half.
+/// The capacity of the buffers, in bytes. A key may use no more than remains free, so one key takes at most half.
 const CAPACITY: usize = 64 << 20;
 
-/// The size that a key may always have, so that stuck keys do not shut the others out, in bytes.
+/// The buffer space that a key may always use, in bytes, so that stuck keys do not block the others.
 const KEY_RESERVE: usize = 64 << 10;
 
-/// The size of all messages from which on not even the reserves are given, in bytes.
+/// The size of all messages at which not even these reserves are available, in bytes.
 const TOTAL_BYTES: usize = 2 * CAPACITY;
 
-/// The capacity for the messages of handlers, in bytes. Other senders cannot fill it. Otherwise, handlers would wait for
-/// room that only they can make.
+/// The capacity for the messages of handlers, in bytes. Other senders cannot fill it. Otherwise, handlers would wait
+/// for space that only they can free.
 const HANDLER_CAPACITY: usize = 3 * CAPACITY;
 
 /// The most messages in a batch. The crash of a host loses them.
@@ -453,7 +458,7 @@ const BATCH_LEN: usize = 64;
 /// The same limit if the host cannot return a part of a batch, so that a move has to wait for all of it.
 const INDIVISIBLE_BATCH_LEN: usize = 8;
 
-/// The most ids in one question. The others follow when these have ended.
+/// The most ids in one request. The others follow when these have ended.
 const ASKED_MAX: usize = 16_384;
 
 /// The delay before a refused batch is sent again, unless the placement changes earlier.
@@ -462,6 +467,6 @@ const RETRY: Duration = Duration::from_millis(25);
 /// The interval of the reviews.
 const REVIEW: Duration = Duration::from_millis(250);
 
-/// The reviews after which a silent host is given up: ten seconds while it holds shards, and else one.
+/// The reviews after which a silent host is given up: ten seconds while it holds shards, and one second otherwise.
 const SILENT_HOLDER: u32 = 40;
 const SILENT_FORMER_HOLDER: u32 = 4;

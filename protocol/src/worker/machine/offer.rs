@@ -1,4 +1,9 @@
-//! The offer of a worker: its own, shared and lent slots, its resources, and the room for prefetched attempts.
+//! The offer of a worker: what it tells the master that it can run.
+//!
+//! The offer lists the worker's task types, labels, slots and resources, and changes as the worker runs. For example,
+//! when a handler begins to wait for a child task, it lends its slot, and the offer gets one more slot. Each change is
+//! announced with a `Hello`. A *share* is a set of slots and task types that an external program adds to the node's
+//! own.
 
 use std::time::Duration;
 
@@ -23,13 +28,13 @@ impl Worker {
         }
         offer.resources -= &self.held_by_leftovers;
         offer.held_by_parents.clone_from(&self.held_by_parents);
-        // Shares take the room of labels, too. They exist only in clusters that are too old for resources.
+        // Shares count against the limit for labels, too. They exist only in clusters that are too old for resources.
         if !offer.shares.is_empty() && check_offer(&offer).is_err() {
             offer.resources = Resources::default();
         }
         offer.nesting = self.nesting;
         offer.prefetch = self.prefetch.size();
-        // These fields take the room of a label, and the worker may have used them all.
+        // These fields count as a label, and the worker may already have the maximum number of labels.
         if (offer.nesting.is_some() || offer.prefetch > 0) && check_offer(&offer).is_err() {
             (offer.nesting, offer.prefetch) = (None, 0);
         }
@@ -77,7 +82,7 @@ impl Worker {
         }
     }
 
-    /// Offers one more slot for each handler that waits for another task (D17).
+    /// Offers one more slot for each handler that waits for another task (D17 in `docs/internals/rules.md`).
     pub(super) fn lend(&mut self, now: Nanos) {
         let lent = self.attempts.loans.lent();
         if lent > 0 {
@@ -98,7 +103,7 @@ impl Worker {
         }
     }
 
-    /// Announces a change of the resources that parents or leftovers hold.
+    /// Announces a change of the resources that are held by waiting parents or by handlers of earlier sessions.
     pub(super) fn review_resources(&mut self, now: Nanos) {
         if self.allocations.is_empty()
             && self.held_by_parents.is_empty()
@@ -119,7 +124,7 @@ impl Worker {
         }
     }
 
-    /// Announces the taken GPUs if a grant has named one of them, and when one of these is free again.
+    /// Announces the GPUs in use if a grant has named one of them, and announces again when one of them becomes free.
     pub(super) fn review_gpus(&mut self, now: Nanos, named: GpuSet) {
         let held = self.allocations.held(&self.config.gpu_ids);
         let taken = if held.overlaps(named) { held } else { held & self.taken_gpus };
@@ -128,7 +133,7 @@ impl Worker {
         }
     }
 
-    /// Announces a change of the room for tasks that keep resources while they wait (M14).
+    /// Announces a change of the capacity for tasks that keep resources while they wait (M14).
     pub(super) fn review_resource_holders(&mut self, now: Nanos) {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;
@@ -170,7 +175,7 @@ impl Worker {
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
     }
 
-    /// Returns the slots of this worker and its shares, with so many lent ones.
+    /// Returns the slots of this worker and its shares, including `lent` lent slots.
     pub(super) fn slots_with(&self, lent: u32) -> u32 {
         let shared = self.shares().iter().map(|share| share.slots);
         shared.fold(self.config.offer.slots.saturating_add(lent), u32::saturating_add)
@@ -185,8 +190,8 @@ impl Worker {
         self.shares.as_deref().unwrap_or_default()
     }
 
-    /// Returns the least depth of the tasks that this worker takes, if it takes any. One that is ending takes those
-    /// below its waiting parents, which could not end otherwise (D42).
+    /// Returns the least depth of the tasks that this worker takes, if it takes any. A worker that is shutting down
+    /// takes only tasks that are deeper than its waiting parents, because these could not end otherwise (D42).
     pub(super) fn min_depth(&self) -> Option<Depth> {
         if self.is_open() {
             return Some(Depth::TOP);
@@ -203,5 +208,5 @@ impl Worker {
 /// The delay of a `Hello` for each lent slot.
 const HELLO_PAUSE: Duration = Duration::from_micros(2);
 
-/// The number of results that may wait for their judgement. A worker that has so many takes no more attempts.
+/// The maximum number of results that wait for the log. A worker that has this many takes no more attempts.
 const ENDED_MAX: usize = 1024;

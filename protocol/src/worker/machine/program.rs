@@ -1,4 +1,6 @@
-//! The parts of a worker's state machine with which a node speaks for an outside program.
+//! The parts of a worker's state machine that are used only for an external worker.
+//!
+//! An external program cannot talk to the master, so its node runs a [`Worker`] on its behalf; see `worker::outside`.
 
 use std::time::Duration;
 
@@ -12,7 +14,8 @@ use crate::worker::message::Config;
 use crate::worker::outside::Moved;
 
 impl Worker {
-    /// Creates the state machine of an outside worker, which knows the same master as this one, and the link to it.
+    /// Creates the state machine of an external worker. It starts with this worker's knowledge of the master and of the
+    /// link to it.
     pub(in crate::worker) fn beside(&self, config: Config, now: Nanos) -> Self {
         let (epoch, master) = (self.epoch, self.master);
         let links = master.into_iter().filter(|&master| self.has_link(master)).collect();
@@ -33,7 +36,7 @@ impl Worker {
         }
     }
 
-    /// Begins the time limit of an attempt that its program has had for the time `ran`.
+    /// Starts the time limit of an attempt that its program has already been running for `ran`.
     pub(in crate::worker) fn limit(&mut self, now: Nanos, fence: Fence, limit: Duration, ran: Duration) {
         if !limit.is_zero() {
             self.attempts.limit(fence, now + limit.saturating_sub(ran) + LAST_WORDS);

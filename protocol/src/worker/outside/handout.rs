@@ -1,10 +1,11 @@
-//! One attempt on its way from a node to an outside program, until the program reports it or loses it.
+//! One attempt on its way from a node to an external program, until the program reports it or loses it.
 //!
 //! ```text
 //! queued --a poll takes it--> fetched --a request names it--> begun --a report--> ended
 //! ```
 //!
-//! At each stage, the attempt may be told to stop, or be lost. A lost attempt goes back to the master, or fails (D47).
+//! At each stage, the attempt may be told to stop, or be lost. A lost attempt goes back to the master, or fails (D47 in
+//! `docs/internals/rules.md`).
 //!
 //! # Invariants
 //!
@@ -17,7 +18,7 @@ use crate::state::AttemptLoss;
 use crate::types::Fence;
 use crate::worker::message::Input;
 
-/// The state machine of an attempt for an outside program.
+/// The state machine of an attempt for an external program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handout {
     fence: Fence,
@@ -30,11 +31,11 @@ pub struct Handout {
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum HandoutStage {
     Queued,
-    /// The answer to the poll with this key may not have arrived.
+    /// The response to the poll with this key may not have arrived.
     Fetched {
         key: Option<String>,
     },
-    /// The program has the attempt. The node has refused its last report, if there is a reason.
+    /// The program has the attempt. `refusal` is the reason if the node has rejected its last report.
     Begun {
         refusal: Option<String>,
     },
@@ -45,7 +46,7 @@ enum HandoutStage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HandoutInput<'a> {
-    /// The answer to the poll with this key contains the attempt.
+    /// The response to the poll with this key contains the attempt.
     Fetched(Option<&'a str>),
     /// The program has named the attempt in a request, or has brought it from another node.
     Named,
@@ -64,7 +65,7 @@ pub enum HandoutInput<'a> {
     Released(&'a str),
     /// No program has the attempt or will fetch it.
     Abandoned,
-    /// The attempt has lost its right to run, or has exceeded its time limit.
+    /// The attempt has lost its permission to run, or has exceeded its time limit.
     Stop,
 }
 
@@ -112,7 +113,7 @@ impl Handout {
         self.stage == HandoutStage::Queued
     }
 
-    /// Returns true if a poll with this key repeats the one that has fetched the attempt, whose answer was not read.
+    /// Returns true if a poll with this key repeats the one that has fetched the attempt, whose response was not read.
     #[must_use]
     pub fn is_unanswered(&self, key: Option<&str>) -> bool {
         matches!(&self.stage, HandoutStage::Fetched { key: Some(first) } if Some(first.as_str()) == key)
@@ -153,7 +154,7 @@ impl Handout {
         }
     }
 
-    /// Ends the attempt, and hands it back unless its loss counts.
+    /// Ends the attempt, and hands it back to the master unless its loss counts as a failure.
     fn lose(&mut self, message: &str) -> Unreported {
         let may_have_started = !self.is_queued();
         let goes_back =

@@ -1,4 +1,9 @@
-//! The readiness of an outside program for further attempts, which decides when a queued attempt goes back.
+//! The readiness of an external program for further attempts, which decides when a queued attempt goes back to the
+//! master.
+//!
+//! Suppose that an attempt is queued for a program that has stopped polling. If the program has hung up, or if another
+//! program is polling, the attempt goes back after [`PollFacts::FETCH_TIMEOUT`]. The program then counts as *away*, and
+//! its slots are not offered until it polls again.
 //!
 //! # Invariants
 //!
@@ -19,7 +24,7 @@ pub struct PollFacts {
     pub has_parents: bool,
     /// True if it gets no attempts until it polls again.
     is_away: bool,
-    /// The highest fence of a recall. It also holds for an attempt that is queued later.
+    /// The highest fence that was recalled. This also applies to an attempt that is queued later.
     recalled: Fence,
     open_polls: usize,
     /// True if it has closed the connection of its last poll.
@@ -30,7 +35,7 @@ impl PollFacts {
     /// The time after which a queued attempt is [overdue](Self::on_overdue).
     pub const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 
-    /// Creates the intake of a program. If it is away, its slots are offered from its first poll on.
+    /// Creates the facts for a new program. If it is away, its slots are offered from its first poll on.
     #[must_use]
     pub fn new(slots: u32, is_away: bool) -> Self {
         Self {
@@ -56,7 +61,7 @@ impl PollFacts {
         self.has_hung_up = !is_answered;
     }
 
-    /// Keeps the attempts up to a fence from the program.
+    /// Prevents the program from fetching the attempts up to this fence.
     pub fn recall(&mut self, through: Fence) {
         self.recalled = self.recalled.max(through);
     }

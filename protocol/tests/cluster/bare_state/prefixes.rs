@@ -12,7 +12,7 @@ use crate::jobs::words::{in_words, task_ids};
 use crate::script::Words;
 
 impl BareState {
-    /// Runs `prefix VERB NAME`. Its output has the answer, and the KiB that each prefix takes afterwards.
+    /// Runs `prefix VERB NAME`. Its output has the response, and the KiB that each prefix takes afterwards.
     pub(super) fn play_prefix(&mut self, words: &Words) {
         let (verb, name, bytes) = (words.plain[1], words.plain[2], words.number("kib", 0) << 10);
         let (value, once_key) = (vec![0_u8; bytes as usize], words.named.get("key").map(|key| (*key).to_owned()));

@@ -13,7 +13,7 @@ use crate::jobs::words::in_words;
 use crate::script::Words;
 
 impl BareState {
-    /// Runs `upload VERB LETTERS`. Its output has the answer, and the uploads that exist afterwards with their ids.
+    /// Runs `upload VERB LETTERS`. Its output has the response, and the uploads that exist afterwards with their ids.
     pub(super) fn play_upload(&mut self, words: &Words) {
         let (verb, hashes) = (words.plain[1], Vec::from_iter(words.plain[2..].iter().map(|word| hash(word))));
         let name = words.named.get("name").copied().unwrap_or("exec").to_owned();

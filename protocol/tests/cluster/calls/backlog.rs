@@ -43,7 +43,7 @@ impl World {
         let (who, oracle) = ((at, *time), &check.oracle);
         let is_new = oracle.version() >= Version::V3;
         let has_place = if is_new { oracle.tasks.len() < TASKS_MAX } else { oracle.unfinished < RUNNABLE_MAX };
-        // Zones without a node would keep their tasks for ever.
+        // Zones without a node would keep their tasks forever.
         let zones = if options.roster > 0 { 0 } else { options.nodes.min(2) as u64 };
         Some(match dice.between(0, 99) {
             0..40 if has_place => history.burst(who, load, zones, oracle, dice),
@@ -58,7 +58,7 @@ impl World {
         })
     }
 
-    /// Makes a call and waits for its answer. Returns false if there was none in time.
+    /// Makes a call and waits for its response. Returns false if there was none in time.
     pub(crate) fn is_served(&mut self, at: usize, (call, work, timeout): Call) -> Result<bool, String> {
         self.call(at, call, work, timeout);
         let until = self.time + timeout.as_nanos() as u64 + 2 * SECOND;
@@ -83,7 +83,7 @@ impl World {
             let (call, work, _) = self.history.submission((at, self.time), specs);
             let known = self.check.oracle.tasks.len();
             let is_served = self.is_served(at, (call, work, Duration::from_millis(700)))?;
-            // If ended tasks take the last room, the refusal is an answer.
+            // If ended tasks take the last room, the refusal is a response.
             if !is_served || self.check.oracle.tasks.len() == known {
                 self.is_filled = true;
                 return Ok(());
@@ -179,7 +179,7 @@ impl History {
         self.purge(who, purge)
     }
 
-    /// Registers a purge under a reason of its own, which distinguishes its tasks from those of others.
+    /// Registers a purge under a reason of its own, which distinguishes its tasks from other tasks.
     fn purge(&mut self, who: (usize, u64), purge: Purge) -> Call {
         let call = self.number();
         let purge = Purge { reason: format!("purge {call}"), ..purge };
@@ -187,7 +187,7 @@ impl History {
         (call, CallWork::Write(Operation::Purge(purge)), Duration::from_secs(10))
     }
 
-    /// Draws a search for tasks, or a question about the room for more.
+    /// Draws a search for tasks, or a request about the room for more.
     fn find(&mut self, who: (usize, u64), oracle: &Oracle, dice: &mut Dice) -> Call {
         let call = self.number();
         let consistency = dice.pick(&[Consistency::Stale, Consistency::Linearizable]);

@@ -1,4 +1,4 @@
-//! Random client calls about rights and counters, and the checks of their answers.
+//! Random client calls about rights and counters, and the checks of their responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,25 +21,25 @@ pub struct Claims {
     made: Vec<(RightId, ClaimId)>,
     /// Grants that a client was told of, newest last.
     granted: Vec<(RightId, Fence)>,
-    /// The newest revision of each right that a client has seen.
+    /// The newest revision of each coordination primitive that a client has seen.
     shown: BTreeMap<RightId, Revision>,
     /// Revisions of acknowledged additions.
     added: BTreeSet<Revision>,
 }
 
-/// The content of a call, as far as the check of its answer needs it.
+/// The content of a call, as far as the check of its response needs it.
 #[derive(Clone)]
 pub enum Asked {
-    /// A claim to a right.
+    /// A claim to a coordination primitive.
     Claim(Claim),
     /// The release of a claim.
     Release {
-        /// The right.
+        /// The primitive.
         right: RightId,
         /// The claim.
         claim: ClaimId,
     },
-    /// Another change of a right, or an addition with a mark, which an earlier call may have made.
+    /// Another change of a primitive, or an addition with a mark, which an earlier call may have made.
     Other,
     /// An addition without a mark.
     Add,
@@ -47,12 +47,12 @@ pub enum Asked {
     Await(RightId, ClaimId),
     /// A wait for the end of any of these claims of a session.
     AwaitEnd(SessionId, Vec<ClaimId>),
-    /// A read of a right. The revision is the newest one that a client had seen before.
+    /// A read of a primitive. The revision is the newest one that a client had seen before.
     View(RightId, Revision),
 }
 
 impl Asked {
-    /// Returns the right that the call is about, if there is one.
+    /// Returns the primitive that the call is about, if there is one.
     pub fn right(&self) -> Option<&RightId> {
         match self {
             Self::Claim(claim) => Some(&claim.right),
@@ -130,7 +130,7 @@ impl Claims {
         Some(self.granted[dice.between(last.saturating_sub(4) as u64, last as u64) as usize].clone())
     }
 
-    /// Checks an answer.
+    /// Checks a response.
     pub fn judge(&mut self, asked: Asked, answer: &Answer, oracle: &mut Oracle, is_read_safe: bool) -> Verdict {
         let rights = &oracle.rights;
         match (asked, answer) {

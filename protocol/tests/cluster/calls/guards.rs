@@ -9,7 +9,7 @@
 //!   client released the claim or ended the session, or there was evidence of death and the session allows it.
 //! * No step begins after the application was told that its claim or its session has ended, and it is always told
 //!   (I11).
-//! * Whatever the clocks show, an external system that checks fences never refuses the session that holds the right.
+//! * Whatever the clocks show, an external system that checks fences never refuses the session that holds the lock.
 //!   Keys that are written under the condition `held` are written in the order of fences.
 //!
 //! # Invariants
@@ -34,7 +34,7 @@ use crate::host::Host;
 use crate::options::MS;
 use crate::world::{Happening, World};
 
-/// The rights of a host's application, as far as it knows them.
+/// The locks and other primitives of a host's application, as far as it knows them.
 #[derive(Default)]
 pub struct Guards {
     /// The state of its sessions, as its client reported it last.
@@ -52,11 +52,11 @@ pub struct Guards {
 struct Wish {
     right: RightId,
     session: SessionId,
-    /// True if only one session can hold the right at a time.
+    /// True if only one session can hold the primitive at a time.
     is_exclusive: bool,
 }
 
-/// Work under a right.
+/// Work under a lock or another primitive.
 struct Guarded {
     wish: Wish,
     fence: Fence,
@@ -183,7 +183,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks that no work goes on for ever under a claim that has ended (I11).
+    /// Checks that no work continues forever under a claim that has ended (I11).
     pub(crate) fn all_work_is_under_rights(&self) -> Verdict {
         for host in &self.hosts {
             if let Some((claim, work)) =
@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    /// Begins the next step of work under a right, or stops the work.
+    /// Begins the next step of work under a primitive, or stops the work.
     fn step_under(&mut self, at: usize, claim: ClaimId) {
         let (time, host) = (self.time, &mut self.hosts[at]);
         let now = host.local(time);
@@ -306,7 +306,7 @@ impl World {
         Ok(())
     }
 
-    /// Performs a step. It may write under the right, or release it. Returns false if this was the last step.
+    /// Performs a step. It may write under the primitive, or release it. Returns false if this was the last step.
     fn act(&mut self, at: usize, claim: ClaimId) -> bool {
         let host = &mut self.hosts[at];
         let is_busy = is_busy(host);
@@ -315,7 +315,7 @@ impl World {
         match self.dice.between(0, 999) {
             _ if is_busy => true,
             0..8 => {
-                // The work ends with the release of the right.
+                // The work ends with the release of the primitive.
                 host.guards.works.remove(&claim);
                 let asked = Asked::Release { right: right.clone(), claim };
                 let operation = Operation::Right(RightOperation::Release { right, session, claim });
@@ -354,7 +354,7 @@ impl History {
     }
 }
 
-/// Returns the fence under which a key was written, if it was written under a right.
+/// Returns the fence under which a key was written, if it was written under a primitive.
 pub fn fence_of(key: &str, value: &[u8]) -> Option<Fence> {
     let fence = value.get(8..)?.first_chunk().filter(|_| key.starts_with(WRITTEN))?;
     Some(Fence(u64::from_be_bytes(*fence)))

@@ -1,4 +1,4 @@
-//! Transactions, keys with an owner or an end, sequences and watches: random calls and the checks of their answers.
+//! Transactions, keys with an owner or an end, sequences and watches: random calls and the checks of their responses.
 //!
 //! A transaction is strictly serializable. The log has its result at its revision, and this revision is not older than
 //! any that was answered before the transaction began. A watch returns all changes between two revisions, in order.
@@ -21,7 +21,7 @@ use crate::checks::oracle::{Oracle, token};
 use crate::options::{Options, SECOND};
 use crate::world::World;
 
-/// A client that watches keys, from one answer to the next.
+/// A client that watches keys, from one response to the next.
 #[derive(Clone, Debug, Default)]
 pub struct Watcher {
     /// The watcher has all changes up to this revision.
@@ -142,7 +142,7 @@ impl History {
         Ok(())
     }
 
-    /// Checks that the log has this write, at the revision and under the key of the answer.
+    /// Checks that the log has this write, at the revision and under the key of the response.
     pub(crate) fn judge_temporary(&mut self, key: &str, token: u64, answer: &Answer, oracle: &mut Oracle) -> Verdict {
         let (key, revision) = match answer {
             Answer::Written(revision) => (key, *revision),

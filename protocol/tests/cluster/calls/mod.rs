@@ -1,4 +1,4 @@
-//! Random calls of clients and operators, by subject, each with the checks of its answers.
+//! Random calls of clients and operators, by subject, each with the checks of its responses.
 
 pub(crate) mod backlog;
 pub(crate) mod claims;

@@ -6,7 +6,7 @@
 //! # Invariants
 //!
 //! * When the faults have ended, operators resume everything. They also set limits that let tasks pass one by one, so a
-//!   permit that was lost holds up some tasks for ever.
+//!   permit that was lost holds up some tasks forever.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub struct Orders {
 }
 
 impl World {
-    /// Draws an order. Tasks follow a new pause at once, because the master may grant them before it knows of the
+    /// Draws an order. Tasks follow a new pause immediately, because the master may grant them before it knows of the
     /// pause.
     pub fn draw_order(&mut self, at: usize, is_full: bool) -> Call {
         let who = (at, self.time);
@@ -279,7 +279,7 @@ impl Oracle {
         Ok(())
     }
 
-    /// Returns true for the session of an external worker that goes on when its node is drained, because it can move.
+    /// Returns true for the session of an external worker that continues when its node is drained, because it can move.
     fn is_spared_by_drains(&self, session: SessionId) -> bool {
         let workers = self.state.master_view(Epoch(0)).nodes;
         let outside = workers.iter().find(|worker| worker.session == session).and_then(|it| it.outside.as_ref());

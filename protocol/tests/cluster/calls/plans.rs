@@ -43,7 +43,7 @@ pub struct Planned {
     deadline_at: Option<UnixTime>,
     /// No attempt is granted before these tasks have ended.
     pub after: BTreeSet<TaskId>,
-    /// Those of them whose records each attempt must find.
+    /// The tasks among these whose records each attempt must find.
     pinned: Vec<TaskId>,
     /// If false, these tasks must have ended with a result.
     any_end: bool,
@@ -195,7 +195,7 @@ impl History {
                     (format!("schedule {}", self.number()), timing, 1_000)
                 }
             };
-            // Without a payload, its tasks are not taken for those of a client.
+            // Without a payload, its tasks are not mistaken for a client's tasks.
             let (task, missed) = (TaskSpec::new(KINDS[0], ""), dice.pick(&[Missed::Once, Missed::Skip, Missed::All]));
             let mut schedule = Box::new(ScheduleDefinition::new(timing, task.into()));
             (schedule.overlap, schedule.missed) = (overlap_of(&name), missed);
@@ -236,7 +236,7 @@ impl History {
         Some(self.order(who, Operation::Schedule(operation)))
     }
 
-    /// Registers an operation whose answer tells nothing but that it was executed.
+    /// Registers an operation whose response tells nothing but that it was executed.
     pub(crate) fn order(&mut self, who: (usize, u64), operation: Operation) -> Call {
         let call = self.number();
         self.expect_answer(call, who, Kind::Order);
@@ -245,7 +245,8 @@ impl History {
 }
 
 impl Planned {
-    /// Returns the plan of a task that this command has just recorded. `place` is that of the task in the submission.
+    /// Returns the plan of a task that this command has just recorded. `place` is the position of the task in the
+    /// submission.
     pub fn of(command: &Command, (id, place): (TaskId, usize), state: &State) -> Option<Self> {
         // One task of such a schedule runs at a time.
         let scheduled = |name: &str| {

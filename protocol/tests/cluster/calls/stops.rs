@@ -33,7 +33,7 @@ impl History {
 }
 
 impl World {
-    /// Lets a handler write a checkpoint sometimes. Sometimes that of the attempt before it arrives only now.
+    /// Lets a handler write a checkpoint sometimes. Sometimes the checkpoint of the previous attempt arrives only now.
     pub fn write_checkpoints(&mut self, at: usize, task: TaskId, fence: Fence) {
         let has_reports = self.options.plans > 0 && self.check.oracle.version() >= Version::V4;
         if !has_reports || self.is_idle || !self.dice.happens(200) {
@@ -48,7 +48,7 @@ impl World {
     }
 
     /// Checks that no handler runs that must have stopped before this task starts (D14). A host that is paused or late
-    /// checks its clock before its handlers go on.
+    /// checks its clock before its handlers continue.
     pub fn starts_after_the_stop(&self, id: TaskId) -> Verdict {
         let oracle = &self.check.oracle;
         let Some(since) = oracle.stops_since.filter(|_| self.options.is_clock_bound_kept) else { return Ok(()) };

@@ -42,7 +42,7 @@ impl World {
             let kind = self.dice.pick(&[KINDS[0], KINDS[0], KINDS[1]]);
             let by = TaskSpec { timeout, backoff: Duration::from_millis(10), ..TaskSpec::new(kind, "") };
             let undo = Operation::AddUndo { task, fence, by: Box::new(by.into()) };
-            // A handler that has got no answer may add the same record again.
+            // A handler that has got no response may add the same record again.
             for _ in 0..self.dice.pick(&[1, 1, 1, 2]) {
                 let (call, work, call_timeout) = self.history.order((at, self.time), undo.clone());
                 self.call(at, call, work, call_timeout);

@@ -1,8 +1,8 @@
-//! Random client calls, and the checks of their answers.
+//! Random client calls, and the checks of their responses.
 //!
-//! The order of the log is the reference for linearizability. Each answer refers to a version of its key. The log must
-//! have this version, and it must not be older than one that was seen before the call began. The answers are also
-//! recorded for a check that does not use the log (`witness`).
+//! The order of the log is the reference for linearizability. Each response refers to a version of its key. The log
+//! must have this version, and it must not be older than one that was seen before the call began. The responses are
+//! also recorded for a check that does not use the log (`witness`).
 //!
 //! # Invariants
 //!
@@ -34,7 +34,7 @@ use crate::travel::identity;
 /// The calls of all clients.
 pub struct History {
     next: u64,
-    /// Calls without an answer, by number.
+    /// Calls without a response, by number.
     pending: BTreeMap<u64, Pending>,
     /// For every key, the index of the newest version that a client has seen.
     seen: BTreeMap<String, usize>,
@@ -70,16 +70,17 @@ pub struct History {
     given_up: BTreeSet<u64>,
 }
 
-/// A call without an answer.
+/// A call without a response.
 struct Pending {
     host: usize,
     begin: u64,
     kind: Kind,
 }
 
-/// The content of a call, as far as the check of its answer needs it.
+/// The content of a call, as far as the check of its response needs it.
 pub enum Kind {
-    /// Tasks are submitted, given by the tokens of their payloads. With once keys, the answer may name earlier tasks.
+    /// Tasks are submitted, given by the tokens of their payloads. With idempotency keys, the response may name earlier
+    /// tasks.
     Submit { tokens: Vec<u64>, deliveries: Vec<Delivery>, is_once: bool },
     /// A task is cancelled.
     Cancel(TaskId),
@@ -89,7 +90,7 @@ pub enum Kind {
     Delete { key: String, expect: Expect, floor: usize },
     /// A key is read.
     Get { key: String, floor: usize, is_stale: bool, after: Revision },
-    /// A task is read, at once or when it has ended.
+    /// A task is read, immediately or when it has ended.
     Look { task: TaskId, is_awaited: bool },
     /// A key is written that ends with a session or after a time, or that is named after its revision.
     Temporary { key: String, token: u64 },
@@ -104,7 +105,7 @@ pub enum Kind {
     Purge(Purge),
     /// The quota is changed.
     Quota,
-    /// An operation whose answer tells nothing but that it was executed: a date, a schedule, ticks, an order of an
+    /// An operation whose response tells nothing but that it was executed: a date, a schedule, ticks, an order of an
     /// operator, or an undo record.
     Order,
     /// The quota is read, and how much of it is taken.
@@ -120,7 +121,7 @@ pub enum Kind {
     },
     /// A session is ended.
     EndSession,
-    /// A call about a right or a counter.
+    /// A call about a coordination primitive or a counter.
     Right(Asked),
 }
 
@@ -265,7 +266,7 @@ impl History {
         (call, CallWork::Write(operation), Duration::from_secs(5))
     }
 
-    /// Registers a call of a script, so that its answer can be checked. Returns its number and the work.
+    /// Registers a call of a script, so that its response can be checked. Returns its number and the work.
     pub fn scripted(&mut self, host: usize, begin: u64, work: impl FnOnce(u64) -> CallWork) -> (u64, CallWork) {
         let call = self.number();
         let work = work(call);
@@ -310,12 +311,12 @@ impl History {
         (call, work)
     }
 
-    /// Registers a call, so that its answer can be checked.
+    /// Registers a call, so that its response can be checked.
     pub(crate) fn expect_answer(&mut self, call: u64, (host, begin): (usize, u64), kind: Kind) {
         self.pending.insert(call, Pending { host, begin, kind });
     }
 
-    /// Returns the question about rights of a pending call.
+    /// Returns the request about rights of a pending call.
     pub(crate) fn asked(&self, call: u64) -> Option<Asked> {
         match &self.pending.get(&call)?.kind {
             Kind::Right(asked) => Some(asked.clone()),
@@ -328,22 +329,22 @@ impl History {
         self.next.saturating_sub(dice.between(0, 20))
     }
 
-    /// Returns true if a call waits for its answer.
+    /// Returns true if a call waits for its response.
     pub fn is_pending(&self, call: u64) -> bool {
         self.pending.contains_key(&call)
     }
 
-    /// Returns the number of calls that ended without an answer.
+    /// Returns the number of calls that ended without a response.
     pub fn unanswered(&self) -> u64 {
         self.given_up.len() as u64
     }
 
-    /// Returns true if a call ended without an answer.
+    /// Returns true if a call ended without a response.
     pub fn is_given_up(&self, call: u64) -> bool {
         self.given_up.contains(&call)
     }
 
-    /// Records that a host has crashed. Its calls get no answer.
+    /// Records that a host has crashed. Its calls get no response.
     pub fn forget(&mut self, host: usize) {
         for (_, call) in self.pending.extract_if(.., |_, call| call.host == host) {
             self.witness.in_doubt(call.begin, &call.kind);
@@ -353,7 +354,7 @@ impl History {
         }
     }
 
-    /// Checks an answer that arrived at the time `end` (I3). `is_read_safe` is true if clocks keep their bound, which
+    /// Checks a response that arrived at the time `end` (I3). `is_read_safe` is true if clocks keep their bound, which
     /// lease reads need.
     pub fn complete(
         &mut self,
@@ -544,7 +545,7 @@ impl History {
         }
     }
 
-    /// Finds the version that an answer refers to, at index `floor` or later, and records that it was seen.
+    /// Finds the version that a response refers to, at index `floor` or later, and records that it was seen.
     fn note(
         &mut self,
         oracle: &mut Oracle,
@@ -595,7 +596,7 @@ impl History {
 }
 
 impl Kind {
-    /// Returns true if the answer must include everything that was acknowledged before. Stale reads need not, and no
+    /// Returns true if the response must include everything that was acknowledged before. Stale reads need not, and no
     /// read if clocks break their bound.
     fn is_bound(&self, is_read_safe: bool) -> bool {
         match self {

@@ -26,7 +26,7 @@ pub struct Book {
     pub changes: Vec<KeyChange>,
     /// The revision of each write that took effect, by its token.
     pub written: BTreeMap<u64, Revision>,
-    /// The results of transactions, by the revision in their answer.
+    /// The results of transactions, by the revision in their response.
     pub transactions: BTreeMap<Revision, Vec<Transacted>>,
 }
 
@@ -50,7 +50,7 @@ pub struct Moment<'a> {
     pub lives: &'a dyn Fn(SessionId) -> bool,
     /// True if the command is the result of an attempt that holds its task, so that the result is recorded.
     pub records: bool,
-    /// Returns true if the right was held under this fence before the command.
+    /// Returns true if the primitive was held under this fence before the command.
     pub holds: &'a dyn Fn(&RightId, Fence) -> bool,
 }
 
@@ -128,7 +128,7 @@ impl Book {
             {
                 Ok(vec![gone(&delete.key, *revision, KeyEnd::Deleted)])
             }
-            // An answer with an older revision is the stored one of a repeated request.
+            // A response with an older revision is the stored one of a repeated request.
             (Command::Client { operation: Operation::Transact(transaction), .. }, Answer::Transacted(done))
                 if done.revision > at.before || (done.revision == at.before && !has_written(done)) =>
             {

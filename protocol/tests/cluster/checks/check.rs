@@ -163,7 +163,7 @@ impl Checker {
         Ok(())
     }
 
-    /// Records an answer of a peer, for [`Self::a_leader_alone_steps_down`].
+    /// Records a response of a peer, for [`Self::a_leader_alone_steps_down`].
     pub fn note_contact(&mut self, at: usize, now: Nanos, from: NodeId, message: &Message) {
         let seen = &mut self.nodes[at];
         let is_answer = matches!(message, Message::AppendReply(_) | Message::SnapshotReply(_));

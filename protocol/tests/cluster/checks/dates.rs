@@ -22,7 +22,8 @@ pub struct Dates {
     told: Option<(UnixTime, ClusterTime)>,
     /// The dates before this one passed while the cluster was out.
     out_until: UnixTime,
-    /// The schedules that have gone back with a clock. A date that comes again may find its task by the once key.
+    /// The schedules that have gone back with a clock. A date that comes again may find its task by the idempotency
+    /// key.
     returned: BTreeSet<String>,
 }
 
@@ -157,7 +158,7 @@ pub fn schedules(state: &State) -> Schedules {
     views.into_iter().zip(skips).map(|(view, skips)| (view.name.clone(), (view, skips))).collect()
 }
 
-/// Returns the content of an answer.
+/// Returns the content of a response.
 pub fn content<T: TryFrom<Answer, Error: std::fmt::Debug>>(answer: Answer) -> T {
     answer.try_into().expect("the answer fits the query")
 }
@@ -166,7 +167,7 @@ fn count(skips: &Skips) -> u64 {
     skips.overlap + skips.missed + skips.draining
 }
 
-/// The difference between the date of the leader and that of the state that is allowed, in milliseconds.
+/// The allowed difference between the leader's date and the state's date, in milliseconds.
 const TOLERANCE_MS: u64 = 10;
 
 /// The jump of the date that is certainly an outage, in milliseconds.

@@ -1,8 +1,8 @@
 //! The reference for the committed log. Every entry is applied here when the first node commits it.
 //!
-//! The state is that of the product, so that replicas can be compared with it (I9, I12). Beside it there are simple
-//! records of tasks, keys, rights and sessions. They use only the commands, the answers and the changes, so they find
-//! errors in the state itself.
+//! The state is the product's own, so that replicas can be compared with it (I9, I12). Beside it there are simple
+//! records of tasks, keys, coordination primitives and sessions. They use only the commands, the responses and the
+//! changes, so they find errors in the state itself.
 //!
 //! # Invariants
 //!
@@ -61,7 +61,7 @@ pub struct Oracle {
     pub rooms: Vec<Room>,
     /// Tasks that have not ended.
     pub unfinished: usize,
-    /// Those of them that no worker can run.
+    /// The tasks among these that no worker can run.
     pub parked: usize,
     /// The total size of the inputs of all tasks that have not ended, in bytes.
     pub waiting: u64,
@@ -89,7 +89,7 @@ pub struct Oracle {
     pub decided: Option<Vec<Decided>>,
     /// The last committed configuration.
     pub conf: Option<ConfState>,
-    /// The rights and their holders.
+    /// The coordination primitives and their holders.
     pub rights: Rights,
     /// The ticks of schedules.
     pub ticks: Ticks,
@@ -607,7 +607,7 @@ impl Oracle {
         let is_lost = matches!(self.state.task_state(id), Some(TaskState::Lost { .. }));
         let is_excused = matches!(command, Command::Expire { .. } | Command::Master(MasterCommand::OpenNode { .. }));
         let has_started = self.task(id).is_some_and(|task| task.starts > 0);
-        // The node of an outside worker cannot always tell what the program has got.
+        // The node of an external worker cannot always tell what the program has got.
         let is_outside = || self.state.query(&Query::Runners(id)) != Answer::Runners(Vec::new());
         if is_lost && !is_excused && !has_started && !is_outside() {
             return Err(format!("I5 {id} may run only once, never started, and is lost by {command:?}"));

@@ -22,7 +22,7 @@ use crate::options::{MS, SECOND};
 use crate::run::served;
 use crate::world::{Happening, World};
 
-/// Work that could go on at this moment.
+/// Work that could proceed at this moment.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stall {
     /// The log has no session of a live worker, or one with other slots.

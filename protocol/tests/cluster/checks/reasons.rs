@@ -1,7 +1,7 @@
 //! The law of reasons: the master says why a ready task waits, and when that reason ends (M6).
 //!
-//! The check asks a copy of the master, and compares its answer with the log and the simulated handlers. An answer may
-//! lag for a moment, so a wrong one is a stall.
+//! The check asks a copy of the master, and compares its response with the log and the simulated handlers. A response
+//! may lag for a moment, so a wrong one is a stall.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The law of resource holders: tasks of the top depth with memory borrow processors from each other only if these are
+//! The law of resource holders: tasks of the top depth with memory borrow CPUs from each other only if these are
 //! overdue (M14).
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use protocol::{Epoch, SessionId};
 
 use crate::checks::check::Verdict;
 
-/// The most processors that each session has offered to these tasks. A grant may rest on an earlier offer.
+/// The most CPUs that each session has offered to these tasks. A grant may rest on an earlier offer.
 #[derive(Default)]
 pub struct ResourceHolderBounds(BTreeMap<SessionId, u64>);
 

@@ -12,7 +12,7 @@ use crate::checks::resource_holders::may_have_margin;
 #[derive(Clone)]
 pub struct Holder {
     pub allocation: Allocation,
-    /// True if it has ever lent its processors.
+    /// True if it has ever lent its CPUs.
     pub has_lent: bool,
 }
 

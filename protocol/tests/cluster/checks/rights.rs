@@ -1,4 +1,5 @@
-//! A record of all rights, made only from the commands, answers and changes of the log. It is compared with the state.
+//! A record of all coordination primitives, made only from the commands, responses and changes of the log. It is
+//! compared with the state.
 //!
 //! # Invariants
 //!
@@ -14,20 +15,20 @@ use protocol::{ClaimId, Fence, Revision, SessionId};
 
 use crate::calls::guards::fence_of;
 
-/// The record of all rights.
+/// The record of all primitives.
 #[derive(Default)]
 pub struct Rights {
     /// Client sessions that live.
     pub sessions: BTreeSet<SessionId>,
     /// Claims that have not ended.
     claims: BTreeMap<ClaimId, Entry>,
-    /// All claims ever made, with the right and the fence of the grant.
+    /// All claims ever made, with the primitive and the fence of the grant.
     grants: BTreeMap<ClaimId, (RightId, Option<Fence>)>,
     /// Rights that were ever settled.
     settled: BTreeSet<RightId>,
     /// Claims that ended because their session expired or its process was proven dead.
     expired: BTreeSet<ClaimId>,
-    /// For each key that is written under a right, the fence of the latest write.
+    /// For each key that is written under a primitive, the fence of the latest write.
     written: BTreeMap<String, Fence>,
     last_fence: Fence,
 }
@@ -85,12 +86,12 @@ impl Rights {
         self.grants.get(&claim).map(|(_, fence)| *fence)
     }
 
-    /// Returns the right of a claim that was ever made.
+    /// Returns the primitive of a claim that was ever made.
     pub fn right(&self, claim: ClaimId) -> Option<RightId> {
         self.grants.get(&claim).map(|(right, _)| right.clone())
     }
 
-    /// Returns true if this fence holds the right.
+    /// Returns true if this fence holds the primitive.
     pub fn holds(&self, right: &RightId, fence: Fence) -> bool {
         self.claims.values().any(|entry| entry.right == *right && entry.fence == Some(fence))
     }
@@ -124,7 +125,7 @@ impl Rights {
         lines.into_iter().filter(is_grantable).map(|(_, line)| line[0])
     }
 
-    /// Returns true if a right was ever settled.
+    /// Returns true if a primitive was ever settled.
     pub fn was_settled(&self, right: &RightId) -> bool {
         self.settled.contains(right)
     }
@@ -177,7 +178,7 @@ impl Rights {
         Ok(())
     }
 
-    /// Checks that a claim that changes or settles a right holds it.
+    /// Checks that a claim that changes or settles a primitive holds it.
     fn holds_by(&self, right: &RightId, session: SessionId, claim: ClaimId) -> Result<(), String> {
         let is_held = self
             .claims
@@ -216,8 +217,8 @@ impl Rights {
             }
             self.fits(right, *claim)?;
             let entry = self.claims.get_mut(claim).expect("seen above");
-            // Several sessions may end in one command. One of them may first be granted the right that another one has
-            // lost.
+            // Several sessions may end in one command. One of them may first be granted the primitive that another one
+            // has lost.
             let ends = |change: &ClusterChange| matches!(change, ClusterChange::ClientEnded { session, .. } if *session == entry.session);
             if !self.sessions.contains(&entry.session) && !all.iter().any(ends) {
                 return Err(format!("I6 the {right} was granted to {}, which does not live", entry.session));

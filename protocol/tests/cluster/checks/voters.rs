@@ -76,5 +76,5 @@ pub fn seats_come_to_rest(world: &mut World) -> Verdict {
     Err(format!("F36 the configuration does not come to rest; its voters were {seen:?}"))
 }
 
-/// The number of configurations after the faults. A move takes three, and each of five seats may move twice.
+/// The number of configurations after the faults. A move takes three, and each of five votes may move twice.
 const CHANGES_MAX: usize = 32;

@@ -1,12 +1,13 @@
-//! A record of everything that clients and workers can see: every call with its answer, and every start of an attempt.
+//! A record of everything that clients and workers can see: every call with its response, and every start of an
+//! attempt.
 //!
 //! The record does not use the log. At the end of a run, `protocol::linearizability` checks if one register per key and
-//! one task per id could have given these answers. So it finds bugs that all replicas share, which a comparison of
+//! one task per id could have given these responses. So it finds bugs that all replicas share, which a comparison of
 //! replicas cannot find.
 //!
 //! # Invariants
 //!
-//! * A call is recorded once: with its answer, or as one that may take effect at any later time.
+//! * A call is recorded once: with its response, or as one that may take effect at any later time.
 
 use std::collections::{BTreeMap, BTreeSet};
 

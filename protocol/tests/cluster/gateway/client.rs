@@ -39,7 +39,7 @@ pub struct Clients {
 /// One client.
 #[derive(Default)]
 pub(super) struct Client {
-    /// Its name in a script. A client with a name does nothing by itself but ping.
+    /// Its name in a script. A client with a name only pings, unless the script tells it to do more.
     pub(super) name: Option<String>,
     /// True if it shows the password of [`USER`].
     pub(super) is_user: bool,

@@ -50,7 +50,7 @@ impl TreeRecord {
         Self { trees: vec![newest.clone()], newest, events: Vec::new(), connections, writes }
     }
 
-    /// Follows a command of the log that is no repetition, and checks its answer and its changes.
+    /// Follows a command of the log that is no repetition, and checks its response and its changes.
     pub fn follow(&mut self, applied: &Applied<'_>) -> Verdict {
         let is_turned_away = matches!(applied.command, Command::Client { session, seq, .. }
             if !applied.state.has_answered(*session, *seq));

@@ -8,7 +8,7 @@
 //! | `transfer KEY AMOUNT` | sends `deposit AMOUNT` to that account, or is rejected without funds |
 //! | `remind MS`, `cancel`, `cancel-all` | sets or cancels the timer, which sends `ring` |
 //! | `task` | submits a task |
-//! | `ask KEY MESSAGE`, `await` | sends the message or submits a task, and gets the answer with `origin` |
+//! | `ask KEY MESSAGE`, `await` | sends the message or submits a task, and gets the response with `origin` |
 //! | `origin` | replies with the origin of this message |
 //! | `filler` | takes no time |
 //! | `slow` | takes half a second |

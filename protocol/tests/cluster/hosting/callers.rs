@@ -63,7 +63,7 @@ impl World {
         self.write_unheeded(at, Operation::Actors(ActorOperation { kind: set_of(SetPurpose::Actors), action }));
     }
 
-    /// Sends messages in one request. With `once`, each has a once key that begins with it.
+    /// Sends messages in one request. With `once`, each has an idempotency key that begins with it.
     pub(super) fn send_messages(
         &mut self,
         at: usize,

@@ -1,4 +1,4 @@
-//! The record of all actors. It follows the commands of the log, and decides by itself which reports count.
+//! The record of all actors. It follows the commands of the log, and decides independently which reports count.
 //!
 //! It takes only the ids of messages from the state. After each command about actors, the two must agree.
 
@@ -27,7 +27,7 @@ use crate::naive_tree::Applied;
 pub struct Ledger {
     holders: Holders,
     actors: BTreeMap<ActorId, Mailbox>,
-    /// The messages without a once key that clients have sent. Each has another text.
+    /// The messages without an idempotency key that clients have sent. Each has a different content.
     sent: BTreeSet<Bytes>,
     /// The fence under which each message of the singleton was taken.
     taken: BTreeMap<MessageId, Fence>,
@@ -200,7 +200,7 @@ impl Ledger {
         self.pass_answers(actor);
     }
 
-    /// Delivers the answers that an actor has given (H13).
+    /// Delivers the responses that an actor has given (H13).
     fn pass_answers(&mut self, from: &ActorId) {
         std::mem::take(&mut self.mailbox(from).answers).into_iter().for_each(|(wait, it)| self.deliver(wait, it));
     }

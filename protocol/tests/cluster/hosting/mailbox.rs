@@ -25,12 +25,12 @@ pub struct Mailbox {
     pub holdover: Option<(Host, Revision)>,
     /// True if the cluster has version 8.
     pub keeps_ids: bool,
-    /// The answers that are due, each with the number of its wait.
+    /// The responses that are due, each with the number of its wait.
     pub answers: Vec<(usize, AwaitedOutcome)>,
     pub letters: VecDeque<Letter>,
     /// The time and the message of the timer, until it fires.
     pub timer: Option<(ClusterTime, Bytes)>,
-    /// The replies that must be stored, each with its expiry and its once key.
+    /// The replies that must be stored, each with its expiry and its idempotency key.
     pub stored: BTreeMap<MessageId, (ClusterTime, Option<Arc<str>>)>,
     /// The results of all messages of clients.
     pub results: BTreeMap<MessageId, TurnResult>,
@@ -80,7 +80,7 @@ impl Letter {
 }
 
 impl Mailbox {
-    /// Follows a message that a client has sent. It has a new id, unless its once key is known (H9).
+    /// Follows a message that a client has sent. It has a new id, unless its idempotency key is known (H9).
     pub fn accept(&mut self, message: &NewMessage, id: MessageId, before: Revision, revoked: Option<Fence>) -> Verdict {
         let waiting = self.letters.iter().filter_map(|letter| Some((letter.id?, &letter.message.once)));
         let mut known = waiting.chain(self.stored.iter().map(|(id, (_, once))| (*id, once)));
@@ -172,7 +172,7 @@ impl Mailbox {
         }
     }
 
-    /// Follows the removal of a dead letter, or its replay with the same id and once key (H12).
+    /// Follows the removal of a dead letter, or its replay with the same id and idempotency key (H12).
     pub fn take_dead(&mut self, id: MessageId, is_replayed: bool, time: ClusterTime) {
         let index = self.dead.iter().position(|letter| letter.id == Some(id)).expect("they were compared");
         let Letter { mut message, origin, .. } = self.dead.remove(index);

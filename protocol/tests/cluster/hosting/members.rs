@@ -75,7 +75,7 @@ impl World {
         }
     }
 
-    /// Ends the work of a member abruptly: an application leaves, a singleton ends by itself, and an operator ends the
+    /// Ends the work of a member abruptly: an application leaves, a singleton stops itself, and an operator ends the
     /// session of a host of the bank.
     pub(super) fn upset(&mut self, id: MemberId) {
         let Member { at, purpose, session, .. } = *self.member(id);

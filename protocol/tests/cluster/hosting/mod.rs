@@ -44,7 +44,7 @@ pub enum ActorLoad {
 #[derive(Default)]
 pub struct Hosting {
     members: BTreeMap<MemberId, Member>,
-    /// The calls without an answer, by number.
+    /// The calls without a response, by number.
     requests: BTreeMap<u64, Request>,
     /// The messages that an instance of the singleton has got.
     passed: BTreeSet<MessageId>,
@@ -72,17 +72,17 @@ struct Request {
     work: CallWork,
 }
 
-/// The receiver of an answer.
+/// The receiver of a response.
 pub enum Purpose {
     /// A member opens its session, changes its membership, or waits for grants and mail.
     Member(MemberId),
     /// A host writes the reports with this number.
     Report(MemberId, u64),
-    /// A caller sends a message. It may do so again if the message has a once key.
+    /// A caller sends a message. It may do so again if the message has an idempotency key.
     Send { actor: ActorId, is_call: bool, has_once_key: bool },
     /// A caller waits for a reply.
     Reply(ActorId, MessageId),
-    /// Only the records of the log check the answer.
+    /// Only the records of the log check the response.
     Unheeded,
 }
 
@@ -212,5 +212,5 @@ fn singleton() -> ActorId {
     ActorId::singleton(set_of(SetPurpose::Singleton).name)
 }
 
-/// The pause before a request without an answer is sent again.
+/// The pause before a request without a response is sent again.
 const RETRY_PAUSE: u64 = 50 * MS;

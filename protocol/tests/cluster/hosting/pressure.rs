@@ -151,7 +151,7 @@ impl Bank {
         self.act(action);
     }
 
-    /// Carries out one order of a host. That of an ended host comes too late.
+    /// Carries out one order of a host. The order of a host that has ended comes too late.
     fn work(&mut self) {
         let Some(last) = self.orders.len().checked_sub(1) else { return };
         let (session, order) = self.orders.swap_remove(self.dice.between(0, last as u64) as usize);

@@ -160,7 +160,7 @@ fn starts_as_set(job: &JobView, task: &LiveTask) -> Verdict {
     if job.settings.is_paused {
         return Err(format!("J15 {id} was granted while {} was paused", job.id));
     }
-    // Only a replay has a once key, and its caller may have chosen its priority.
+    // Only a replay has an idempotency key, and its caller may have chosen its priority.
     match job.settings.priority.filter(|_| task.spec.once_key.is_none()) {
         Some(set) if set != priority => Err(format!("J16 {id} has the priority {priority}, and its job {set}")),
         _ => Ok(()),

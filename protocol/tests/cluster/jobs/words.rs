@@ -1,4 +1,4 @@
-//! Requests about jobs and their answers, as scripts write them.
+//! Requests about jobs and their responses, as scripts write them.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub fn request(words: &Words) -> CallWork {
     CallWork::Read(Query::Jobs(query), Consistency::Linearizable)
 }
 
-/// Returns an answer as one line.
+/// Returns a response as one line.
 pub fn in_words(answer: &Answer) -> String {
     match answer {
         Answer::Jobs(JobAnswer::Job(job)) => job_in_words(job),

@@ -299,7 +299,7 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Sets a quota at which settled tasks give way, dead ones give way, or new ones are refused.
+    /// Sets a quota at which settled tasks are evicted, dead ones are evicted, or new ones are refused.
     fn fill_quota(&mut self) {
         self.ballast = 1 << 20;
         while self.state.bytes() < *QUOTAS.start() {

@@ -1,7 +1,7 @@
 //! Logs that a release has applied give the same state in this build, after every entry. Otherwise the nodes of a
 //! cluster would diverge during an upgrade.
 //!
-//! Each file `RELEASE.logs` in this folder has commands, and checksums of their results. It never changes.
+//! Each file `RELEASE.logs` in this directory has commands, and checksums of their results. It never changes.
 //! `TENURE_LOGS=FILE` applies another file. `TENURE_TRACE=1` prints every entry with its results, also in a checkout of
 //! the release, where it shows the values behind the checksums.
 //!
@@ -12,7 +12,7 @@
 //! 3. Run `TENURE_LOGS=/tmp/RELEASE.logs cargo test -p tenure-protocol --test cluster released_logs -- --ignored`.
 //!    `TENURE_SEEDS` chooses the number of logs, and `TENURE_FIRST_SEED` the seed of the first one. Try other seeds if
 //!    a rare event is missing.
-//! 4. Add the file to this folder and to `RELEASES`.
+//! 4. Add the file to this directory and to `RELEASES`.
 
 mod census;
 mod draws;
@@ -56,7 +56,7 @@ fn record() {
 /// One item of a recorded log.
 #[derive(Serialize, Deserialize)]
 enum Record {
-    /// An image of the release, from which the log goes on.
+    /// An image of the release, from which the log continues.
     Image(Vec<Bytes>),
     /// An entry, and the checksums of its [`PARTS`].
     Entry(Box<Entry>, Checksums),

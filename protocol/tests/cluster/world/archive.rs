@@ -193,7 +193,8 @@ impl World {
         }
     }
 
-    /// Reads every task that is done at every running voter. Returns the reads that have no answer after so many seconds.
+    /// Reads every task that is done at every running voter. Returns the reads that have no response after so many
+    /// seconds.
     pub fn check_archived_reads(&mut self, seconds: u32) -> Result<Vec<(usize, TaskId)>, String> {
         let voters = Vec::from_iter((0..self.hosts.len()).filter(|at| self.is_voter(&self.hosts[*at])));
         let done = (1..).map(TaskId).zip(&self.check.oracle.tasks).filter(|(_, task)| task.has_result);
@@ -213,7 +214,7 @@ impl World {
         Ok(reads)
     }
 
-    /// Reads a task that is done at one node, and checks the answer. Returns false if the node lacks its file.
+    /// Reads a task that is done at one node, and checks the response. Returns false if the node lacks its file.
     fn reads_archived(&mut self, at: usize, task: TaskId) -> Result<bool, String> {
         let Some(state) = self.hosts[at].replica().map(replica::Replica::state) else { return Ok(true) };
         let Some(bundle) = state.catalog().bundle_of(task).cloned() else { return Ok(true) };

@@ -59,7 +59,7 @@ impl World {
         self.continue_backup(Backup { process, call: 0, state, archived, cursor, check, files });
     }
 
-    /// Passes an answer to the backup. Returns false if the call was not made by a backup.
+    /// Passes a response to the backup. Returns false if the call was not made by a backup.
     pub(super) fn complete_for_backup(&mut self, call: u64, result: &Result<Answer, CallError>) -> bool {
         let Some(mut backup) = self.backups.in_progress.take_if(|backup| backup.call == call) else {
             return self.backups.is_abandoned(call);

@@ -27,7 +27,7 @@ impl World {
         self.end_relayed(at, fence, Outcome::Failed { message, retry, output: bytes::Bytes::new() });
     }
 
-    /// Checks that the first losses of a task are free, and that it does not lose programs for ever.
+    /// Checks that the first losses of a task are free, and that it does not lose programs forever.
     fn check_loss(&mut self, attempt: Attempt, hand_back: Option<&Input>) {
         let losses = self.released_before(attempt, ReleaseCause::NotHeld);
         self.judge(match hand_back {

@@ -17,7 +17,7 @@ use crate::host::KINDS;
 use crate::options::{MS, Options, SECOND};
 
 impl Options {
-    /// Draws the settings of `seed` with offers that change. All builds have outside workers.
+    /// Draws the settings of `seed` with offers that change. All builds have external workers.
     pub fn draw_with_offers(seed: u64) -> Self {
         Self {
             offers: Dice(seed ^ 0x0ffe_0ffe_0ffe_0ffe).pick(&[100, 300, 500]),

@@ -1,4 +1,4 @@
-//! Outside workers: programs that run attempts through a node, and move to another one when it does not answer.
+//! External workers: programs that run attempts through a node, and move to another one when it does not answer.
 //!
 //! A program and its node talk without delay, unless the program is cut off or the node is paused. The checks look at
 //! what the programs run, and not at the grants in the log (D18, D19).
@@ -75,7 +75,7 @@ pub enum ToProgram {
 }
 
 impl Relayed {
-    /// Returns true if the program has the attempt, and may go on with it.
+    /// Returns true if the program has the attempt, and may continue to run it.
     pub(super) fn is_running(&self) -> bool {
         !self.handout.is_queued() && !self.handout.is_stopping()
     }
@@ -172,7 +172,7 @@ impl World {
         self.exchange(program);
     }
 
-    /// Handles news of an outside worker at a node.
+    /// Handles news of an external worker at a node.
     pub(super) fn hear_news(&mut self, at: usize, address: Address, news: ExternalWorkerEvent) {
         let program = self.programs.iter().position(|program| program.address == address && program.at == at);
         let reached = program.filter(|&program| self.programs[program].cut_until <= self.time);
@@ -393,7 +393,7 @@ fn stopped() -> Outcome {
     Outcome::Failed { message: "stopped".into(), retry: true, output: bytes::Bytes::new() }
 }
 
-/// The ids of programs are far above those of nodes.
+/// The ids of programs are far above the ids of nodes.
 const FIRST_ID: u64 = 1 << 32;
 
 /// The distance between the ids that one program has. It is more than the number of programs.
@@ -411,5 +411,5 @@ const TTL: Duration = Duration::from_secs(4);
 /// The time between two signs of life.
 const BEAT: u64 = 250 * MS;
 
-/// The time without an answer after which a program moves.
+/// The time without a response after which a program moves.
 const PATIENCE: u64 = SECOND;

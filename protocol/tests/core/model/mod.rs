@@ -54,7 +54,7 @@ pub struct Bounds {
     targets: Vec<TargetConfig>,
     /// If true, the first node is already the leader at the start.
     is_led: bool,
-    /// If true, a sync may end at any time, otherwise at once.
+    /// If true, a sync may end at any time, otherwise immediately.
     has_late_disks: bool,
     /// Number of nodes that may campaign, counted from the first.
     campaigners: u64,

@@ -227,8 +227,8 @@ impl State {
         }
     }
 
-    /// Starts an election. The other nodes grant the pre-vote at once, because a pre-vote can only prevent elections. A
-    /// node that is bound by its own promise does not go on.
+    /// Starts an election. The other nodes grant the pre-vote immediately, because a pre-vote can only prevent
+    /// elections. A node that is bound by its own promise does not proceed.
     fn campaign(&mut self, at: usize, bounds: &Bounds) {
         let now = self.now(at, bounds);
         let core = &mut Arc::make_mut(&mut self.nodes[at]).core;
@@ -321,7 +321,7 @@ impl State {
             }
         }
         self.observe(at, bounds);
-        // The master stops at once. A delay would matter only for the timeout of a leadership transfer.
+        // The master stops immediately. A delay would matter only for the timeout of a leadership transfer.
         if let Some(epoch) = surrenders {
             return self.step(at, Input::Surrendered { epoch }, bounds);
         }
@@ -354,7 +354,7 @@ impl State {
         }
     }
 
-    /// Returns true if a quorum holds an entry that was just committed. The quorum is that of the newest committed
+    /// Returns true if a quorum holds an entry that was just committed. The quorum is taken from the newest committed
     /// configuration, this entry included. Later configurations in the log need no smaller one, because a joint
     /// configuration is left only when it is committed.
     fn is_durable(&self, entry: &Entry, bounds: &Bounds) -> bool {

@@ -24,7 +24,7 @@ impl World {
         }
     }
 
-    /// Renews the sessions of workers at once, unless an expiry that waits for its commit will end them.
+    /// Renews the sessions of workers immediately, unless an expiry that waits for its commit will end them.
     fn renew(&mut self, name: NodeId, renewals: &[master::WorkerRenewal]) {
         let (epoch, time) = (self.log.epoch, self.log_time());
         let mut leases = Vec::new();
@@ -175,7 +175,7 @@ impl World {
         }
     }
 
-    /// Elects a random node. Uncommitted commands are lost, or they are committed without an answer to the client.
+    /// Elects a random node. Uncommitted commands are lost, or they are committed without a response to the client.
     pub(super) fn elect(&mut self) {
         self.depose();
         let candidates: Vec<NodeId> = self.awake().into_iter().collect();

@@ -42,7 +42,7 @@ pub(super) fn state_after(operations: impl IntoIterator<Item = Operation>) -> St
     state
 }
 
-/// Returns the answer for a client, and the number of queries that it took.
+/// Returns the response for a client, and the number of queries that it took.
 pub(super) fn read(state: &State, access: &Access, query: Query) -> (Answer, usize) {
     let (mut reading, _) = CheckedRead::begin(access, query).unwrap();
     (1..=20).find_map(|count| Some((reading.take(state.query(reading.query()))?, count))).expect("it ends")

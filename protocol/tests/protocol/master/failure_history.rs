@@ -15,7 +15,7 @@ fn failed() -> Outcome {
     Outcome::Failed { message: "no such file".into(), retry: true, output: Bytes::new() }
 }
 
-/// Returns a task whose retries follow at once.
+/// Returns a task whose retries follow immediately.
 fn eager() -> TaskSpec {
     TaskSpec { backoff: Duration::ZERO, ..echo() }
 }

@@ -41,7 +41,7 @@ fn other_hooks_get_the_next_free_slot_but_not_eight_times_in_a_row() {
     assert_eq!([hooks[7], QUEUED].map(|task| bench.is_granted(task)), [false, true]);
 }
 
-/// Returns a master and some hooks. Their only worker has one slot and three processors. Two urgent tasks ask for one each.
+/// Returns a master and some hooks. Their only worker has one slot and three CPUs. Two urgent tasks ask for one each.
 fn behind_urgent_work(kind: &str, cpus: u64, count: u64) -> (Bench, Vec<TaskId>) {
     let mut bench = Bench::with_version(Version::V9);
     for (node, kinds) in [(B, &["echo", EXEC][..]), (C, &["broken"])] {

@@ -4,7 +4,7 @@ use protocol::state::{TaskLimits, TaskPlan};
 
 use super::*;
 
-/// Returns a submission of this many tasks that is about to become an entry, and the question to the master about it.
+/// Returns a submission of this many tasks that is about to become an entry, and the request to the master about it.
 fn incoming(bench: &mut Bench, count: usize) -> (Command, Vec<IncomingTask>) {
     incoming_as(bench, vec![echo(); count])
 }

@@ -67,7 +67,7 @@ fn a_large_member_keeps_a_place_in_its_job_while_a_worker_is_large_enough() {
 #[test]
 fn the_place_of_a_large_member_is_filled_when_the_session_of_its_only_worker_ends() {
     let (mut bench, next) = behind_a_large_member();
-    // An attempt that ends with the session would cause a placement by itself. So B has none, and yet no room.
+    // An attempt that ends with the session would cause a placement anyway. So B has none, and yet no room.
     let task = TaskId(1);
     let fence = bench.grant(task).1.fence;
     bench.hear(B, ToMaster::HandBack { task, fence, never_started: true });
@@ -238,7 +238,7 @@ pub(super) fn behind_a_large_member() -> (Bench, TaskId) {
     (bench, next)
 }
 
-/// Returns a master whose worker has 4 processors and 16 bytes. [`HOLDER`] waits there with these amounts.
+/// Returns a master whose worker has 4 CPUs and 16 bytes. [`HOLDER`] waits there with these amounts.
 fn with_waiting_holder(slots: u32, held: (u64, u64)) -> Bench {
     let mut bench = with_offers(&[("cpus", 4), ("memory", 16)], &[]);
     bench.ask_as_holder(held, None);
@@ -246,7 +246,7 @@ fn with_waiting_holder(slots: u32, held: (u64, u64)) -> Bench {
     bench
 }
 
-/// Returns a master whose two workers have one of four processors free.
+/// Returns a master whose two workers have one of four CPUs free.
 fn nearly_full() -> Bench {
     let mut bench = with_offers(&[("cpus", 4)], &[("cpus", 4)]);
     bench.ask(("cpus", 3), 0);
@@ -287,7 +287,7 @@ impl Bench {
         self.settle();
     }
 
-    /// Lets the two workers offer so many processors for some seconds.
+    /// Lets the two workers offer so many CPUs for some seconds.
     pub(super) fn keep_offering(&mut self, seconds: u32, of_b: u64, of_c: u64) {
         for _ in 0..seconds {
             self.wait(Duration::from_secs(1));

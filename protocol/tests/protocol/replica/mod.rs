@@ -28,7 +28,7 @@ use protocol::version::Version;
 use protocol::waits::TaskWait;
 use protocol::{master, wire};
 
-/// A cluster of one node, with a virtual disk that answers at once.
+/// A cluster of one node, with a virtual disk that answers immediately.
 struct Alone {
     replica: Replica,
     now: Nanos,
@@ -64,7 +64,7 @@ impl Alone {
         self.step(Input::Tick);
     }
 
-    /// Handles one input and the answers of the disk. Returns the responses to clients.
+    /// Handles one input and the responses of the disk. Returns the responses to clients.
     fn step(&mut self, input: Input) -> Vec<Response> {
         let mut inputs = vec![input];
         let mut responses = Vec::new();

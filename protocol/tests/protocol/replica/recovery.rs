@@ -65,7 +65,7 @@ impl Survivor {
         self.durable.apply(&Persist { append: vec![entry], ..Persist::default() });
     }
 
-    /// Adds a command to the log. Returns the answer that the replicas gave.
+    /// Adds a command to the log. Returns the response that the replicas gave.
     fn command(&mut self, command: Command) -> Answer {
         let mut before = self.remembered().state;
         let payload = wire::encode(&vec![&command], wire::MAX_MESSAGE).unwrap();
@@ -92,7 +92,7 @@ impl Survivor {
     }
 }
 
-/// The node of a recovered cluster, with a disk that answers at once.
+/// The node of a recovered cluster, with a disk that answers immediately.
 struct Recovered {
     replica: Replica,
     now: Nanos,

@@ -44,7 +44,7 @@ fn a_restored_cluster_has_new_identities_and_the_old_content() {
 
 #[test]
 fn numbers_grow_across_every_sequence_of_restorations_and_recoveries() {
-    // Each digit of a sequence chooses one of the earlier clusters, and its backup or its data folder.
+    // Each digit of a sequence chooses one of the earlier clusters, and its backup or its data directory.
     for sequence in 0..2 * 4 * 6 * 8 {
         let (mut choices, mut now) = (sequence, NOW);
         let mut clusters = vec![(restored(&saved(now, filled()), 1, now), now)];

@@ -1,4 +1,4 @@
-//! Tests of upgrades, with replicas whose disks and links answer at once.
+//! Tests of upgrades, with replicas whose disks and links answer immediately.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -221,7 +221,7 @@ impl Fleet {
         *self.nodes.keys().find(leads).expect("one node leads")
     }
 
-    /// Sends a request to the leader and returns its answer.
+    /// Sends a request to the leader and returns its response.
     fn ask(&mut self, body: RequestBody) -> Result<Answer, Denied> {
         self.asked += 1;
         let origin = Origin { node: CLIENT, number: self.asked, turn: 1 };

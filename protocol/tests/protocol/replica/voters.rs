@@ -1,4 +1,4 @@
-//! Tests of changes of the voters, with replicas whose disks and links answer at once.
+//! Tests of changes of the voters, with replicas whose disks and links answer immediately.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -217,7 +217,7 @@ impl Town {
         self.roster().voters.iter().map(|node| node.0).collect()
     }
 
-    /// Sends a request to this node once. Returns the answer, which must come within a second.
+    /// Sends a request to this node once. Returns the response, which must come within a second.
     fn ask(&mut self, node: u64, body: RequestBody) -> Result<Answer, Denied> {
         let origin = self.begin_to_ask(node, body);
         self.run(Duration::from_secs(1));
@@ -306,7 +306,7 @@ fn d4_a_word_of_removal_that_was_taken_back_while_its_reader_was_frozen_ends_not
     let from = NodeId(town.leader());
     for node in [if from == NodeId(3) { 2 } else { 3 }, 4] {
         for _ in 0..2 {
-            // The process reads all waiting messages at once, and then the current ones.
+            // The process reads all waiting messages in one go, and then the current ones.
             for _ in 0..20 {
                 town.handle(node, Input::Founding { from, message: founding::Message::Removed });
             }

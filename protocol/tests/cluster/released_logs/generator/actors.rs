@@ -1,4 +1,4 @@
-//! Calls with once keys to one durable actor. The client is also its host.
+//! Calls with idempotency keys to one durable actor. The client is also its host.
 
 use protocol::state::*;
 
@@ -37,7 +37,7 @@ impl Generator<'_> {
         Some(answer)
     }
 
-    /// Returns a turn that fails, or that may await a task with the once key of a live one.
+    /// Returns a turn that fails, or that may await a task with the idempotency key of a live one.
     fn turn(&mut self) -> Turns {
         if self.dice.happens(350) {
             return Turns { results: vec![Err(ActorFailure::Failed("f".into()))], ..Turns::default() };

@@ -1,4 +1,4 @@
-//! A replica for tests. Its batches are durable at once, and its store works on images when the test says so.
+//! A replica for tests. Its batches are durable immediately, and its store works on images when the test says so.
 
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
@@ -200,7 +200,7 @@ impl Bench {
         self.snapshot()
     }
 
-    /// Returns the answer to a peer that asks for a chunk. The store reads this chunk before it does other work.
+    /// Returns the response to a peer that asks for a chunk. The store reads this chunk before it does other work.
     pub(super) fn read(&mut self, from: u64, last: LogId, place: u32) -> Message {
         self.image(from, Message::Want { last, place });
         let read = self.works.pop_back().expect("it is asked for");
