@@ -70,7 +70,7 @@ pub(crate) struct Broadcasts {
     /// Nodes whose tags have changed since the engine last read this set.
     pub(crate) changed: BTreeSet<NodeId>,
     /// Nodes whose leave message has arrived since the engine last read this set.
-    pub(crate) farewells: BTreeSet<NodeId>,
+    pub(crate) new_leave_messages: BTreeSet<NodeId>,
     /// True if the master has changed since the engine last read this flag.
     pub(crate) is_master_news: bool,
     /// Number of items that could not be decoded.
@@ -140,7 +140,7 @@ impl Broadcasts {
     /// Adds an item. Returns `Some` if it is new.
     pub(crate) fn post(&mut self, data: &[u8]) -> Option<BroadcastKey> {
         match wire::decode(data, MAX_ITEM) {
-            Ok(Item::Tags { node, incarnation, .. }) if self.is_buried(node, incarnation) => None,
+            Ok(Item::Tags { node, incarnation, .. }) if self.has_tombstone(node, incarnation) => None,
             Ok(Item::Removed { name }) => self.post_removed(name),
             Ok(Item::Master { epoch, node }) => self.post_master(epoch, node),
             Ok(Item::Tags { node, incarnation, version, tags }) => {
@@ -217,7 +217,7 @@ impl Broadcasts {
         self.leaving.get(&node) == Some(&incarnation)
     }
 
-    fn is_buried(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    fn has_tombstone(&self, node: NodeId, incarnation: Incarnation) -> bool {
         self.tombstones.get(node).is_some_and(|tombstone| tombstone.incarnation >= incarnation)
     }
 
@@ -235,7 +235,8 @@ impl Broadcasts {
     }
 
     fn post_removed(&mut self, name: Identity) -> Option<BroadcastKey> {
-        if self.is_removed(&name) || self.is_buried(name.node, name.incarnation) || self.removed.len() >= MAX_OWNERS {
+        if self.is_removed(&name) || self.has_tombstone(name.node, name.incarnation) || self.removed.len() >= MAX_OWNERS
+        {
             return None;
         }
         self.removed.insert(name.node, name.incarnation);
@@ -277,7 +278,7 @@ impl Broadcasts {
     }
 
     fn post_leave(&mut self, node: NodeId, incarnation: Incarnation) -> Option<BroadcastKey> {
-        if self.is_buried(node, incarnation) {
+        if self.has_tombstone(node, incarnation) {
             self.tombstones.insert(node, Tombstone::left(incarnation));
             return None;
         }
@@ -286,7 +287,7 @@ impl Broadcasts {
             return None;
         }
         self.leaving.insert(node, incarnation);
-        self.farewells.insert(node);
+        self.new_leave_messages.insert(node);
         Some(BroadcastKey::Leave(node))
     }
 }

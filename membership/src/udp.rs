@@ -84,7 +84,7 @@ impl UdpDriver {
         let mut waiting = Vec::new();
         loop {
             self.receive(&mut buffer, &mut effects);
-            let is_over = self.obey(&mut waiting, &mut effects);
+            let is_over = self.handle_commands(&mut waiting, &mut effects);
             self.engine.step(self.now(), Input::Time, &mut effects);
             self.send(&mut effects, &mut queue);
             self.publish(&mut effects, &mut queue);
@@ -153,7 +153,7 @@ impl UdpDriver {
     }
 
     /// Carries out the commands of the handles. Returns true if the thread should end immediately.
-    fn obey(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut Effects) -> bool {
+    fn handle_commands(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut Effects) -> bool {
         loop {
             let input = match self.commands.try_recv() {
                 Ok(UdpCommand::Tags(tags)) => Input::Tags(tags),

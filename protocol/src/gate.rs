@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * A message whose `after` names a batch passes only when [`DiskGate::open`] was called for that batch or a later one.
+//! * A message whose `after` names a batch passes only when [`DiskGate::open`] was called for that batch or a later
+//!   one.
 //! * Held messages leave in the order in which they came.
 //! * Held acknowledgements do not accumulate when the disk hangs and a leader sends the same entries again and again. A
 //!   new acknowledgement replaces an earlier one that waits for the same batch, if it covers at least as much.
@@ -36,7 +37,7 @@ impl DiskGate {
     }
 
     fn hold(&mut self, outgoing: Outgoing) {
-        self.held.retain(|held| !is_said_by(held, &outgoing));
+        self.held.retain(|held| !is_superseded_by(held, &outgoing));
         self.held.push_back(outgoing);
     }
 
@@ -52,7 +53,7 @@ impl DiskGate {
 
 /// Returns true if the acknowledgement `later` makes `earlier` superfluous. Both wait for the same batch, so they would
 /// leave at the same moment.
-fn is_said_by(earlier: &Outgoing, later: &Outgoing) -> bool {
+fn is_superseded_by(earlier: &Outgoing, later: &Outgoing) -> bool {
     let (Body::Consensus(Message::AppendReply(old)), Body::Consensus(Message::AppendReply(new))) =
         (&earlier.body, &later.body)
     else {

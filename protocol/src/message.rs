@@ -53,7 +53,8 @@ pub enum MessageClass {
     /// Requests, responses, task dispatches and log entries. At most 448 KiB are in flight. If the window is full, the
     /// link is busy.
     Data,
-    /// Chunks of snapshots, backups and archive files. At most 512 KiB are in flight. If the window is full, the link is busy.
+    /// Chunks of snapshots, backups and archive files. At most 512 KiB are in flight. If the window is full, the link
+    /// is busy.
     Bulk,
     /// The messages of [sharded actors](crate::sharding), which are not a [`Body`]. At most 256 KiB are in flight, so
     /// they take no credit from the cluster's own messages, and cannot queue up in front of them.

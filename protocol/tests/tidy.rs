@@ -328,7 +328,8 @@ fn comments_name_their_subject() {
     assert!(riddles.len() <= RIDDLES, "name the actor: {riddles:#?}");
 }
 
-/// The number of lines in comments that may say "whoever", "somebody" or "nobody": texts of examples. It only goes down.
+/// The number of lines in comments that may say "whoever", "somebody" or "nobody": texts of examples. It only goes
+/// down.
 const RIDDLES: usize = 14;
 
 /// The top-level modules of a crate, each with the other ones that it names.

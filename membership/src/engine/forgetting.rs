@@ -25,7 +25,7 @@ use crate::packet::Message;
 impl Engine {
     /// Returns true if a report about an unknown member should be listed. An absent worker gets a tombstone instead,
     /// because an older report may still arrive.
-    pub(super) fn adopt_or_bury(&self, row: &FocaMember) -> bool {
+    pub(super) fn admit_unknown(&self, row: &FocaMember) -> bool {
         let mut broadcasts = self.broadcasts.lock();
         if broadcasts.tombstones.covering(row.id()).is_some() {
             return false;
@@ -60,12 +60,12 @@ impl Engine {
         let me = (node == self.me().node).then_some(*self.me());
         let Some(name) = self.peers.get(node).map(|peer| *peer.id).or(me) else { return };
         self.announce(&Item::Removed { name }, effects);
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
         self.gossip_now(now, effects);
     }
 
     /// Forgets the removed members that are absent.
-    pub(super) fn heed_removals(&mut self, effects: &mut Effects) {
+    pub(super) fn apply_removals(&mut self, effects: &mut Effects) {
         let removals = std::mem::take(&mut self.broadcasts.lock().removals);
         for name in removals {
             match self.peers.get(name.node).map(|peer| !peer.is_active() && peer.id.incarnation <= name.incarnation) {
@@ -102,7 +102,7 @@ impl Engine {
     fn forget(&mut self, node: NodeId, effects: &mut Effects) {
         let Some(peer) = self.peers.remove(node) else { return };
         self.broadcasts.lock().bury(&peer.id);
-        self.tell(Event::Forgotten(node), effects);
+        self.emit(Event::Forgotten(node), effects);
     }
 }
 

@@ -34,7 +34,7 @@ impl Engine {
             members: self.peers.all().map(|peer| (peer.id.node, peer.member())).collect(),
             master: self.broadcasts.lock().master,
             is_connected: self.is_connected,
-            is_duplicate: self.is_doubled,
+            is_duplicate: self.has_reported_duplicate,
         }
     }
 
@@ -70,7 +70,7 @@ impl Engine {
             addr: me.addr,
             link: me.link,
             state: MemberState::Alive,
-            since: self.born,
+            since: self.started_at,
             tags: self.tags.tags.clone(),
             rtt: None,
         }
@@ -93,10 +93,10 @@ impl Engine {
         for row in changed.iter().filter(|row| row.id().node != me) {
             if let Some(event) = self.update(row, now) {
                 is_urgent |= matches!(event, Event::Failed(_) | Event::Left(_));
-                self.tell(event, effects);
+                self.emit(event, effects);
             }
         }
-        self.tell_news(now, effects);
+        self.emit_broadcast_changes(now, effects);
         is_urgent
     }
 
@@ -128,10 +128,10 @@ impl Engine {
     }
 
     /// Declares members down in foca's table as soon as their leave message has arrived.
-    pub(super) fn heed_farewells(&mut self) {
-        let farewells = std::mem::take(&mut self.broadcasts.lock().farewells);
+    pub(super) fn apply_leave_messages(&mut self) {
+        let new_leave_messages = std::mem::take(&mut self.broadcasts.lock().new_leave_messages);
         let me = self.me().node;
-        for node in farewells.into_iter().filter(|node| *node != me) {
+        for node in new_leave_messages.into_iter().filter(|node| *node != me) {
             self.load(node);
             let name = self.foca.iter_membership_state().map(|row| *row.id()).find(|name| name.node == node);
             let Some(name) = name else {
@@ -229,7 +229,7 @@ impl Engine {
     }
 
     /// Reports new tags and a new master from the broadcasts.
-    fn tell_news(&mut self, now: Nanos, effects: &mut Effects) {
+    fn emit_broadcast_changes(&mut self, now: Nanos, effects: &mut Effects) {
         let (changed, master) = {
             let mut broadcasts = self.broadcasts.lock();
             let is_news = std::mem::take(&mut broadcasts.is_master_news);
@@ -245,12 +245,12 @@ impl Engine {
             if let Some(tags) = tags.filter(|tags| *tags != peer.tags) {
                 peer.tags = tags;
                 let member = peer.member();
-                self.tell(Event::TagsChanged(member), effects);
+                self.emit(Event::TagsChanged(member), effects);
             }
             self.store(peer);
         }
         if let Some((epoch, node)) = master {
-            self.tell(Event::Master { epoch, node }, effects);
+            self.emit(Event::Master { epoch, node }, effects);
         }
     }
 

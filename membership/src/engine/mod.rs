@@ -111,11 +111,11 @@ pub struct Engine {
     /// The latest direct probe: its target, number and time. The response gives the round-trip time.
     ping: Option<(Identity, u8, Nanos)>,
     /// Recent times at which another process with this node's identity was seen.
-    doubles: VecDeque<Nanos>,
+    duplicate_sightings: VecDeque<Nanos>,
     /// True if the application was told of another process with this node's identity.
-    is_doubled: bool,
+    has_reported_duplicate: bool,
 
-    born: Nanos,
+    started_at: Nanos,
     rejoin_at: Nanos,
     sync_at: Nanos,
     sync_gap: Duration,
@@ -181,9 +181,9 @@ impl Engine {
             is_joined: false,
             is_connected: false,
             ping: None,
-            doubles: VecDeque::new(),
-            is_doubled: false,
-            born: now,
+            duplicate_sightings: VecDeque::new(),
+            has_reported_duplicate: false,
+            started_at: now,
             rejoin_at: now,
             sync_at: Nanos::NEVER,
             sync_gap: timing.sync,
@@ -219,7 +219,9 @@ impl Engine {
     pub fn step(&mut self, now: Nanos, input: Input<'_>, effects: &mut Effects) {
         match (self.phase, input) {
             (EnginePhase::Gone, _) => {}
-            (EnginePhase::Leaving { left, at }, Input::Time) if at <= now => self.say_farewell(now, left, effects),
+            (EnginePhase::Leaving { left, at }, Input::Time) if at <= now => {
+                self.send_leave_message(now, left, effects)
+            }
             (EnginePhase::Leaving { .. }, _) => {}
             (EnginePhase::Running, Input::Datagram { from, bytes }) => self.on_datagram(now, from, bytes, effects),
             (EnginePhase::Running, Input::Time) => self.on_time(now, effects),
@@ -279,8 +281,8 @@ impl Engine {
             self.stats.malformed += 1;
             return;
         };
-        if self.is_double(&header.src) || rows.iter().any(|row| self.is_double(row.id())) {
-            self.on_double(now, effects);
+        if self.is_duplicate_identity(&header.src) || rows.iter().any(|row| self.is_duplicate_identity(row.id())) {
+            self.on_duplicate(now, effects);
         }
         if !self.admit_sender(header.src, from, effects) {
             return;
@@ -304,11 +306,11 @@ impl Engine {
             self.apply(withheld, false);
             self.sync_soon(now);
         }
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
         if is_valid && let foca::Message::ForwardedAck { origin, probe_number } = header.message {
             let was_confined = self.is_confined();
             self.on_relayed_ack(origin, probe_number);
-            self.settle(now, effects);
+            self.process_foca_changes(now, effects);
             if self.is_confined() && !was_confined {
                 self.sync_soon(now);
             }
@@ -341,7 +343,7 @@ impl Engine {
     }
 
     fn on_time(&mut self, now: Nanos, effects: &mut Effects) {
-        self.forgive_stall(now);
+        self.compensate_stall(now);
         while let Some(due) = self.timers.pop(now) {
             match due {
                 DueTimer::Foca(timer) => self.pass_on(now, timer, effects),
@@ -372,9 +374,9 @@ impl Engine {
             return;
         }
         self.publish_tags(tags, effects);
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
         let me = self.myself();
-        self.tell(Event::TagsChanged(me), effects);
+        self.emit(Event::TagsChanged(me), effects);
         self.gossip_now(now, effects);
     }
 
@@ -390,7 +392,7 @@ impl Engine {
 
     fn on_master(&mut self, now: Nanos, epoch: Epoch, node: NodeId, effects: &mut Effects) {
         self.add_item(&Item::Master { epoch, node });
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
         self.gossip_now(now, effects);
     }
 
@@ -400,7 +402,7 @@ impl Engine {
         }
         let outcome = self.foca.handle_timer(timer, &mut self.outbox);
         self.count(outcome);
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
     }
 
     /// Sends news immediately instead of in the next round of gossip.
@@ -413,13 +415,13 @@ impl Engine {
     }
 
     /// Updates the view after a call into foca, and carries out what foca asked for.
-    fn settle(&mut self, now: Nanos, effects: &mut Effects) {
-        self.heed_farewells();
+    fn process_foca_changes(&mut self, now: Nanos, effects: &mut Effects) {
+        self.apply_leave_messages();
         // The view is updated first. So a member is in the view before it is marked as heard, and the last member fails
         // before the application is told that none is left.
         let is_urgent = self.refresh(now, effects);
         self.unload();
-        self.heed_removals(effects);
+        self.apply_removals(effects);
         let has_withheld = std::mem::take(&mut self.broadcasts.lock().has_withheld);
         if has_withheld {
             self.sync_soon(now);
@@ -466,7 +468,7 @@ impl Engine {
 
     /// Delays all timers if the first one is late by more than half a probe period. This process was stalled then, so
     /// the other members did not have their full time to answer.
-    fn forgive_stall(&mut self, now: Nanos) {
+    fn compensate_stall(&mut self, now: Nanos) {
         let late = self.timers.first().map_or(Duration::ZERO, |first| now.since(first));
         if late > self.timing.probe_rtt / 2 {
             self.note_slowness(now);
@@ -531,7 +533,7 @@ impl Engine {
         effects.sends.push((to, datagram));
     }
 
-    fn tell(&mut self, event: Event, effects: &mut Effects) {
+    fn emit(&mut self, event: Event, effects: &mut Effects) {
         self.version += 1;
         self.is_view_stale = true;
         effects.events.push(event);

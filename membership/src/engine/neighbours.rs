@@ -27,11 +27,11 @@ impl Engine {
     pub(super) fn admit(&mut self, row: &FocaMember) -> bool {
         let name = row.id();
         if name.node == self.me().node {
-            return !self.is_double(name);
+            return !self.is_duplicate_identity(name);
         }
         let is_news = match self.peers.get(name.node) {
             Some(peer) => supersedes(row, peer),
-            None => self.adopt_or_bury(row),
+            None => self.admit_unknown(row),
         };
         let is_admitted = is_news && !self.is_unwelcome(name) && self.has_capacity_for(name.node);
         if is_admitted {

@@ -34,7 +34,7 @@ impl Engine {
         self.sync_at = now + self.jitter(self.timing.gossip * 2);
         if !self.is_connected {
             self.is_connected = true;
-            self.tell(Event::Connected, effects);
+            self.emit(Event::Connected, effects);
         }
     }
 
@@ -44,7 +44,7 @@ impl Engine {
         self.rejoin_at = now;
         if self.is_connected {
             self.is_connected = false;
-            self.tell(Event::Isolated, effects);
+            self.emit(Event::Isolated, effects);
         }
     }
 
@@ -53,7 +53,7 @@ impl Engine {
         self.is_joined = false;
         self.generation = 0;
         self.rejoin_at = now;
-        self.tell(Event::SelfDeclaredDown, effects);
+        self.emit(Event::SelfDeclaredDown, effects);
         // This node may have missed that members have left. Let a relay correct its table before new nodes copy it,
         // because these have no tombstones.
         if let Some(relay) = self.choose_relay(self.me().node) {
@@ -68,11 +68,11 @@ impl Engine {
         let outcome = self.foca.leave_cluster(&mut self.outbox);
         self.count(outcome);
         self.flush(now, effects);
-        self.say_farewell(now, FAREWELLS, effects);
+        self.send_leave_message(now, LEAVE_MESSAGES, effects);
     }
 
     /// Sends the leave message directly to the relays and the neighbours. Gossip carries it to the others.
-    pub(super) fn say_farewell(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
+    pub(super) fn send_leave_message(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
         let mut there: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect_tree();
         there.extend(self.relays().iter().map(|relay| relay.addr));
         if left == 0 || there.is_empty() {
@@ -88,27 +88,27 @@ impl Engine {
         let outcome = self.foca.gossip(&mut self.outbox);
         self.count(outcome);
         self.flush(now, effects);
-        self.phase = EnginePhase::Leaving { left: left - 1, at: now + self.timing.gossip.min(FAREWELL_GAP_MAX) };
+        self.phase = EnginePhase::Leaving { left: left - 1, at: now + self.timing.gossip.min(LEAVE_GAP_MAX) };
     }
 
     /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
     /// three within ten seconds are reported. This node cannot tell which of the two processes runs on the copy of the
     /// data directory: it is the one with which no other node has a link.
-    pub(super) fn on_double(&mut self, now: Nanos, effects: &mut Effects) {
-        self.doubles.push_back(now);
-        self.doubles.retain(|at| now.since(*at) <= DOUBLE_WINDOW);
-        if self.doubles.len() < DOUBLES {
+    pub(super) fn on_duplicate(&mut self, now: Nanos, effects: &mut Effects) {
+        self.duplicate_sightings.push_back(now);
+        self.duplicate_sightings.retain(|at| now.since(*at) <= DUPLICATE_WINDOW);
+        if self.duplicate_sightings.len() < DUPLICATE_SIGHTINGS {
             return;
         }
-        self.doubles.clear();
-        self.is_doubled = true;
+        self.duplicate_sightings.clear();
+        self.has_reported_duplicate = true;
         let node = self.me().node;
-        self.tell(Event::DuplicateNode(node), effects);
+        self.emit(Event::DuplicateNode(node), effects);
     }
 
     /// Returns true for an identity of this node that is greater than the present one. It belongs to a later process of
     /// the node, or to a process on a copy of its data directory.
-    pub(super) fn is_double(&self, name: &Identity) -> bool {
+    pub(super) fn is_duplicate_identity(&self, name: &Identity) -> bool {
         name.node == self.me().node && name > self.me()
     }
 
@@ -120,18 +120,18 @@ impl Engine {
                 && name.incarnation > peer.id.incarnation
                 && (name.addr, name.link) != (peer.id.addr, peer.id.link)
         };
-        self.is_double(name) || self.peers.get(name.node).is_some_and(is_copy)
+        self.is_duplicate_identity(name) || self.peers.get(name.node).is_some_and(is_copy)
     }
 }
 
 /// Number of times that the leave message is sent.
-const FAREWELLS: u32 = 3;
+const LEAVE_MESSAGES: u32 = 3;
 
 /// Maximum time between two leave messages.
-const FAREWELL_GAP_MAX: Duration = Duration::from_millis(100);
+const LEAVE_GAP_MAX: Duration = Duration::from_millis(100);
 
 /// Number of messages from another process with this node's identity that are reported as a duplicate.
-const DOUBLES: usize = 3;
+const DUPLICATE_SIGHTINGS: usize = 3;
 
 /// Time within which these messages must arrive.
-const DOUBLE_WINDOW: Duration = Duration::from_secs(10);
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(10);

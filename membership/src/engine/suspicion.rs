@@ -111,7 +111,7 @@ impl Engine {
             self.timers.set(now + self.doubt_time(), DueTimer::Doubt { name, tries: tries + 1 });
         } else {
             self.declare_down(name);
-            self.settle(now, effects);
+            self.process_foca_changes(now, effects);
         }
     }
 

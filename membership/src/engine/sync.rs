@@ -98,8 +98,8 @@ impl Engine {
     pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut Effects) {
         let sender = sync.from;
         if sender.node == self.me().node {
-            if self.is_double(&sender) {
-                self.on_double(now, effects);
+            if self.is_duplicate_identity(&sender) {
+                self.on_duplicate(now, effects);
             }
             return;
         }
@@ -107,7 +107,7 @@ impl Engine {
             return;
         }
         let name = *self.me();
-        self.heed_own_entry(now, &sync.entries, effects);
+        self.apply_own_entry(now, &sync.entries, effects);
         for item in &sync.items {
             self.add_broadcast(item);
         }
@@ -130,7 +130,7 @@ impl Engine {
         }
         let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(name)), true, &mut self.outbox);
         self.count(outcome);
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
         self.greet(from, effects);
     }
 
@@ -160,20 +160,20 @@ impl Engine {
         for item in items {
             self.queue_item(item, self.foca.custom_broadcast_backlog().max(least));
         }
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
     }
 
     /// Handles the entry about this node: refutes a suspicion, and renews the identity if it is down.
-    fn heed_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut Effects) {
+    fn apply_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut Effects) {
         let me = *self.me();
         let Some(own) = entries.iter().find(|entry| entry.id.node == me.node) else { return };
-        if self.is_double(&own.id) {
-            self.on_double(now, effects);
+        if self.is_duplicate_identity(&own.id) {
+            self.on_duplicate(now, effects);
         }
         if own.id == me && own.state != EntryState::Alive {
             let outcome = self.foca.apply_many(std::iter::once(row(own)), true, &mut self.outbox);
             self.count(outcome);
-            self.settle(now, effects);
+            self.process_foca_changes(now, effects);
         }
     }
 
@@ -198,7 +198,7 @@ impl Engine {
             self.sync_soon(now);
         }
         self.apply(rows, is_spread);
-        self.settle(now, effects);
+        self.process_foca_changes(now, effects);
     }
 
     /// Records that a process has left. This is news for gossip only if the member is listed.

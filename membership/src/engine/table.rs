@@ -189,8 +189,8 @@ impl MemberRecord {
     }
 }
 
-/// Returns the checksum of an active member. A suspicion changes it, so that push-pull brings a suspicion that gossip has
-/// lost to the member, which refutes it.
+/// Returns the checksum of an active member. A suspicion changes it, so that push-pull brings a suspicion that gossip
+/// has lost to the member, which refutes it.
 pub(super) fn checksum(id: &Identity, generation: u16, state: MemberState, tags_version: u64) -> u32 {
     let is_suspect = state == MemberState::Suspect;
     let words = [id.node.0, id.incarnation.0, id.bump.into(), generation.into(), is_suspect.into(), tags_version];

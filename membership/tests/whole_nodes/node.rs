@@ -200,7 +200,8 @@ impl Node {
         } else {
             self.plan.remove_member(node);
         }
-        // The replica of a worker only counts the members, up to 1,024. To tell it all would double the memory of a run.
+        // The replica of a worker only counts the members, up to 1,024. To tell it all would double the memory of a
+        // run.
         if may_vote(self.id) || index_of(node) <= 1_024 {
             let (name, is_ephemeral) = (node.0, !may_vote(node));
             let input = replica::Input::Member { node, address, name, is_alive, is_ephemeral, is_observer: false };

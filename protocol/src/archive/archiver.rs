@@ -101,7 +101,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     pub fn step(&mut self, now: Nanos, work: impl IntoIterator<Item = ArchiveWork>, effects: &mut Effects) {
         self.now = now;
         if self.may_write() {
-            self.attempt(LocalCopies::list);
+            self.try_change(LocalCopies::list);
         }
         let was_fetching = !self.fetcher.is_idle();
         let mut questions = Vec::new();
@@ -222,7 +222,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             }
             None => {
                 self.search_disk(&view.catalog);
-                self.attempt(|copies| copies.remove_needless(Some(&view.catalog)));
+                self.try_change(|copies| copies.remove_needless(Some(&view.catalog)));
                 self.update_files(&view.catalog);
                 self.count_lacking(&view.catalog, effects);
                 self.report(&view, effects);
@@ -240,7 +240,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         (self.health.missing, self.health.has_removed_tasks) = (0, false);
         if self.copies.is_listed() {
             self.review_at = handover.offer(now, master, &self.copies, effects);
-            self.attempt(|copies| handover.delete(now, master, copies));
+            self.try_change(|copies| handover.delete(now, master, copies));
         }
         self.handover = Some(handover);
     }
@@ -261,13 +261,13 @@ impl<S: ArchiveDisk> Archiver<S> {
                     writes += 1;
                     let content = BundleContents::from_iter(frames).encode(name);
                     self.fills_gaps_first =
-                        !self.attempt(|copies| copies.write(FileCopy { name, unreadable: 0 }, &content));
+                        !self.try_change(|copies| copies.write(FileCopy { name, unreadable: 0 }, &content));
                 }
             }
         }
         let mut rewritten = 0;
         for &name in outdated.iter().take(WRITES_AT_ONCE) {
-            rewritten += usize::from(self.attempt(|copies| copies.rewrite(name, catalog)));
+            rewritten += usize::from(self.try_change(|copies| copies.rewrite(name, catalog)));
         }
         self.health.has_removed_tasks = rewritten < outdated.len();
         if rewritten > 0 && self.health.has_removed_tasks {
@@ -332,7 +332,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Changes the files, and returns true if that has worked.
-    fn attempt(&mut self, change: impl FnOnce(&mut LocalCopies<S>) -> Result<(), String>) -> bool {
+    fn try_change(&mut self, change: impl FnOnce(&mut LocalCopies<S>) -> Result<(), String>) -> bool {
         let Err(why) = change(&mut self.copies) else { return true };
         (self.health.failure, self.write_at) = (Some(why), self.now + RETRY);
         self.review_at = self.review_at.min(self.write_at);

@@ -207,8 +207,8 @@ impl Assembly {
         self.content.len() as u64
     }
 
-    /// Adds a part, and returns the unchecked file after its last one. A first part begins a new file. If the sender has
-    /// replaced the file meanwhile, the assembly begins again.
+    /// Adds a part, and returns the unchecked file after its last one. A first part begins a new file. If the sender
+    /// has replaced the file meanwhile, the assembly begins again.
     ///
     /// # Errors
     ///

@@ -43,7 +43,7 @@ pub(super) struct PendingCall {
     /// The last node that did not answer. It is asked only if there is no other one.
     pub(super) silent: Option<NodeId>,
     /// True if the silent node may be asked next nevertheless.
-    pub(super) is_pardoned: bool,
+    pub(super) may_ask_silent: bool,
 }
 
 /// The request of a call. The field `call` is the number that the application gave it.
@@ -93,7 +93,7 @@ impl PendingCall {
             last: None,
             avoid: None,
             silent: None,
-            is_pardoned: false,
+            may_ask_silent: false,
         }
     }
 

@@ -174,7 +174,7 @@ impl Client {
     /// Sends a call to the node that is most likely to answer. Without any link, the call waits for the next one.
     fn ask(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.asked.get(&number) else { return };
-        let Some(to) = self.target(call.avoid, call.silent.filter(|_| !call.is_pardoned)) else {
+        let Some(to) = self.target(call.avoid, call.silent.filter(|_| !call.may_ask_silent)) else {
             self.set_phase(number, CallPhase::Stranded);
             return;
         };
@@ -223,7 +223,7 @@ impl Client {
             call.turn += 1;
             call.ask(to, now, timeout);
             call.avoid = None;
-            call.is_pardoned = false;
+            call.may_ask_silent = false;
         });
         if to != self.config.node && self.asked[&number].waits_at().is_some() {
             self.probes.schedule(now + self.config.timeout);
@@ -271,12 +271,12 @@ impl Client {
                     self.pace.on_silence();
                 }
                 let call = &self.asked[&number];
-                let is_patient = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
+                let is_waiting_query = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
                 let is_own = node == self.config.node;
                 self.change(number, |call| {
-                    call.avoid = Some(node).filter(|_| !is_patient);
+                    call.avoid = Some(node).filter(|_| !is_waiting_query);
                     // Nodes that have not noticed that a leader is frozen still name it. Do not wait for it again.
-                    if !is_patient && !is_own {
+                    if !is_waiting_query && !is_own {
                         call.silent = Some(node);
                     }
                 });
@@ -311,8 +311,8 @@ impl Client {
         let leader = self.leader;
         let Some(call) = self.take(number) else { return };
         // A write that has been in the queue all the time was delayed by earlier calls of this client.
-        let was_in_line = call.phase == CallPhase::Queued && matches!(self.session, ClientSession::Open(_));
-        let last = if was_in_line { Some(Denied::Busy) } else { call.last };
+        let was_queued = call.phase == CallPhase::Queued && matches!(self.session, ClientSession::Open(_));
+        let last = if was_queued { Some(Denied::Busy) } else { call.last };
         let error = CallError::Deadline { maybe_applied: call.may_be_applied(), waited: call.timeout, leader, last };
         match call.purpose {
             CallPurpose::Write { call, .. }
@@ -440,11 +440,11 @@ impl Client {
             }
             call.last = Some(denied);
             // If the nodes that respond are not the leader, the silent one may be by now.
-            call.is_pardoned = denied == Denied::NotMaster && call.has_paused_often();
+            call.may_ask_silent = denied == Denied::NotMaster && call.has_paused_often();
             if let CallPhase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
-                let is_loyal = has_own && node == own && !has_leader && !call.has_paused_often();
-                call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !is_loyal);
+                let stays_with_own_replica = has_own && node == own && !has_leader && !call.has_paused_often();
+                call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !stays_with_own_replica);
             }
             call.phase = CallPhase::Pausing(now + call.pause(number) * factor);
         });
@@ -474,11 +474,11 @@ impl Client {
     /// Otherwise its outcome is unknown.
     fn on_expired(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.asked.get(&number) else { return };
-        let doubts = call.tries_in_doubt();
+        let unknown_tries = call.tries_in_doubt();
         match call.purpose {
             CallPurpose::Write { place: Some((session, _)), .. } => {
                 self.lose(session);
-                if doubts > 1 {
+                if unknown_tries > 1 {
                     return self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
                 }
                 self.give_up_place(number);
@@ -490,7 +490,7 @@ impl Client {
 
     /// Gives up all sessions without sending anything about them.
     fn on_cluster_replaced(&mut self, effects: &mut Effects) {
-        for number in self.those(|_| true) {
+        for number in self.calls_in_phase(|_| true) {
             let call = &self.asked[&number];
             match call.purpose {
                 CallPurpose::Write { place: Some(_), .. } if call.may_be_applied() => {
@@ -534,7 +534,7 @@ impl Client {
 
     fn on_link_up(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         self.links.insert(node);
-        for number in self.those(|phase| phase == CallPhase::Stranded) {
+        for number in self.calls_in_phase(|phase| phase == CallPhase::Stranded) {
             self.ask(now, number, effects);
         }
     }
@@ -542,12 +542,12 @@ impl Client {
     fn on_link_down(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         self.links.remove(&node);
         self.leader = self.leader.filter(|&leader| leader != node);
-        for number in self.those(|phase| matches!(phase, CallPhase::Asked(asked, _) if asked == node)) {
+        for number in self.calls_in_phase(|phase| matches!(phase, CallPhase::Asked(asked, _) if asked == node)) {
             self.ask(now, number, effects);
         }
     }
 
-    fn those(&self, is_meant: impl Fn(CallPhase) -> bool) -> Vec<u64> {
+    fn calls_in_phase(&self, is_meant: impl Fn(CallPhase) -> bool) -> Vec<u64> {
         self.asked.iter().filter(|(_, call)| is_meant(call.phase)).map(|(&number, _)| number).collect()
     }
 
@@ -564,14 +564,14 @@ impl Client {
             }
             ClientSession::Opening(_) => {}
             ClientSession::Open(_) => {
-                self.give_places(now, effects);
+                self.assign_places(now, effects);
                 self.renew(now, effects);
                 self.close(effects);
             }
         }
     }
 
-    fn give_places(&mut self, now: Nanos, effects: &mut Effects) {
+    fn assign_places(&mut self, now: Nanos, effects: &mut Effects) {
         while let Some(&number) = self.queue.first() {
             let is_too_late = self.is_too_late(now, number);
             let ClientSession::Open(open) = &mut self.session else { return };

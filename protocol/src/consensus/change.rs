@@ -122,9 +122,9 @@ impl Consensus {
         if let Some(why) = self.refuses_proposals(epoch) {
             return Err(why);
         }
-        let knows_its_past = self.commit.index >= self.noop || is_on(Bug::ChangesTooEarly);
+        let has_committed_own_entry = self.commit.index >= self.noop || is_on(Bug::ChangesTooEarly);
         let (since, conf) = self.confs.last().expect("a leader has a configuration");
-        if *since > self.commit.index || !knows_its_past {
+        if *since > self.commit.index || !has_committed_own_entry {
             return Err(Drop::Change(ChangeRefusal::UnderWay));
         }
         let joint = enter(conf, target).map_err(Drop::Change)?;

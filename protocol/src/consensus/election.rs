@@ -66,7 +66,7 @@ impl Consensus {
             self.extend_elections((self.election_grace * 2).max(self.profile.election_timeout));
         }
         let is_fit = self.now < self.stalls_at() && !self.is_leaving;
-        if is_fit || self.is_abandoned() {
+        if is_fit || self.is_long_without_leader() {
             self.pre_campaign(effects);
         }
     }
@@ -85,7 +85,7 @@ impl Consensus {
     }
 
     /// Returns true if this node has heard no leader for four election timeouts.
-    fn is_abandoned(&self) -> bool {
+    fn is_long_without_leader(&self) -> bool {
         let heard = self.contact.map(|(at, _)| at).max(self.boot).unwrap_or(Nanos(0));
         self.now >= heard + self.profile.election_timeout * 4
     }
@@ -158,7 +158,7 @@ impl Consensus {
         let after = if granted { None } else { self.hard_pending() };
         effects.push(Effect::Send { to: from, message: Message::PreVoteReply { epoch: named, granted }, after });
         // A node that can send but not receive asks forever. It must not keep the others from an election.
-        if granted && !self.is_abandoned() {
+        if granted && !self.is_long_without_leader() {
             self.yield_to(from, last);
         }
     }
@@ -230,8 +230,8 @@ impl Consensus {
             self.follow(epoch, None, effects);
         } else if epoch == self.hard.epoch && self.role == Role::Candidate {
             if !granted {
-                // The voter has probably voted for another node, so this epoch may have no winner. A whole timeout would
-                // be too long to find out.
+                // The voter has probably voted for another node, so this epoch may have no winner. A whole timeout
+                // would be too long to find out.
                 self.deadline = self.deadline.min(self.draw_short_timeout());
             }
             self.note_vote(from, granted);

@@ -109,10 +109,10 @@ impl Consensus {
         let reads = self.follower_reads.waiting.drain(..).map(|(context, _)| context).collect();
         let (first_sent, last_sent) = (self.now, self.now);
         self.follower_reads.asked = Some(ReadIndexRequest { number, leader, reads, may_lease, first_sent, last_sent });
-        self.send_question(effects);
+        self.send_read_index(effects);
     }
 
-    fn send_question(&mut self, effects: &mut Vec<Effect>) {
+    fn send_read_index(&mut self, effects: &mut Vec<Effect>) {
         let now = self.now;
         let Some(question) = &mut self.follower_reads.asked else { return };
         question.last_sent = now;
@@ -138,7 +138,7 @@ impl Consensus {
                 effects.push(Effect::Dropped { context, why: Drop::NotLeader });
             }
         } else if self.follower_reads.is_late(self.now, heartbeat) {
-            self.send_question(effects);
+            self.send_read_index(effects);
         }
         self.answer_confirmed(effects);
     }
@@ -171,12 +171,12 @@ impl Consensus {
         let mode = if may_lease { ReadMode::Lease } else { ReadMode::Quorum };
         match self.role {
             Role::Leader => self.queue_read(Asker::Node(from, number), mode, effects),
-            _ => self.answer_question(from, number, None, effects),
+            _ => self.answer_read_index(from, number, None, effects),
         }
     }
 
     /// Answers the request of another node. `index` is `None` if this node does not lead.
-    pub(super) fn answer_question(&self, to: NodeId, number: u64, index: Option<Index>, effects: &mut Vec<Effect>) {
+    pub(super) fn answer_read_index(&self, to: NodeId, number: u64, index: Option<Index>, effects: &mut Vec<Effect>) {
         let message = Message::ReadIndexReply { epoch: self.hard.epoch, number, index };
         effects.push(Effect::Send { to, message, after: self.hard_pending() });
     }

@@ -65,8 +65,8 @@ impl LeaderHealth {
         } else if worst >= bad {
             self.bad_since.get_or_insert(now);
         }
-        let is_sick = self.bad_since.is_some_and(|since| now >= since + bad);
-        is_sick && self.tried_at.is_none_or(|at| now >= at + profile.election_timeout * PAUSE)
+        let is_slow = self.bad_since.is_some_and(|since| now >= since + bad);
+        is_slow && self.tried_at.is_none_or(|at| now >= at + profile.election_timeout * PAUSE)
     }
 
     /// Returns the recent delay of the timer. A single delay is forgotten before it could cause a transfer.

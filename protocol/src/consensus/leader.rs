@@ -80,9 +80,9 @@ impl Consensus {
         }
     }
 
-    /// Sends a heartbeat to every follower. New entries replace the heartbeat, unless earlier entries are unanswered for a
-    /// heartbeat interval. Their answers may wait for a slow disk, and a slow disk of a follower must not depose the
-    /// leader (F19).
+    /// Sends a heartbeat to every follower. New entries replace the heartbeat, unless earlier entries are unanswered
+    /// for a heartbeat interval. Their answers may wait for a slow disk, and a slow disk of a follower must not depose
+    /// the leader (F19).
     pub(super) fn heartbeat_all(&mut self, effects: &mut Vec<Effect>) {
         self.heartbeat_due = self.now + self.profile.heartbeat;
         for at in 0..self.peers.len() {
@@ -98,7 +98,7 @@ impl Consensus {
                 self.send_heartbeat(at, effects);
             }
         }
-        self.urge_transfer_target(effects);
+        self.send_timeout_now_if_ready(effects);
     }
 
     /// Returns true if the entry at `first` has been in flight long enough to be sent again. It may only be waiting for
@@ -218,7 +218,7 @@ impl Consensus {
         // longer leads.
         if self.peers.get(at).is_some_and(|peer| peer.node == node) {
             self.serve(at, effects);
-            self.urge_transfer_target(effects);
+            self.send_timeout_now_if_ready(effects);
         }
     }
 
@@ -250,7 +250,7 @@ impl Consensus {
     /// Sends waiting entries. If there are none, makes sure that the follower learns the new commit index (R9).
     fn serve(&mut self, at: usize, effects: &mut Vec<Effect>) {
         if !self.send_entries(at, effects) {
-            self.tell_as_wanted(at, effects);
+            self.report_commit(at, effects);
         }
     }
 
@@ -258,7 +258,7 @@ impl Consensus {
     pub(super) fn tell_commit(&mut self, effects: &mut Vec<Effect>) {
         self.tell_at = Nanos::NEVER;
         for at in 0..self.peers.len() {
-            if self.owes_commit(at) {
+            if self.lacks_commit_index(at) {
                 self.send_heartbeat(at, effects);
             }
         }
@@ -274,8 +274,8 @@ impl Consensus {
     }
 
     /// Tells a follower the commit index: immediately if one of its clients waits for commits, and otherwise soon.
-    fn tell_as_wanted(&mut self, at: usize, effects: &mut Vec<Effect>) {
-        if !self.owes_commit(at) {
+    fn report_commit(&mut self, at: usize, effects: &mut Vec<Effect>) {
+        if !self.lacks_commit_index(at) {
             return;
         }
         if self.peers[at].is_eager_for_commits {
@@ -289,7 +289,7 @@ impl Consensus {
         self.tell_at = self.tell_at.min(self.now + self.profile.heartbeat / TELL_PART);
     }
 
-    fn owes_commit(&self, at: usize) -> bool {
+    fn lacks_commit_index(&self, at: usize) -> bool {
         let peer = &self.peers[at];
         peer.pace == ReplicationMode::Replicate && peer.is_idle() && peer.told < self.commit.index.min(peer.matched)
     }
@@ -309,7 +309,7 @@ impl Consensus {
         }
         // Clients and nodes may wait for a new leader or a new configuration, so these commits are reported
         // immediately.
-        let is_urgent = self.log.range(self.commit.index.next(), index).iter().any(is_turning_point);
+        let is_urgent = self.log.range(self.commit.index.next(), index).iter().any(is_epoch_or_config);
         if let Some(time) = self.log.time_at(self.commit.index.next()) {
             self.health.last_commit_time = Duration::from_millis(self.cluster_time(self.now).0.saturating_sub(time.0));
             if index > own {
@@ -320,7 +320,7 @@ impl Consensus {
         if is_urgent {
             self.tell_commit(effects);
         } else {
-            (0..self.peers.len()).for_each(|at| self.tell_as_wanted(at, effects));
+            (0..self.peers.len()).for_each(|at| self.report_commit(at, effects));
         }
         self.follow_up_change(effects);
     }
@@ -365,7 +365,7 @@ impl Consensus {
 }
 
 /// Returns true if an entry begins an epoch or changes the configuration.
-fn is_turning_point(entry: &Entry) -> bool {
+fn is_epoch_or_config(entry: &Entry) -> bool {
     !matches!(entry.payload, Payload::Commands(_))
 }
 

@@ -74,7 +74,7 @@ impl Consensus {
             Asker::Here(context) => effects.push(Effect::ReadReady { context, index }),
             Asker::Node(node, number) => {
                 self.tell_commit_to(node, index, effects);
-                self.answer_question(node, number, Some(index), effects);
+                self.answer_read_index(node, number, Some(index), effects);
             }
         }
     }

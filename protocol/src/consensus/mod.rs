@@ -139,8 +139,8 @@ pub struct Consensus {
     /// The index of a configuration in which this node has no place, according to a leader (C6).
     excluded_at: Index,
     votes: Vec<(NodeId, bool)>,
-    /// The epoch and the index that the last entry of a log must both reach. Only such a log can hold the entries that a
-    /// leader has called committed and that this node lacks. Zero if there are none (E10).
+    /// The epoch and the index that the last entry of a log must both reach. Only such a log can hold the entries that
+    /// a leader has called committed and that this node lacks. Zero if there are none (E10).
     required: LogId,
 
     /// Linearizable reads for which this node asks the leader.
@@ -533,8 +533,8 @@ impl Consensus {
         }
     }
 
-    /// Returns the index up to which entries may be applied: all that are committed. A quorum of disks has them, so this
-    /// node's own disk may be slower (R9a). Nothing is applied during a pause or the installation of a snapshot.
+    /// Returns the index up to which entries may be applied: all that are committed. A quorum of disks has them, so
+    /// this node's own disk may be slower (R9a). Nothing is applied during a pause or the installation of a snapshot.
     fn applicable(&self) -> Index {
         if crate::mutants::is_on(crate::mutants::Bug::AwaitsOwnDisk) && self.commit.index > self.log.durable() {
             return self.applied;

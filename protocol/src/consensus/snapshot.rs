@@ -146,7 +146,8 @@ impl Consensus {
         keeps &= !is_on(Bug::DropsSuffix);
         self.role = Role::Follower;
         self.batch(effects).install = Some(Box::new(meta.clone()));
-        // Until this batch is durable, no more than the applied part of the log counts as durable. Then the whole log does.
+        // Until this batch is durable, no more than the applied part of the log counts as durable. Then the whole log
+        // does.
         let held = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
         let last = if keeps { held.max(meta.last.index) } else { meta.last.index };
         for batch in &mut self.pending {

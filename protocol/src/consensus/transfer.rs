@@ -68,8 +68,8 @@ impl Consensus {
         effects.push(Effect::Surrender { epoch: self.hard.epoch, transfer_target: to, why });
     }
 
-    /// Returns the time that a transfer gets. The target may need two syncs for the rest of the log, and two for its vote.
-    /// A leader that gave up meanwhile would choose another target, whose election would spoil the first one.
+    /// Returns the time that a transfer gets. The target may need two syncs for the rest of the log, and two for its
+    /// vote. A leader that gave up meanwhile would choose another target, whose election would spoil the first one.
     fn transfer_timeout(&self) -> Duration {
         let (timeout, commit) = (self.profile.election_timeout, self.health.last_commit_time);
         if commit > timeout / 4 { timeout + (commit * 4).min(timeout * 3) } else { timeout }
@@ -83,13 +83,13 @@ impl Consensus {
         self.owes_surrender = false;
         if let Some(transfer) = &mut self.transfer {
             transfer.is_surrendered = true;
-            self.urge_transfer_target(effects);
+            self.send_timeout_now_if_ready(effects);
         }
     }
 
     /// Tells the transfer target to start an election, once per heartbeat interval, if the master has stopped and the
     /// target holds the whole log.
-    pub(super) fn urge_transfer_target(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn send_timeout_now_if_ready(&mut self, effects: &mut Vec<Effect>) {
         let Some(transfer) = &self.transfer else { return };
         let last = self.log.last().index;
         let holds_all = self.peers.iter().any(|peer| peer.node == transfer.to && peer.matched == last);

@@ -91,8 +91,8 @@ pub struct Founding {
     /// A cluster with the same name is known to exist, so this node must not create another one.
     exists: bool,
     bid: Option<Bid>,
-    /// The genesis that this founder proposes under its ballot: a new one, or one that another node had accepted. It must
-    /// have this ballot, because nodes that have promised the ballot refuse a genesis with a smaller one.
+    /// The genesis that this founder proposes under its ballot: a new one, or one that another node had accepted. It
+    /// must have this ballot, because nodes that have promised the ballot refuse a genesis with a smaller one.
     proposal: Option<Genesis>,
     /// This node was outbid: a node has promised a ballot that is higher than the one of this node.
     is_outbid: bool,
@@ -148,8 +148,8 @@ impl Founding {
         if now < self.deadline {
             return;
         }
-        if self.handed_on().is_some() {
-            self.hand_on(now, leads, effects);
+        if self.genesis_to_spread().is_some() {
+            self.spread_genesis(now, leads, effects);
         } else if self.config.list.is_empty() && !self.exists {
             self.found_alone(effects);
         } else if !self.is_founder() {
@@ -185,8 +185,8 @@ impl Founding {
     /// Notes that the link to a node broke.
     pub fn link_down(&mut self, node: NodeId) {
         self.guests.remove(node);
-        // Without this removal the set would grow forever. A node that has joined confirms the genesis again over its next
-        // link.
+        // Without this removal the set would grow forever. A node that has joined confirms the genesis again over its
+        // next link.
         if self.genesis.as_ref().is_some_and(|genesis| !genesis.voters.contains(&node)) {
             self.confirmed.remove(&node);
         }
@@ -283,9 +283,11 @@ impl Founding {
         let is_of_bid = self.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
         match answer {
             FoundAnswer::Clean(node) if is_of_bid && node == from => self.on_clean(now, from, effects),
-            FoundAnswer::Promised(higher) if is_of_bid || self.hands_on_under(ballot) => self.on_outbid(now, higher),
+            FoundAnswer::Promised(higher) if is_of_bid || self.spreads_under(ballot) => self.on_outbid(now, higher),
             // This node has promised a higher ballot of a rival in the meantime.
-            FoundAnswer::Member { .. } if is_of_bid && ballot < self.promised => self.give_way(now, self.promised.node),
+            FoundAnswer::Member { .. } if is_of_bid && ballot < self.promised => {
+                self.yield_to_rival(now, self.promised.node)
+            }
             FoundAnswer::Member { genesis, .. } if is_of_bid => self.on_member(now, from, genesis, effects),
             FoundAnswer::Mismatch { name, list, voters } => {
                 self.on_mismatch(from, ballot, &name, &list, voters, effects);
@@ -308,7 +310,7 @@ impl Founding {
             return;
         }
         self.promised.round = self.promised.round.max(higher.round);
-        self.give_way(now, higher.node);
+        self.yield_to_rival(now, higher.node);
     }
 
     /// Handles a response that a cluster exists already. It was created by another founder or by an earlier process of
@@ -356,7 +358,7 @@ impl Founding {
 
     /// Lets a rival founder go first, and plans a new attempt with a higher ballot. The founder with the smaller
     /// identity waits twice as long, so that the two do not collide again.
-    fn give_way(&mut self, now: Nanos, rival: NodeId) {
+    fn yield_to_rival(&mut self, now: Nanos, rival: NodeId) {
         let spread = self.config.retry * (1 + u32::from(self.config.node < rival));
         self.withdraw();
         self.is_outbid = true;
@@ -396,7 +398,7 @@ impl Founding {
     /// now instead of after a timeout. Only the founder does so: if every node that holds the genesis did the same,
     /// they would interrupt each other's elections.
     fn on_confirmed(&mut self, now: Nanos, from: NodeId, genesis: &Genesis, effects: &mut Vec<Effect>) {
-        let is_ours = self.handed_on().is_some_and(|own| own.cluster == genesis.cluster);
+        let is_ours = self.genesis_to_spread().is_some_and(|own| own.cluster == genesis.cluster);
         if !is_ours {
             return;
         }
@@ -434,7 +436,7 @@ impl Founding {
         }
         let bid = self.bid.as_ref().expect("made above");
         for node in self.listed().filter(|node| !bid.clean.contains(node)) {
-            effects.push(Effect::Send(node, self.question(bid.ballot)));
+            effects.push(Effect::Send(node, self.promise_request(bid.ballot)));
         }
         // If the list has only this node, no response is needed.
         self.found_if_all_are_clean(now, effects);
@@ -450,13 +452,13 @@ impl Founding {
             self.compares_at = now + self.config.retry * COMPARE_AFTER;
             let first = self.remaining().next().and_then(|place| self.resolved.get(&place));
             if let Some(&first) = first.filter(|_| !self.exists) {
-                effects.push(Effect::Send(first, self.question(Ballot::default())));
+                effects.push(Effect::Send(first, self.promise_request(Ballot::default())));
             }
         }
         self.deadline = self.compares_at;
     }
 
-    fn question(&self, ballot: Ballot) -> Message {
+    fn promise_request(&self, ballot: Ballot) -> Message {
         let Config { name, list, voters, .. } = &self.config;
         Message::Found { name: name.clone(), list: list.clone(), voters: *voters, ballot }
     }
@@ -473,7 +475,7 @@ impl Founding {
         }
         if bid.ballot < self.promised {
             // This node has promised a higher ballot of a rival in the meantime, so it would refuse its own genesis.
-            return self.give_way(now, self.promised.node);
+            return self.yield_to_rival(now, self.promised.node);
         }
         let genesis = match &self.genesis {
             Some(own) => own.clone(),
@@ -494,7 +496,7 @@ impl Founding {
         self.is_outbid = false;
         self.confirmed = holder.into_iter().chain([self.config.node]).collect();
         self.accept_if_it_decides(now, effects);
-        self.hand_on(now, false, effects);
+        self.spread_genesis(now, false, effects);
     }
 
     fn accept_if_it_decides(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
@@ -505,15 +507,15 @@ impl Founding {
             return;
         }
         if proposal.ballot < self.promised {
-            return self.give_way(now, self.promised.node);
+            return self.yield_to_rival(now, self.promised.node);
         }
         self.accept(proposal.clone(), effects);
         effects.push(Effect::Campaign);
     }
 
     /// Sends the genesis to every initial voter that has not confirmed it. A leader sends it to every node.
-    fn hand_on(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
-        let Some(genesis) = self.handed_on() else { return };
+    fn spread_genesis(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
+        let Some(genesis) = self.genesis_to_spread() else { return };
         let mut missing = false;
         let is_initial = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
         let voters = genesis.voters.iter().filter(|_| is_initial || leads);
@@ -530,7 +532,7 @@ impl Founding {
 
     /// Sends the genesis to the next linked nodes that are no initial voters.
     fn offer_to_guests(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
-        let Some(genesis) = self.handed_on().cloned() else { return };
+        let Some(genesis) = self.genesis_to_spread().cloned() else { return };
         genesis.voters.iter().for_each(|&voter| self.guests.remove(voter));
         for node in self.guests.take_due(now, self.config.retry) {
             effects.push(Effect::Send(node, Message::Established(genesis.clone())));
@@ -539,12 +541,12 @@ impl Founding {
     }
 
     /// Returns the genesis that this node passes on.
-    fn handed_on(&self) -> Option<&Genesis> {
+    fn genesis_to_spread(&self) -> Option<&Genesis> {
         self.proposal.as_ref().or(self.genesis.as_ref())
     }
 
-    fn hands_on_under(&self, ballot: Ballot) -> bool {
-        self.bid.is_none() && self.handed_on().is_some_and(|genesis| genesis.ballot == ballot)
+    fn spreads_under(&self, ballot: Ballot) -> bool {
+        self.bid.is_none() && self.genesis_to_spread().is_some_and(|genesis| genesis.ballot == ballot)
     }
 
     fn promise(&mut self, ballot: Ballot, effects: &mut Vec<Effect>) {

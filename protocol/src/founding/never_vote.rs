@@ -86,7 +86,7 @@ mod tests {
     fn f35_a_node_that_never_votes_promises_only_behind_the_voters() {
         let answer = |place| {
             let (mut founding, mut effects) = (node(4, 3, place), Vec::new());
-            let question = founding.question(Ballot { round: 1, node: NodeId(1) });
+            let question = founding.promise_request(Ballot { round: 1, node: NodeId(1) });
             founding.message(Nanos(1), NodeId(1), question, &mut effects);
             effects
         };

@@ -178,7 +178,7 @@ impl SearchState {
         let machine = &mut self.nodes[place];
         let mut effects = Vec::new();
         step(machine, &mut effects);
-        machine.hand_on(Nanos(0), false, &mut effects);
+        machine.spread_genesis(Nanos(0), false, &mut effects);
         machine.deadline = Nanos(0);
         for (to, message) in sent(&effects) {
             let wire = Wire { from: node, to, message };

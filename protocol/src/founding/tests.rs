@@ -122,7 +122,7 @@ fn a_ballot_above_which_nobody_could_bid_is_nobodys() {
     let highest = Ballot { round: u64::MAX, node: NodeId(9) };
     let genesis = Genesis { cluster: ClusterId(9), ballot: highest, voters: vec![NodeId(9), NodeId(1)], target: 3 };
     settle(&mut nodes, |_, message| !matches!(message, Message::Genesis(_)));
-    let ballot = nodes[0].handed_on().expect("it proposes").ballot;
+    let ballot = nodes[0].genesis_to_spread().expect("it proposes").ballot;
     let Config { name, list, voters, .. } = nodes[0].config.clone();
     for message in [
         Message::Found { name, list, voters, ballot: highest },

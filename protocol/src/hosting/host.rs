@@ -237,7 +237,9 @@ impl ActorHost {
 
     fn begin(&mut self, batch: MessageBatch) {
         let id @ (fence, stamp) = (batch.fence, batch.stamp);
-        if self.grants.get(&fence).is_none_or(|grant| grant.stage != BatchStage::Working) || self.must_leave(&batch) {
+        if self.grants.get(&fence).is_none_or(|grant| grant.stage != BatchStage::Working)
+            || self.needs_newer_code(&batch)
+        {
             return;
         }
         if !self.is_singleton() {
@@ -258,7 +260,7 @@ impl ActorHost {
 
     /// Returns true if a batch must wait for a host with newer code. It would fail here, and its first message has no
     /// caller to receive the error.
-    fn must_leave(&self, MessageBatch { state, messages, .. }: &MessageBatch) -> bool {
+    fn needs_newer_code(&self, MessageBatch { state, messages, .. }: &MessageBatch) -> bool {
         state.as_ref().is_some_and(|state| state.version > self.version)
             && messages.first().is_some_and(|first| !first.is_call)
     }
@@ -345,7 +347,7 @@ impl ActorHost {
             return;
         }
         for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == BatchStage::Revoked) {
-            let running = self.batches.range(under(fence)).map(|(&(_, stamp), batch)| match batch {
+            let running = self.batches.range(batch_ids_under(fence)).map(|(&(_, stamp), batch)| match batch {
                 HostedBatch::Running(key) => Some((key.clone(), stamp)),
                 HostedBatch::Announced(_) | HostedBatch::Reported => None,
             });
@@ -365,7 +367,7 @@ impl ActorHost {
         let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
         let has_replies = is_singleton && !self.sent.is_empty();
         for (&fence, HostedGrant { stage, .. }) in &mut self.grants {
-            let is_idle = || self.batches.range(under(fence)).next().is_none();
+            let is_idle = || self.batches.range(batch_ids_under(fence)).next().is_none();
             if *stage == BatchStage::Revoked && is_idle() {
                 self.orders.extend(is_singleton.then_some(HostOrder::Stop(fence)));
                 *stage = if is_singleton && !is_on(Bug::ReleasesBeforeTheStop) {
@@ -405,7 +407,7 @@ impl ActorHost {
 }
 
 /// Returns the ids of all batches under a grant.
-fn under(fence: Fence) -> std::ops::Range<BatchId> {
+fn batch_ids_under(fence: Fence) -> std::ops::Range<BatchId> {
     (fence, NO_STAMP)..(fence.next(), NO_STAMP)
 }
 

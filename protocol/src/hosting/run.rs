@@ -49,7 +49,8 @@ pub struct Handled {
 }
 
 impl BatchRun {
-    /// Begins to run a batch with code of this version and policy, in a cluster that has at least the version `cluster`.
+    /// Begins to run a batch with code of this version and policy, in a cluster that has at least the version
+    /// `cluster`.
     #[must_use]
     pub fn new(batch: MessageBatch, version: u32, retry: ActorRetry, cluster: Version) -> Self {
         let state = batch.state.map(|state| (state.value, state.version));

@@ -115,7 +115,7 @@ impl Master {
         } else if self.unreserve(task).is_some() {
             let time = self.clock.time(now);
             self.live_tasks.put_back(task, time + self.profile.heartbeat, time);
-            self.has_news = true;
+            self.needs_placement = true;
         }
     }
 
@@ -153,7 +153,7 @@ impl Master {
     }
 
     /// Takes back attempts that have exceeded their timeout and were not reported.
-    pub(super) fn note_late(&mut self, now: Nanos) {
+    pub(super) fn take_back_overdue(&mut self, now: Nanos) {
         let time = self.clock.time(now);
         while let Some(&(due, task, fence)) = self.due.first()
             && due <= time
@@ -175,7 +175,9 @@ impl Master {
     /// dispatched after the welcome.
     pub(super) fn dispatch(&mut self, task: TaskId, effects: &mut Effects) {
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else { return };
-        let Some(worker) = self.workers.get(&grant.node).filter(|it| it.can_hear_of(grant.session)) else { return };
+        let Some(worker) = self.workers.get(&grant.node).filter(|it| it.may_dispatch_under(grant.session)) else {
+            return;
+        };
         let is_over = self.releases.get(&(task, grant.fence)).is_some();
         if is_over || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
             return;
@@ -260,7 +262,11 @@ impl Master {
         let is_given_up = matches!(cause, Some(ReleaseCause::HandedBack | ReleaseCause::NotHeld));
         if !is_given_up && !matches!(dispatch, DispatchState::Never | DispatchState::Judged) {
             let attempt = Attempt { task, number: grant.number };
-            self.say(grant.node, ToWorker::Cancel { epoch: self.epoch, attempt, fence: grant.fence }, effects);
+            self.send_if_linked(
+                grant.node,
+                ToWorker::Cancel { epoch: self.epoch, attempt, fence: grant.fence },
+                effects,
+            );
         }
     }
 

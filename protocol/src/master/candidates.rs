@@ -56,7 +56,7 @@ impl ClusterView<'_> {
 /// The workers that may get tasks, including the changes that this placement has made.
 pub(super) struct Candidates<'a> {
     cluster: ClusterView<'a>,
-    met: BTreeMap<NodeId, Box<Candidate<'a>>>,
+    examined: BTreeMap<NodeId, Box<Candidate<'a>>>,
     /// The number of workers that can take another task.
     free: usize,
     /// A cache of the largest spare amounts of each group. Every grant or earmark clears it.
@@ -94,7 +94,15 @@ pub(super) struct Candidate<'a> {
 impl<'a> Candidates<'a> {
     pub(super) fn new(cluster: ClusterView<'a>) -> Self {
         let (free, jobs) = (cluster.workers.offers().all().free.len(), cluster.live_tasks.job_room());
-        Self { cluster, met: BTreeMap::new(), free, gaps: Vec::new(), skips_shared: false, may_prefetch: false, jobs }
+        Self {
+            cluster,
+            examined: BTreeMap::new(),
+            free,
+            gaps: Vec::new(),
+            skips_shared: false,
+            may_prefetch: false,
+            jobs,
+        }
     }
 
     pub(super) fn cluster_view(&self) -> ClusterView<'a> {
@@ -112,7 +120,8 @@ impl<'a> Candidates<'a> {
 
     fn gaps(&mut self, group: &'a OfferGroup) -> &LargestGaps {
         let known = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
-            let gaps = group.spare.largest_gaps(|node| self.met.get(&node).map(|candidate| &candidate.spare.amounts));
+            let gaps =
+                group.spare.largest_gaps(|node| self.examined.get(&node).map(|candidate| &candidate.spare.amounts));
             self.gaps.push((group, gaps));
             self.gaps.len() - 1
         });
@@ -122,7 +131,7 @@ impl<'a> Candidates<'a> {
     /// Reserves resources of a worker for a task, and returns the reserved amounts.
     pub(super) fn earmark(&mut self, node: NodeId, task: (TaskId, &Requirements)) -> Resources {
         self.gaps.clear();
-        let (cluster, candidate) = (self.cluster, self.meet(node));
+        let (cluster, candidate) = (self.cluster, self.examine(node));
         candidate.spare.earmark(task, node, candidate.offer, cluster)
     }
 
@@ -135,7 +144,7 @@ impl<'a> Candidates<'a> {
     /// with this sample as with all such offers.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
         let index = self.cluster.workers.offers();
-        let has_room = |node: &NodeId| self.met.get(node).is_none_or(|candidate| candidate.has_room());
+        let has_room = |node: &NodeId| self.examined.get(node).is_none_or(|candidate| candidate.has_room());
         let needs: Vec<&Requirements> = self.cluster.live_tasks.searched_requirements().take(self.free).collect();
         let sample: BTreeSet<NodeId> = if needs.len() < self.free {
             needs
@@ -151,7 +160,7 @@ impl<'a> Candidates<'a> {
     /// Takes a slot of a worker that a [`WorkerSearch`] has returned, and returns its session.
     pub(super) fn take(&mut self, node: NodeId, requirements: &Requirements) -> SessionId {
         self.gaps.clear();
-        let candidate = self.meet(node);
+        let candidate = self.examine(node);
         let (had_room, session) = (candidate.has_room(), candidate.session);
         candidate.load += 1;
         candidate.has_new_grant = true;
@@ -172,22 +181,22 @@ impl<'a> Candidates<'a> {
 
     /// Returns true if a worker that a [`WorkerSearch`] has returned would only prefetch the task.
     pub(super) fn is_busy(&mut self, node: NodeId) -> bool {
-        let candidate = self.meet(node);
+        let candidate = self.examine(node);
         candidate.offer.is_busy_at(candidate.load)
     }
 
     /// Gives a worker no further tasks, so that a suspect can run there in isolation.
     pub(super) fn close(&mut self, node: NodeId, trial: Trial) {
         if self.cluster.workers.offers().offer(node).is_some() {
-            self.free -= usize::from(self.meet(node).has_room());
-            self.meet(node).isolation.bars_all.get_or_insert(trial);
+            self.free -= usize::from(self.examine(node).has_room());
+            self.examine(node).isolation.bars_all.get_or_insert(trial);
         }
     }
 
     /// Lets a worker in the index take one more task, whatever its load. No [`WorkerSearch`] may exist, because its
     /// ranks would be outdated.
     pub(super) fn open_extra_slot(&mut self, node: NodeId) {
-        let candidate = self.meet(node);
+        let candidate = self.examine(node);
         let had_room = candidate.has_room();
         candidate.load = candidate.load.min(candidate.offer.capacity() as usize - 1);
         self.free += usize::from(!had_room && candidate.has_room());
@@ -196,14 +205,14 @@ impl<'a> Candidates<'a> {
     /// Gives a worker no further suspects.
     pub(super) fn close_to_suspects(&mut self, node: NodeId, trial: Trial) {
         if self.cluster.workers.offers().offer(node).is_some() {
-            self.meet(node).isolation.bars_suspects = Some(trial);
+            self.examine(node).isolation.bars_suspects = Some(trial);
         }
     }
 
     /// Returns the number of workers whose loads were compared.
     #[cfg(test)]
     pub(super) fn compared(&self) -> usize {
-        self.met.len()
+        self.examined.len()
     }
 
     /// Returns true if a worker could take such a task when it is idle.
@@ -212,9 +221,9 @@ impl<'a> Candidates<'a> {
     }
 
     /// Returns this placement's record of a worker that is in the index, and creates the record on first use.
-    pub(super) fn meet(&mut self, node: NodeId) -> &mut Candidate<'a> {
+    pub(super) fn examine(&mut self, node: NodeId) -> &mut Candidate<'a> {
         let cluster = self.cluster;
-        self.met.entry(node).or_insert_with(|| Box::new(Candidate::new(cluster, node)))
+        self.examined.entry(node).or_insert_with(|| Box::new(Candidate::new(cluster, node)))
     }
 }
 

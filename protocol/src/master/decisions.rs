@@ -21,7 +21,7 @@ use crate::replica::WAITING_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Decisions<K, V> {
     /// All pending decisions, each with its size in bytes.
-    under_way: BTreeMap<K, (V, usize)>,
+    pending: BTreeMap<K, (V, usize)>,
     fresh: BTreeSet<K>,
     /// The size of all pending decisions, in bytes.
     bytes: usize,
@@ -37,8 +37,8 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
 
     /// Like [`Self::insert`], for a decision that takes `bytes` bytes in the log.
     pub(super) fn insert_sized(&mut self, key: K, value: V, bytes: usize) -> bool {
-        let has_room = self.under_way.len() < UNDER_WAY_MAX && (self.bytes == 0 || self.bytes + bytes <= BYTES_MAX);
-        match self.under_way.entry(key) {
+        let has_room = self.pending.len() < UNDER_WAY_MAX && (self.bytes == 0 || self.bytes + bytes <= BYTES_MAX);
+        match self.pending.entry(key) {
             Entry::Vacant(entry) if has_room => {
                 entry.insert((value, bytes));
                 self.bytes += bytes;
@@ -52,7 +52,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     /// Removes a decision, because the log has applied or rejected it, or the decision is no longer needed.
     pub(super) fn remove(&mut self, key: &K) -> Option<V> {
         let was_fresh = self.fresh.remove(key);
-        let (value, bytes) = self.under_way.remove(key)?;
+        let (value, bytes) = self.pending.remove(key)?;
         self.bytes -= bytes;
         if !was_fresh {
             self.handed_out -= bytes;
@@ -62,7 +62,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
 
     /// Marks all decisions to be proposed again.
     pub(super) fn forget_proposals(&mut self) {
-        self.fresh = self.under_way.keys().copied().collect();
+        self.fresh = self.pending.keys().copied().collect();
         self.handed_out = 0;
     }
 
@@ -83,12 +83,12 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
             self.handed_out += bytes;
             taken.push(key);
         }
-        taken.into_iter().filter_map(|key| self.under_way.get(&key).map(|(value, _)| (key, value)))
+        taken.into_iter().filter_map(|key| self.pending.get(&key).map(|(value, _)| (key, value)))
     }
 
     /// Returns the decision about `key`.
     pub(super) fn get(&self, key: &K) -> Option<&V> {
-        self.under_way.get(key).map(|(value, _)| value)
+        self.pending.get(key).map(|(value, _)| value)
     }
 
     /// Returns true if a decision must be proposed and it fits within [`HANDED_OUT_MAX`].
@@ -99,14 +99,14 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     /// Returns the key and the size of the next decision to hand out.
     fn next_fresh(&self, limit: usize) -> Option<(K, usize)> {
         let &key = self.fresh.first()?;
-        let bytes = self.under_way.get(&key).map_or(0, |(_, bytes)| *bytes);
+        let bytes = self.pending.get(&key).map_or(0, |(_, bytes)| *bytes);
         (self.handed_out == 0 || self.handed_out + bytes <= limit).then_some((key, bytes))
     }
 }
 
 impl<K, V> Default for Decisions<K, V> {
     fn default() -> Self {
-        Self { under_way: BTreeMap::new(), fresh: BTreeSet::new(), bytes: 0, handed_out: 0 }
+        Self { pending: BTreeMap::new(), fresh: BTreeSet::new(), bytes: 0, handed_out: 0 }
     }
 }
 

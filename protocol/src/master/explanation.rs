@@ -72,11 +72,11 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
         if let (Some(example), Some(unfit)) = (group.add(node, offer), unfit) {
             example.end = candidates.end_of(unfit, id, task, node);
             if matches!(unfit, Unfit::AVOIDED | Unfit::FAILING) {
-                example.gpus = task.blame.barred_gpus(candidates.meet(node));
+                example.gpus = task.blame.barred_gpus(candidates.examine(node));
             }
         }
         match unfit {
-            Some(Unfit::IN_USE) => group.note_amounts(requirements, &candidates.meet(node).free),
+            Some(Unfit::IN_USE) => group.note_amounts(requirements, &candidates.examine(node).free),
             Some(Unfit::PARENTS) => group.note_amounts(requirements, &offer.attainable()),
             _ => group.note_amounts(requirements, &offer.resources),
         }
@@ -107,7 +107,7 @@ fn with_own_holds(
         holds.push(TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(due)));
     }
     if class.is_isolated {
-        holds.push(TaskHold::until(HoldCode::SUSPECT, WaitEnd::at(live_tasks.patient_until(id, now))));
+        holds.push(TaskHold::until(HoldCode::SUSPECT, WaitEnd::at(live_tasks.avoidance_end(id, now))));
     }
     holds
 }

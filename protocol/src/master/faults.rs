@@ -169,7 +169,7 @@ impl Faults {
                 && (fault.is_failing(now) || before.iter().any(|it| it.worker == site.worker))
             {
                 fault.probe_at = now + fault.pause;
-                fault.pause = Backoff::new(PAUSE_MIN, LAPSE).after(fault.pause);
+                fault.pause = Backoff::new(PAUSE_MIN, FAULT_TIMEOUT).after(fault.pause);
             }
         }
     }
@@ -210,7 +210,7 @@ impl Faults {
                 let (first, report) = found.entry(place.worker).or_insert_with(|| {
                     let failing = Failing { kind: work.kind.clone(), since: fault.since, why: fault.why.clone() };
                     let scope = FailingScope { job: work.job, name: faults.name.clone(), gpus: GpuSet::NONE };
-                    let submitter = Some(short(&work.submitter)).filter(|name| !name.is_empty()).map(Box::from);
+                    let submitter = Some(shortened(&work.submitter)).filter(|name| !name.is_empty()).map(Box::from);
                     (work, FaultReport { failing, scope, submitter })
                 });
                 if *first == work {
@@ -237,7 +237,7 @@ impl Faults {
         let index = self.search(key).unwrap_or_else(|index| {
             let work =
                 BlameGroup { kind: kind.to_owned(), job, submitter: submitter.to_owned(), tenant: tenant.to_owned() };
-            let name = short(name).to_owned();
+            let name = shortened(name).to_owned();
             self.by_work.insert(index, (work, WorkFaults { name, ..WorkFaults::default() }));
             index
         });
@@ -282,7 +282,7 @@ impl FaultRecord {
     /// Returns the time at which the place stops counting as failing. Without this timeout, a work whose tasks have no
     /// retries could never clear the fault, because it sends no probes.
     pub(super) fn lapses_at(&self) -> ClusterTime {
-        self.last + LAPSE
+        self.last + FAULT_TIMEOUT
     }
 
     /// Returns the earliest time of the next probe, if the place gets any.
@@ -292,9 +292,9 @@ impl FaultRecord {
 
     /// Returns the time until which retries wait for a better place, if several tasks have failed here. A repeated
     /// failure of the same task does not extend this time, because each one would delay the other tasks by another
-    /// [`LAPSE`].
+    /// [`FAULT_TIMEOUT`].
     pub(super) fn avoided_until(&self) -> Option<ClusterTime> {
-        self.newest.filter(|_| self.is_shared).map(|(_, time)| time + LAPSE)
+        self.newest.filter(|_| self.is_shared).map(|(_, time)| time + FAULT_TIMEOUT)
     }
 
     fn add_retry(&mut self, task: TaskId, now: ClusterTime) {
@@ -325,7 +325,7 @@ fn key_of_task(task: &LiveTask) -> WorkKey<'_> {
 }
 
 /// Returns the part of a name that fits into a field of an offer.
-fn short(name: &str) -> &str {
+fn shortened(name: &str) -> &str {
     &name[..name.floor_char_boundary(NAME_MAX)]
 }
 
@@ -347,4 +347,4 @@ const NAME_MAX: usize = 100;
 const PAUSE_MIN: Duration = Duration::from_secs(1);
 
 /// The time without a failure after which a place is not failing, and the longest delay between two probes.
-const LAPSE: Duration = Duration::from_secs(300);
+const FAULT_TIMEOUT: Duration = Duration::from_secs(300);

@@ -37,11 +37,11 @@ impl<'a> JobRoom<'a> {
 
     /// Returns true if one more task of this job may start. A task without a job always may.
     pub(super) fn has(&self, job: Option<JobId>) -> bool {
-        self.left(job) > 0
+        self.remaining(job) > 0
     }
 
     /// Returns the number of further tasks of this job that may start.
-    pub(super) fn left(&self, job: Option<JobId>) -> usize {
+    pub(super) fn remaining(&self, job: Option<JobId>) -> usize {
         let Some(job) = job else { return usize::MAX };
         let taken = self.taken.get(&job).copied().unwrap_or(0);
         self.waiting.room_of(job).saturating_sub(taken).try_into().unwrap_or(0)
@@ -84,7 +84,7 @@ impl Master {
                 let member = granted.options.job().map(|job| (*task, job.id));
                 worker.ledger.advance(*fence, LedgerStage::Finishing);
                 self.live_tasks.members.finishing.extend(member);
-                self.has_news |= self.live_tasks.has_any_ready();
+                self.needs_placement |= self.live_tasks.has_any_ready();
             }
         }
     }

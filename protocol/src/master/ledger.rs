@@ -92,31 +92,32 @@ pub(super) enum LedgerStage {
 
 impl WorkerLedger {
     /// Adds an entry, or replaces it.
-    pub(super) fn insert(&mut self, holder: LedgerKey, holding: impl Into<Box<LedgerEntry>>) {
-        let holding = holding.into();
-        self.sums.add(&holding);
-        if let Some(replaced) = self.entries.insert(holder, holding) {
+    pub(super) fn insert(&mut self, key: LedgerKey, entry: impl Into<Box<LedgerEntry>>) {
+        let entry = entry.into();
+        self.sums.add(&entry);
+        if let Some(replaced) = self.entries.insert(key, entry) {
             self.sums.subtract(&replaced);
         }
     }
 
-    pub(super) fn remove(&mut self, holder: LedgerKey) -> Option<Box<LedgerEntry>> {
-        self.entries.remove(&holder).inspect(|holding| self.sums.subtract(holding))
+    pub(super) fn remove(&mut self, key: LedgerKey) -> Option<Box<LedgerEntry>> {
+        self.entries.remove(&key).inspect(|entry| self.sums.subtract(entry))
     }
 
     /// Moves an attempt to another stage.
     pub(super) fn advance(&mut self, fence: Fence, stage: LedgerStage) {
-        if let Some(holding) = self.entries.get_mut(&LedgerKey::Attempt(fence)) {
-            self.sums.subtract(holding);
-            holding.stage = stage;
-            self.sums.add(holding);
+        if let Some(entry) = self.entries.get_mut(&LedgerKey::Attempt(fence)) {
+            self.sums.subtract(entry);
+            entry.stage = stage;
+            self.sums.add(entry);
         }
     }
 
     /// Removes the grants in flight, and returns the ids of their tasks. Early grants have no id.
     pub(super) fn drop_in_flight(&mut self) -> Vec<TaskId> {
-        let holders: Vec<_> = self.entries.keys().copied().filter(|it| !matches!(it, LedgerKey::Attempt(_))).collect();
-        holders.into_iter().filter_map(|holder| self.remove(holder)?.task).collect()
+        let in_flight_keys: Vec<_> =
+            self.entries.keys().copied().filter(|it| !matches!(it, LedgerKey::Attempt(_))).collect();
+        in_flight_keys.into_iter().filter_map(|key| self.remove(key)?.task).collect()
     }
 
     /// Returns all entries, the oldest attempt first.
@@ -125,18 +126,18 @@ impl WorkerLedger {
     }
 
     pub(super) fn stage(&self, fence: Fence) -> Option<LedgerStage> {
-        self.entries.get(&LedgerKey::Attempt(fence)).map(|holding| holding.stage)
+        self.entries.get(&LedgerKey::Attempt(fence)).map(|entry| entry.stage)
     }
 
     /// Returns the task that is granted with this fence.
     pub(super) fn granted(&self, fence: Fence) -> Option<TaskId> {
-        self.entries.get(&LedgerKey::Attempt(fence)).filter(|holding| holding.is_granted())?.task
+        self.entries.get(&LedgerKey::Attempt(fence)).filter(|entry| entry.is_granted())?.task
     }
 
     /// Returns the grants, in the order of their fences.
     pub(super) fn grants(&self) -> impl Iterator<Item = (Fence, TaskId)> {
-        self.entries.iter().filter_map(|(holder, holding)| match *holder {
-            LedgerKey::Attempt(fence) if holding.is_granted() => Some((fence, holding.task?)),
+        self.entries.iter().filter_map(|(key, entry)| match *key {
+            LedgerKey::Attempt(fence) if entry.is_granted() => Some((fence, entry.task?)),
             _ => None,
         })
     }
@@ -169,43 +170,43 @@ impl WorkerLedger {
 
     /// Returns the GPUs that are known to be held.
     pub(super) fn gpus(&self) -> GpuSet {
-        self.iter().filter(|holding| holding.has_resources()).fold(GpuSet::NONE, |all, holding| all | holding.gpus)
+        self.iter().filter(|entry| entry.has_resources()).fold(GpuSet::NONE, |all, entry| all | entry.gpus)
     }
 
     /// Returns the entries that match `is_in_the_way`, as the attempts whose end a task waits for.
     pub(super) fn end_of(&self, is_in_the_way: impl Fn(&LedgerEntry) -> bool) -> WaitEnd {
-        WaitEnd::after(self.iter().filter(|holding| is_in_the_way(holding)).filter_map(LedgerEntry::blocker))
+        WaitEnd::after(self.iter().filter(|entry| is_in_the_way(entry)).filter_map(LedgerEntry::blocker))
     }
 
     /// Returns the changes since the last call. The first call returns all entries.
     pub(super) fn report(&mut self) -> impl Iterator<Item = ShareChange> {
-        let all = || self.entries.values().filter_map(|holding| ShareChange::of(holding, true)).collect();
+        let all = || self.entries.values().filter_map(|entry| ShareChange::of(entry, true)).collect();
         self.sums.unreported.get_or_insert_with(all).drain(..)
     }
 }
 
 impl Sums {
-    fn note(&mut self, holding: &LedgerEntry, is_added: bool) {
+    fn note(&mut self, entry: &LedgerEntry, is_added: bool) {
         if let Some(unreported) = &mut self.unreported {
-            unreported.extend(ShareChange::of(holding, is_added));
+            unreported.extend(ShareChange::of(entry, is_added));
         }
     }
 
-    fn add(&mut self, holding: &LedgerEntry) {
-        self.note(holding, true);
-        self.stages[holding.stage as usize] += 1;
-        self.slots.0[holding.requirements.depth.index()] += usize::from(holding.takes_slot());
-        if holding.has_resources() {
-            self.resources += &holding.requirements.resources;
+    fn add(&mut self, entry: &LedgerEntry) {
+        self.note(entry, true);
+        self.stages[entry.stage as usize] += 1;
+        self.slots.0[entry.requirements.depth.index()] += usize::from(entry.takes_slot());
+        if entry.has_resources() {
+            self.resources += &entry.requirements.resources;
         }
     }
 
-    fn subtract(&mut self, holding: &LedgerEntry) {
-        self.note(holding, false);
-        self.stages[holding.stage as usize] -= 1;
-        self.slots.0[holding.requirements.depth.index()] -= usize::from(holding.takes_slot());
-        if holding.has_resources() {
-            self.resources -= &holding.requirements.resources;
+    fn subtract(&mut self, entry: &LedgerEntry) {
+        self.note(entry, false);
+        self.stages[entry.stage as usize] -= 1;
+        self.slots.0[entry.requirements.depth.index()] -= usize::from(entry.takes_slot());
+        if entry.has_resources() {
+            self.resources -= &entry.requirements.resources;
         }
     }
 }
@@ -224,16 +225,16 @@ impl LedgerEntry {
     /// Returns the entry of a grant. For a first attempt, it is made from the entry of the grant in flight, which has
     /// the same requirements.
     pub(super) fn running(task: &LiveTask, since: ClusterTime, reserved: Option<Box<Self>>) -> Box<Self> {
-        let mut holding = reserved.filter(|_| task.attempts == 1).unwrap_or_else(|| {
+        let mut entry = reserved.filter(|_| task.attempts == 1).unwrap_or_else(|| {
             let requirements = Requirements::of(&task.spec).with_options(&task.options);
             Box::new(Self::new(LedgerStage::Running, Some(task.id), requirements, since))
         });
-        (holding.stage, holding.since) = (LedgerStage::Running, since);
-        holding.gpus = task.options.gpus_of(task.attempts);
-        holding.limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
+        (entry.stage, entry.since) = (LedgerStage::Running, since);
+        entry.gpus = task.options.gpus_of(task.attempts);
+        entry.limit = Some(task.spec.timeout).filter(|limit| !limit.is_zero());
         // Only the depth can change while a grant is in flight.
-        holding.requirements.depth = task.options.depth();
-        holding
+        entry.requirements.depth = task.options.depth();
+        entry
     }
 
     pub(super) fn is_granted(&self) -> bool {

@@ -244,7 +244,7 @@ impl LiveTasks {
     /// Removes a task.
     pub(super) fn remove(&mut self, id: TaskId) {
         self.unread.forget(id);
-        self.free(id);
+        self.unblock(id);
         self.unqueue(id);
         self.suspects.remove(&id);
         self.items.remove(&id);
@@ -272,7 +272,7 @@ impl LiveTasks {
         if self.items.contains_key(&id) {
             return self.queue(id, not_before, now);
         }
-        self.free(id);
+        self.unblock(id);
         if not_before > now {
             self.taken.insert(id, UnplaceableReason::Until(not_before));
             self.waiting.insert((not_before, id));
@@ -283,13 +283,13 @@ impl LiveTasks {
     pub(super) fn grant(&mut self, task: LiveTask, grant: Assigned) {
         let id = task.id;
         self.unread.forget(id);
-        self.free(id);
+        self.unblock(id);
         self.unqueue(id);
         self.items.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Never) }));
     }
 
     /// Removes the reason why a task without an attempt must not be placed.
-    fn free(&mut self, id: TaskId) {
+    fn unblock(&mut self, id: TaskId) {
         if let Some(UnplaceableReason::Until(time)) = self.taken.remove(&id) {
             self.waiting.remove(&(time, id));
         }
@@ -440,7 +440,7 @@ impl LiveTasks {
     }
 
     /// Returns the time until which a task waits for a better worker, if that is known.
-    pub(super) fn patient_until(&self, id: TaskId, now: ClusterTime) -> Option<ClusterTime> {
+    pub(super) fn avoidance_end(&self, id: TaskId, now: ClusterTime) -> Option<ClusterTime> {
         match self.avoidance(id, now)? {
             Avoidance::Required(until) | Avoidance::Isolated(until) => Some(until),
             Avoidance::Off | Avoidance::Preferred => None,

@@ -88,10 +88,10 @@ pub(super) struct Master {
     /// The turns of submitters, of tenants and of old tasks.
     pub(super) turns: FairTurns,
     /// True if a task or a slot has become free since the last placement.
-    pub(super) has_news: bool,
+    pub(super) needs_placement: bool,
     /// True if the last placement reached the limit of grants in flight. More grants may follow when one of them is
     /// applied.
-    had_no_room: bool,
+    was_at_grant_limit: bool,
     /// True if the log may have to record that a node has begun or ceased to fail. `note_faults_at` is the earliest
     /// time for that.
     pub(super) has_faults_to_note: bool,
@@ -133,8 +133,8 @@ impl Master {
             upkeep_at: now + profile.renewal,
             hold_until: now,
             turns: FairTurns::default(),
-            has_news: true,
-            had_no_room: false,
+            needs_placement: true,
+            was_at_grant_limit: false,
             has_faults_to_note: true,
             note_faults_at: now,
             review_at: Nanos::NEVER,
@@ -217,7 +217,7 @@ impl Master {
         self.passed_over.is_current = false;
         if self.live_tasks.renew_fresh(waiting) {
             self.workers.set_pauses(self.live_tasks.pauses(), self.live_tasks.version());
-            self.has_news = true;
+            self.needs_placement = true;
         }
         for change in changes {
             self.on_change(now, change, effects);
@@ -277,15 +277,15 @@ impl Master {
                 self.live_tasks.put_back(task, time, time);
             }
         }
-        self.has_news = true;
+        self.needs_placement = true;
     }
 
     /// Turns the recorded facts into one proposal, and sends the messages that are due.
     pub(super) fn decide(&mut self, now: Nanos, effects: &mut Effects) {
         self.workers.refresh(self.clock.time(now));
         self.scale_loss_pause(self.workers.nodes());
-        self.keep_up(now, effects);
-        self.has_news |= self.live_tasks.read(&mut self.faults, self.clock.time(now));
+        self.run_upkeep(now, effects);
+        self.needs_placement |= self.live_tasks.read(&mut self.faults, self.clock.time(now));
         self.survey_faults();
         // Renewals come first, so that a session that was renewed in time does not expire in the same step.
         self.request_renewals(now, effects);
@@ -293,14 +293,14 @@ impl Master {
             return;
         }
         let mut commands = Vec::new();
-        self.note_late(now);
+        self.take_back_overdue(now);
         self.take_back_spared_of_expired(now);
-        self.note_failing(now, effects);
-        self.propose_noted(now, &mut commands);
+        self.record_failing(now, effects);
+        self.propose_decisions(now, &mut commands);
         self.propose_expiry(now, &mut commands);
         self.free_finished_slots(&commands);
         self.propose_placements(now, &mut commands);
-        if !self.had_no_room {
+        if !self.was_at_grant_limit {
             self.propose_passing_over(&mut commands);
         }
         if !commands.is_empty() {
@@ -326,28 +326,28 @@ impl Master {
 
     fn on_change(&mut self, now: Nanos, change: ClusterChange, effects: &mut Effects) {
         match change {
-            ClusterChange::Submitted(_) | ClusterChange::Job(_) => self.has_news = true,
+            ClusterChange::Submitted(_) | ClusterChange::Job(_) => self.needs_placement = true,
             ClusterChange::Due(task) => {
                 self.workers.set_lacks_permits(task, false);
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::Assigned(task) => {
                 self.on_assigned(*task, effects);
-                self.has_news |= self.had_no_room;
+                self.needs_placement |= self.was_at_grant_limit;
             }
             ClusterChange::Pending { attempt, fence, not_before, failure_history } => {
                 self.learn_timeout(attempt.task, fence, self.clock.time(now));
                 self.end_grant(attempt.task, effects);
                 self.live_tasks.note_failure_history(attempt.task, failure_history);
                 self.live_tasks.queue(attempt.task, not_before, self.clock.time(now));
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::HeldBack(task) => {
                 // A grant may be in flight, and the log will refuse it.
                 self.earmark_for_claim(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::Readmitted(mut task) => {
                 self.workers.set_lacks_permits(task.id, false);
@@ -358,20 +358,20 @@ impl Master {
                 }
                 self.faults.recall(&task, time);
                 self.live_tasks.insert(*task, time);
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::Prioritized(task) => {
                 // The task has earned its earmarks with the old priority.
                 self.workers.end_earmarks(task.id);
                 self.live_tasks.follow_priority(*task, &mut self.faults, self.clock.time(now));
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::Excused(task) => {
                 self.live_tasks.follow_failure_history(*task, &mut self.faults, self.clock.time(now));
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::Ended { task, .. } => {
-                self.has_news |= !self.is_freed_already(task);
+                self.needs_placement |= !self.is_freed_already(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
             }
@@ -382,7 +382,7 @@ impl Master {
                 self.live_tasks.remove(task.id);
                 self.faults.recall(&task, self.clock.time(now));
                 self.live_tasks.insert(*task, self.clock.time(now));
-                self.has_news = true;
+                self.needs_placement = true;
             }
             ClusterChange::Judged { task, fence, recorded } => {
                 let finish = self.finishes.remove(&(task, fence));
@@ -393,7 +393,11 @@ impl Master {
                     }
                 }
                 if let Some((node, _)) = finish {
-                    self.say(node, ToWorker::FinishAck { epoch: self.epoch, task, fence, recorded }, effects);
+                    self.send_if_linked(
+                        node,
+                        ToWorker::FinishAck { epoch: self.epoch, task, fence, recorded },
+                        effects,
+                    );
                 }
             }
             ClusterChange::Stopping(stopping) => self.on_stopping(stopping, effects),
@@ -404,8 +408,8 @@ impl Master {
                     && let Some(worker) = self.workers.get_mut(&node)
                 {
                     worker.ledger.remove(LedgerKey::Ticket(ticket));
-                    self.has_news = true;
-                    self.forget_if_nothing(node);
+                    self.needs_placement = true;
+                    self.forget_if_unused(node);
                 }
             }
             ClusterChange::NodeOpened(session) => {
@@ -414,14 +418,14 @@ impl Master {
                 self.correct_offer(now, node);
             }
             ClusterChange::NotOpened { node, why } => {
-                self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
+                self.send_if_linked(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
                 if self.openings.get(&node).is_some_and(|opening| opening.outside.is_some()) {
                     self.openings.remove(&node);
                 }
             }
             ClusterChange::Renewed(renewed) => {
                 for (session, deadline) in renewed {
-                    self.exadvance_session(now, session, deadline);
+                    self.extend_session(now, session, deadline);
                 }
             }
             ClusterChange::NodeEnded { session, .. } => self.on_node_ended(now, session),
@@ -440,9 +444,9 @@ impl Master {
     }
 
     /// Adds the commands for the pending decisions that have not been proposed yet.
-    fn propose_noted(&mut self, now: Nanos, commands: &mut Vec<Command>) {
+    fn propose_decisions(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         // Before an expiry, results may have to be proposed even beyond the limit of bytes in flight.
-        if !self.has_noted() && !self.is_expiry_due(now) {
+        if !self.has_unproposed() && !self.is_expiry_due(now) {
             return;
         }
         // Results come first, before commands in the same entry that end the grants of these attempts. If there may be
@@ -450,7 +454,7 @@ impl Master {
         let finish = |((task, fence), (_, outcome)): (_, &(NodeId, Outcome))| {
             Command::Master(MasterCommand::Finish { task, fence, outcome: outcome.clone() })
         };
-        if self.takes_rights_away(now) {
+        if self.may_end_grants(now) {
             commands.extend(self.finishes.take_all_fresh().map(finish));
         } else {
             commands.extend(self.finishes.take_fresh().map(finish));
@@ -486,7 +490,7 @@ impl Master {
     }
 
     /// Returns true if the next proposal may end grants whose results have already arrived.
-    fn takes_rights_away(&self, now: Nanos) -> bool {
+    fn may_end_grants(&self, now: Nanos) -> bool {
         self.releases.has_fresh()
             || self.endings.has_fresh()
             || self.releasing.has_fresh()
@@ -524,8 +528,8 @@ impl Master {
     /// next free slot, then all other tasks, and last the hooks that run beyond the slots.
     fn propose_placements(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let time = self.clock.time(now);
-        self.has_news |= self.live_tasks.wake(time) | (now >= self.review_at);
-        if !std::mem::take(&mut self.has_news) {
+        self.needs_placement |= self.live_tasks.wake(time) | (now >= self.review_at);
+        if !std::mem::take(&mut self.needs_placement) {
             return;
         }
         if self.live_tasks.has_resources() {
@@ -538,39 +542,39 @@ impl Master {
         if self.live_tasks.has_tenants() {
             self.workers.index_tenants();
         }
-        let limit = self.room_for_grants(time);
+        let limit = self.remaining_grants(time);
         for placement in placement::place_earmarked(self.cluster_view(time), limit) {
             self.turns.take(&placement.requirements);
             self.reserve(placement, time, commands);
         }
         self.place_hooks(HookSlot::Next, time, commands);
-        let limit = self.room_for_grants(time);
+        let limit = self.remaining_grants(time);
         // The placement below uses what the ended earmarks have freed. Another one is needed only if a further earmark
         // is complete.
-        self.has_news &= self.workers.collected().next().is_some();
+        self.needs_placement &= self.workers.collected().next().is_some();
         let mut turns = std::mem::take(&mut self.turns);
         let PlacementPlan { placements, earmarks, .. } = placement::place(self.cluster_view(time), &mut turns, limit);
         self.turns = turns;
-        self.had_no_room = placements.len() == limit;
+        self.was_at_grant_limit = placements.len() == limit;
         earmarks.into_iter().for_each(|(node, task, kept)| self.workers.earmark(node, task, kept));
         placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         self.place_hooks(HookSlot::Extra, time, commands);
-        let changes_by_itself = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
-        self.review_at = if changes_by_itself && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
+        let changes_with_time = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
+        self.review_at = if changes_with_time && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
     }
 
     fn place_hooks(&mut self, slot: HookSlot, time: ClusterTime, commands: &mut Vec<Command>) {
         if self.live_tasks.has_hooks() {
             self.workers.index_extra_slots();
-            let limit = self.room_for_grants(time);
+            let limit = self.remaining_grants(time);
             let placements = hooks::place(self.cluster_view(time), slot, limit);
-            self.had_no_room |= placements.len() == limit;
+            self.was_at_grant_limit |= placements.len() == limit;
             placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         }
     }
 
     /// Refreshes the table of workers, and returns the number of further grants that may be in flight.
-    fn room_for_grants(&mut self, time: ClusterTime) -> usize {
+    fn remaining_grants(&mut self, time: ClusterTime) -> usize {
         self.workers.refresh(time);
         UNDER_WAY_MAX.saturating_sub(self.workers.reserved())
     }
@@ -584,7 +588,7 @@ impl Master {
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
         self.live_tasks.reserve(placement.task, placement.node);
         self.live_tasks.members.starting.extend(placement.requirements.job.map(|job| (placement.task, job)));
-        self.has_news |= self.workers.end_earmarks(placement.task);
+        self.needs_placement |= self.workers.end_earmarks(placement.task);
         let worker = self.workers.entry(placement.node).or_default();
         worker.count_grant(&placement.requirements);
         let holding = LedgerEntry::new(LedgerStage::Reserved, Some(placement.task), placement.requirements, time);
@@ -607,19 +611,19 @@ impl Master {
         }
     }
 
-    fn keep_up(&mut self, now: Nanos, effects: &mut Effects) {
+    fn run_upkeep(&mut self, now: Nanos, effects: &mut Effects) {
         if now >= self.upkeep_at {
             self.upkeep_at = now + self.profile.renewal;
             self.review_earmarks(self.clock.time(now));
             self.forget_outside();
-            self.has_news |= self.workers.flapping.expire(self.clock.time(now));
+            self.needs_placement |= self.workers.flapping.expire(self.clock.time(now));
             self.review_faults(self.clock.time(now));
             self.passed_over = PassedOver::default();
-            self.say_here(now, effects);
+            self.announce_again(now, effects);
         }
     }
 
-    fn say_here(&mut self, now: Nanos, effects: &mut Effects) {
+    fn announce_again(&mut self, now: Nanos, effects: &mut Effects) {
         if now < self.here_at {
             return;
         }
@@ -632,11 +636,11 @@ impl Master {
     }
 
     fn has_fresh(&self) -> bool {
-        self.has_news || self.live_tasks.has_unread() || self.has_noted()
+        self.needs_placement || self.live_tasks.has_unread() || self.has_unproposed()
     }
 
     /// Returns true if a decision must be proposed and it fits within the limit of bytes in flight.
-    fn has_noted(&self) -> bool {
+    fn has_unproposed(&self) -> bool {
         self.openings.has_fresh()
             || self.releases.has_fresh()
             || !self.excuses.is_empty()

@@ -165,22 +165,22 @@ impl Mastership {
             }
             Input::Results(results) => results.into_iter().for_each(|result| self.on_input(now, result, effects)),
             Input::Applied { epoch, time, waiting, changes } => {
-                if let Some(master) = self.of(epoch) {
+                if let Some(master) = self.master_in(epoch) {
                     master.on_applied(now, time, *waiting, changes, effects);
                 }
             }
             Input::Renewed { epoch, leases } => {
-                if let Some(master) = self.of(epoch) {
+                if let Some(master) = self.master_in(epoch) {
                     leases.into_iter().for_each(|(renewal, lease)| master.on_renewed(now, renewal, lease, effects));
                 }
             }
             Input::Submitting { epoch, tasks } => {
-                if let Some(master) = self.of(epoch) {
+                if let Some(master) = self.master_in(epoch) {
                     master.on_submitting(now, tasks, effects);
                 }
             }
             Input::Dropped { epoch } => {
-                if let Some(master) = self.of(epoch) {
+                if let Some(master) = self.master_in(epoch) {
                     master.on_dropped(now);
                 }
             }
@@ -224,7 +224,7 @@ impl Mastership {
     }
 
     fn on_end(&mut self, epoch: Epoch, effects: &mut Effects) {
-        if self.of(epoch).is_some() {
+        if self.master_in(epoch).is_some() {
             self.master = None;
             effects.note(format!("this node is no longer master: epoch {epoch} has ended"));
         }
@@ -265,7 +265,7 @@ impl Mastership {
         }
     }
 
-    fn of(&mut self, epoch: Epoch) -> Option<&mut Master> {
+    fn master_in(&mut self, epoch: Epoch) -> Option<&mut Master> {
         self.master.as_mut().filter(|master| master.epoch() == epoch)
     }
 

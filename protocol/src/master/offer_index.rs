@@ -172,7 +172,7 @@ impl OfferIndex {
 impl AllGroups {
     /// Adds a worker. `other` is the offer of any other worker. Each group that has contained all workers so far is
     /// among the groups of that offer.
-    fn insert(&mut self, node: NodeId, offer: &WorkerOffer, listing: &OfferEntry, other: Option<&WorkerOffer>) {
+    fn insert(&mut self, node: NodeId, offer: &WorkerOffer, offer_entry: &OfferEntry, other: Option<&WorkerOffer>) {
         let Self { all, named } = self;
         named.change(offer, |group| _ = group.members.insert(node));
         if let Some(other) = other {
@@ -183,12 +183,12 @@ impl AllGroups {
             });
         }
         all.members.insert(node);
-        self.reorder(node, offer, None, Some(listing));
+        self.reorder(node, offer, None, Some(offer_entry));
     }
 
     /// Removes a worker. `other` is the offer of any other one.
-    fn remove(&mut self, node: NodeId, offer: &WorkerOffer, listing: &OfferEntry, other: Option<&WorkerOffer>) {
-        self.reorder(node, offer, Some(listing), None);
+    fn remove(&mut self, node: NodeId, offer: &WorkerOffer, offer_entry: &OfferEntry, other: Option<&WorkerOffer>) {
+        self.reorder(node, offer, Some(offer_entry), None);
         let Self { all, named } = self;
         all.members.remove(&node);
         named.change(offer, |group| _ = group.members.remove(&node));
@@ -277,7 +277,7 @@ impl LoadRank {
     }
 
     /// Returns the last possible load rank with the same closed depths.
-    pub(super) fn last_alike(self) -> Self {
+    pub(super) fn last_with_same_depths(self) -> Self {
         Self { share: u64::MAX, is_at_master: true, node: NodeId(u64::MAX), ..self }
     }
 }
@@ -288,8 +288,8 @@ fn sum_up(offered: &mut BTreeMap<String, Amounts>, offer: &WorkerOffer, change: 
     }
 }
 
-fn spare_of(listing: Option<&OfferEntry>) -> Option<&Resources> {
-    listing?.spare.as_ref()
+fn spare_of(offer_entry: Option<&OfferEntry>) -> Option<&Resources> {
+    offer_entry?.spare.as_ref()
 }
 
 fn reorder_custom(custom: &mut ByAmount, node: NodeId, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {

@@ -74,7 +74,7 @@ impl Master {
     }
 
     /// Records in the log which workers have failing places, and which no longer do.
-    pub(super) fn note_failing(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn record_failing(&mut self, now: Nanos, effects: &mut Effects) {
         if !self.has_faults_to_note || now < self.note_faults_at {
             return;
         }

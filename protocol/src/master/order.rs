@@ -84,7 +84,7 @@ struct ClassQueue<'a> {
     /// The tasks after the first one. Most placements read none of them.
     rest: Option<Ranks<'a>>,
     /// The number of further tasks whose time limits may be compared.
-    looks: usize,
+    comparisons_left: usize,
     /// The number of the worker search, which several task classes can share.
     search: usize,
 }
@@ -115,7 +115,7 @@ impl<'a> ReadyTasks<'a> {
     /// Returns all tasks.
     pub(super) fn ranks(self) -> Ranks<'a> {
         match self {
-            Self::Fresh(queue, taken) => Box::new(queue.iter().filter_map(|&place| free(place, taken))),
+            Self::Fresh(queue, taken) => Box::new(queue.iter().filter_map(|&place| rank_unless_taken(place, taken))),
             Self::Returned(ranks) => Box::new(ranks.iter().copied()),
         }
     }
@@ -123,7 +123,7 @@ impl<'a> ReadyTasks<'a> {
     /// Returns the first task.
     fn first(self) -> Option<TaskRank> {
         match self {
-            Self::Fresh(queue, taken) => free(queue.head()?, taken).or_else(|| self.ranks().next()),
+            Self::Fresh(queue, taken) => rank_unless_taken(queue.head()?, taken).or_else(|| self.ranks().next()),
             Self::Returned(ranks) => ranks.first().copied(),
         }
     }
@@ -132,18 +132,20 @@ impl<'a> ReadyTasks<'a> {
     fn visit_firsts(self, visit: impl FnMut(TaskRank)) {
         match self {
             Self::Fresh(queue, taken) => {
-                let first = |place: QueuePosition| free(place, taken).or_else(|| self.with(place.0.0).next());
+                let first = |place: QueuePosition| {
+                    rank_unless_taken(place, taken).or_else(|| self.with_priority(place.0.0).next())
+                };
                 queue.firsts().take(PRIORITIES_MAX).filter_map(first).for_each(visit);
             }
             Self::Returned(ranks) => {
                 let lasts = std::iter::successors(ranks.last(), |last| ranks.range(..begin_of(last.0)).next_back());
-                lasts.take(PRIORITIES_MAX).filter_map(|last| self.with(last.0.0).next()).for_each(visit);
+                lasts.take(PRIORITIES_MAX).filter_map(|last| self.with_priority(last.0.0).next()).for_each(visit);
             }
         }
     }
 
     /// Returns the tasks with this priority.
-    fn with(self, priority: i32) -> Ranks<'a> {
+    fn with_priority(self, priority: i32) -> Ranks<'a> {
         Box::new(self.starting_at(priority, TaskId(0)).take_while(move |rank| rank.0.0 == priority))
     }
 
@@ -151,7 +153,7 @@ impl<'a> ReadyTasks<'a> {
     fn starting_at(self, priority: i32, task: TaskId) -> Ranks<'a> {
         match self {
             Self::Fresh(queue, taken) => {
-                Box::new(queue.range((Reverse(priority), task)..).filter_map(|&place| free(place, taken)))
+                Box::new(queue.range((Reverse(priority), task)..).filter_map(|&place| rank_unless_taken(place, taken)))
             }
             Self::Returned(ranks) => Box::new(ranks.range((Reverse(priority), 0, task)..).copied()),
         }
@@ -199,10 +201,10 @@ impl<'a> PlacementOrder<'a> {
             let lowest = if self.has_mixed_priorities() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
-            let claim = [(0, 0), (0, turns.of(ShareLevel::Tenant, requirements))];
-            self.heads.push(Reverse(((head.0, claim, head.2), self.queues.len())));
+            let share_rank = [(0, 0), (0, turns.of(ShareLevel::Tenant, requirements))];
+            self.heads.push(Reverse(((head.0, share_rank, head.2), self.queues.len())));
         }
-        self.queues.push(ClassQueue { class, tasks, rest: None, looks: LOOKS_MAX, search });
+        self.queues.push(ClassQueue { class, tasks, rest: None, comparisons_left: COMPARISONS_MAX, search });
     }
 
     /// Returns the next task.
@@ -223,9 +225,10 @@ impl<'a> PlacementOrder<'a> {
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
             ages.unread = None;
         } else if let Some((number, _)) = self.unread {
-            let ClassQueue { tasks, rest, looks, .. } = &mut self.queues[number];
+            let ClassQueue { tasks, rest, comparisons_left, .. } = &mut self.queues[number];
             let too_long = last.class.time_limit.unwrap_or(Duration::MAX);
-            let mut later = tasks.time_limits_after(last, live_tasks).take(*looks).inspect(|_| *looks -= 1);
+            let mut later =
+                tasks.time_limits_after(last, live_tasks).take(*comparisons_left).inspect(|_| *comparisons_left -= 1);
             match later.find(|(_, limit)| limit.is_some_and(|limit| limit < too_long)) {
                 Some(((priority, task), _)) => *rest = Some(tasks.starting_at(priority.0, task)),
                 None => self.unread = None,
@@ -265,19 +268,19 @@ impl<'a> PlacementOrder<'a> {
             if self.closed[search] {
                 continue;
             }
-            let standing = |level: ShareLevel| {
+            let rank_at = |level: ShareLevel| {
                 let share = if self.has_rivals { shares.of(level, class.requirements) } else { 0 };
                 (share, turns.of(level, class.requirements))
             };
             // With a single submitter, ignore its turns: each grant would otherwise outdate the share ranks of all its
             // tenants.
-            let of_submitter = if self.has_rival_submitters { standing(ShareLevel::Submitter) } else { (0, 0) };
-            let claim = [of_submitter, standing(ShareLevel::Tenant)];
-            if claim > known {
-                self.heads.push(Reverse(((priority, claim, task), number)));
+            let of_submitter = if self.has_rival_submitters { rank_at(ShareLevel::Submitter) } else { (0, 0) };
+            let share_rank = [of_submitter, rank_at(ShareLevel::Tenant)];
+            if share_rank > known {
+                self.heads.push(Reverse(((priority, share_rank, task), number)));
                 continue;
             }
-            self.unread = Some((number, claim));
+            self.unread = Some((number, share_rank));
             if !self.has_mixed_priorities() || self.returned.insert(task) {
                 return Some(NextTask { task, priority: priority.0, class, is_aged: false, search });
             }
@@ -286,12 +289,12 @@ impl<'a> PlacementOrder<'a> {
     }
 
     fn pop_head(&mut self) -> Option<(QueueHead, usize)> {
-        if let Some((number, claim)) = self.unread.take()
+        if let Some((number, share_rank)) = self.unread.take()
             && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[number]
             && !self.closed[*search]
-            && let Some((priority, _, next)) = read_on(rest, || tasks.ranks())
+            && let Some((priority, _, next)) = next_after_first(rest, || tasks.ranks())
         {
-            self.heads.push(Reverse(((priority, claim, next), number)));
+            self.heads.push(Reverse(((priority, share_rank, next), number)));
         }
         self.heads.pop().map(|Reverse(head)| head)
     }
@@ -326,7 +329,7 @@ impl<'a> Ages<'a> {
         if let Some(list) = self.unread.take()
             && let (number, priority, rest) = &mut self.lists[list]
             && !closed[queues[*number].search]
-            && let Some((.., next)) = read_on(rest, || queues[*number].tasks.with(*priority))
+            && let Some((.., next)) = next_after_first(rest, || queues[*number].tasks.with_priority(*priority))
         {
             self.heads.push(Reverse((next, list)));
         }
@@ -337,7 +340,7 @@ impl<'a> Ages<'a> {
 }
 
 /// Returns the next of the tasks after the first one.
-fn read_on<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) -> Option<TaskRank> {
+fn next_after_first<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) -> Option<TaskRank> {
     match rest {
         Some(rest) => rest.next(),
         None => rest.insert(all()).nth(1),
@@ -350,9 +353,9 @@ fn begin_of(priority: Reverse<i32>) -> TaskRank {
 }
 
 /// Returns the rank of a task without an attempt, unless it must not be placed now.
-fn free((priority, task): QueuePosition, taken: &BTreeMap<TaskId, UnplaceableReason>) -> Option<TaskRank> {
+fn rank_unless_taken((priority, task): QueuePosition, taken: &BTreeMap<TaskId, UnplaceableReason>) -> Option<TaskRank> {
     (!taken.contains_key(&task) || is_on(Bug::PlacesTwice)).then_some((priority, 0, task))
 }
 
 /// The number of tasks with other time limits that one placement examines in each queue, after its first task.
-const LOOKS_MAX: usize = 64;
+const COMPARISONS_MAX: usize = 64;

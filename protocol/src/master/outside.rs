@@ -32,7 +32,7 @@ impl Master {
         let known = self.workers.get(&id).and_then(|worker| worker.route);
         let is_hello = matches!(message, ToMaster::Hello { epoch, .. } if epoch == self.epoch) && program.is_some();
         if known != Some(route) {
-            if is_hello && self.may_speak(sender) {
+            if is_hello && self.may_represent(sender) {
                 self.reroute(id, route, effects);
             } else if is_on(Bug::HearsFormerNode) && known.is_some() && !is_hello {
                 return self.on_message(now, id, moves, message, effects);
@@ -88,7 +88,7 @@ impl Master {
     }
 
     /// Returns true if a node may begin to represent a worker: the worker is new, or has moved there with its session.
-    fn may_speak(&self, Address { worker, moves }: Address) -> bool {
+    fn may_represent(&self, Address { worker, moves }: Address) -> bool {
         let Some(known) = self.workers.get(&worker) else { return moves == Incarnation(0) };
         let is_staying = known.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_none());
         is_staying && known.route.is_some_and(|route| route.moves < moves)
@@ -96,7 +96,7 @@ impl Master {
 
     fn reroute(&mut self, id: NodeId, route: RelayNode, effects: &mut Effects) {
         if !is_on(Bug::HearsFormerNode) {
-            self.say(id, ToWorker::Unknown { epoch: self.epoch }, effects);
+            self.send_if_linked(id, ToWorker::Unknown { epoch: self.epoch }, effects);
         }
         self.workers.entry(id).or_default().route = Some(route);
         self.relink(id, true);

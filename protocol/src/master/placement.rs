@@ -72,7 +72,7 @@ impl TaskPlacement {
         let ClusterView { live_tasks, now, .. } = candidates.cluster_view();
         let time_limit = live_tasks.time_limit(task, priority, requirements);
         if !requirements.resources.is_empty() {
-            candidates.meet(node).spare.book((time_limit.map(|limit| now + limit), &requirements.resources));
+            candidates.examine(node).spare.book((time_limit.map(|limit| now + limit), &requirements.resources));
         }
         Self { task, requirements: requirements.clone(), time_limit, node, session, gpus }
     }

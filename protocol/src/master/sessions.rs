@@ -51,7 +51,7 @@ impl Master {
     pub(super) fn on_hello(&mut self, now: Nanos, report: &WorkerReport, offer: WorkerOffer, effects: &mut Effects) {
         let &WorkerReport { node, incarnation, sent, .. } = report;
         if let Err(why) = check_offer(&offer) {
-            return self.say(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
+            return self.send_if_linked(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
         }
         let known =
             self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|session| session.incarnation);
@@ -69,7 +69,7 @@ impl Master {
         worker.is_welcome = false;
         worker.is_dead = false;
         worker.is_full = false;
-        self.has_news = true;
+        self.needs_placement = true;
         if worker.session_of(incarnation).is_some() {
             worker.asked = Some(sent);
             self.renew_at = Some(now);
@@ -96,7 +96,7 @@ impl Master {
         worker.asked = Some(sent);
         self.renew_at.get_or_insert(now + self.profile.heartbeat);
         if worker.greeted == Some(incarnation) {
-            self.has_news |= std::mem::take(&mut worker.is_full);
+            self.needs_placement |= std::mem::take(&mut worker.is_full);
             self.correct_offer(now, node);
             self.reconcile(report, Some(seen), effects);
         }
@@ -127,7 +127,7 @@ impl Master {
             }
         }
         self.open(session);
-        self.has_news = true;
+        self.needs_placement = true;
         self.has_faults_to_note = true;
         let Some(&SessionChange { incarnation: wanted, sent, at, .. }) = self.openings.get(&node) else { return };
         let is_this = wanted == incarnation && self.openings.get(&node).is_some_and(|opening| opening.offer == offer);
@@ -152,7 +152,7 @@ impl Master {
         effects: &mut Effects,
     ) {
         if let Some(lease) = lease {
-            self.exadvance_session(now, session, lease.deadline);
+            self.extend_session(now, session, lease.deadline);
         }
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let Some(own) = worker.session.as_ref().filter(|own| own.session == session) else { return };
@@ -163,11 +163,11 @@ impl Master {
     }
 
     /// Records that a session lasts at least until this deadline.
-    pub(super) fn exadvance_session(&mut self, now: Nanos, session: SessionId, deadline: ClusterTime) {
+    pub(super) fn extend_session(&mut self, now: Nanos, session: SessionId, deadline: ClusterTime) {
         let Some(&node) = self.sessions.get(&session) else { return };
         let Some(own) = self.workers.get_mut(&node).and_then(|worker| worker.session.as_mut()) else { return };
         // Placements have left the worker out if its session seemed to have ended.
-        self.has_news |= own.deadline <= self.clock.time(now);
+        self.needs_placement |= own.deadline <= self.clock.time(now);
         own.deadline = own.deadline.max(deadline);
     }
 
@@ -186,8 +186,8 @@ impl Master {
         }
         // A job may have reserved a place for a member that only this worker could run. A task may have waited for this
         // worker, because all others have declined it.
-        self.has_news |= self.live_tasks.has_resources() || self.live_tasks.has_any_ready();
-        self.forget_if_nothing(node);
+        self.needs_placement |= self.live_tasks.has_resources() || self.live_tasks.has_any_ready();
+        self.forget_if_unused(node);
     }
 
     /// Passes the collected renewals to the replica, if their time has come.
@@ -231,7 +231,7 @@ impl Master {
 
     /// Sends a message to a worker if it has a link. Otherwise the message is dropped, and is sent again after the next
     /// hello.
-    pub(super) fn say(&self, node: NodeId, message: ToWorker, effects: &mut Effects) {
+    pub(super) fn send_if_linked(&self, node: NodeId, message: ToWorker, effects: &mut Effects) {
         if self.workers.get(&node).is_some_and(|worker| worker.is_linked) {
             self.send(node, message, effects);
         }
@@ -248,7 +248,7 @@ impl Master {
     /// Tells a worker that its session is valid. Then dispatches the grants under this session that were not sent on
     /// this link.
     fn welcome(&mut self, node: NodeId, welcome: ToWorker, effects: &mut Effects) {
-        self.say(node, welcome, effects);
+        self.send_if_linked(node, welcome, effects);
         let Some(worker) = self.workers.get_mut(&node) else { return };
         if std::mem::replace(&mut worker.is_welcome, true) {
             return;
@@ -269,10 +269,10 @@ impl Master {
                 _ => {}
             }
         }
-        self.forget_if_nothing(node);
+        self.forget_if_unused(node);
     }
 
-    pub(super) fn forget_if_nothing(&mut self, node: NodeId) {
+    pub(super) fn forget_if_unused(&mut self, node: NodeId) {
         if let Some(worker) = self.workers.get(&node)
             && !worker.is_linked
             && worker.session.is_none()

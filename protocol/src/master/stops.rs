@@ -62,13 +62,14 @@ impl Master {
             if let Some(worker) = self.workers.get_mut(&stopping.node)
                 && worker.ledger.stage(fence) == Some(LedgerStage::Stopping)
             {
-                self.has_news |= worker.ledger.remove(LedgerKey::Attempt(fence)).is_some_and(|it| it.has_resources());
+                self.needs_placement |=
+                    worker.ledger.remove(LedgerKey::Attempt(fence)).is_some_and(|it| it.has_resources());
             }
         }
         self.stops.remove(&(task, fence));
     }
 
     fn ask_to_stop(&self, &StoppingAttempt { attempt, fence, node, .. }: &StoppingAttempt, effects: &mut Effects) {
-        self.say(node, ToWorker::Stop { epoch: self.epoch, attempt, fence }, effects);
+        self.send_if_linked(node, ToWorker::Stop { epoch: self.epoch, attempt, fence }, effects);
     }
 }

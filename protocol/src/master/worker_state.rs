@@ -93,7 +93,7 @@ impl WorkerState {
     }
 
     /// Returns true if a grant under this session may be dispatched on the current link.
-    pub(super) fn can_hear_of(&self, session: SessionId) -> bool {
+    pub(super) fn may_dispatch_under(&self, session: SessionId) -> bool {
         self.is_linked
             && self.is_welcome
             && !self.is_dead

@@ -261,7 +261,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(10);
 mod tests {
     use super::*;
 
-    /// Returns true if node 2 may become the only voter. Each report is `(written, complete)`, and 19 bundles are stored.
+    /// Returns true if node 2 may become the only voter. Each report is `(written, complete)`, and 19 bundles are
+    /// stored.
     fn may_shrink(reports: [(u64, u64); 2], is_first_working: bool) -> bool {
         let nodes = [NodeId(1), NodeId(2)];
         let reports = reports.map(|(written, complete)| Report { written, complete, ..Report::default() });

@@ -107,8 +107,8 @@ impl BlockingQueries {
         self.take_if(|blocked| blocked.waiter.from == node);
     }
 
-    /// Returns the subjects with waiting queries that a change of this key concerns, the longest prefix first. Most keys
-    /// need one or two searches, however many watches wait.
+    /// Returns the subjects with waiting queries that a change of this key concerns, the longest prefix first. Most
+    /// keys need one or two searches, however many watches wait.
     pub(super) fn watching(&self, key: &str) -> Vec<Subject> {
         let (mut watched, mut longest) = (Vec::new(), Some(key));
         while let Some(limit) = longest {

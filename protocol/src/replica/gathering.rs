@@ -7,8 +7,8 @@
 //!
 //! # Invariants
 //!
-//! * No guarantee depends on the wait. It ends after [`WAIT_MAX`] at the latest, so distant voters or a slow disk do not
-//!   limit the entries to one per round trip.
+//! * No guarantee depends on the wait. It ends after [`WAIT_MAX`] at the latest, so distant voters or a slow disk do
+//!   not limit the entries to one per round trip.
 //! * After an entry with few commands, there is no wait.
 
 use std::time::Duration;

@@ -57,7 +57,7 @@ impl Replica {
             let context = self.context();
             self.proposed.insert(context, proposed);
             let (epoch, previous) = (self.consensus.epoch(), self.consensus.last().index);
-            self.core(now, consensus::Input::Propose { context, epoch, payload }, effects);
+            self.step_consensus(now, consensus::Input::Propose { context, epoch, payload }, effects);
             let last = self.consensus.last().index;
             is_refused = last == previous;
             if !is_refused {
@@ -133,7 +133,7 @@ impl Replica {
                     let before = self.state.roster().voters.clone();
                     self.state.configure(entry.time, conf, &mut changes);
                     self.note_voters(&entry, &before);
-                    self.known_nodes.stir();
+                    self.known_nodes.check_soon();
                 }
                 Payload::Commands(bytes) => match batch::decode(bytes.as_ref()) {
                     Ok(commands) => {
@@ -144,7 +144,7 @@ impl Replica {
                         }
                         cost += self.cost_of(&entry, &commands);
                         if self.heavy.is_exceeded_by(cost) {
-                            return self.apply_aside(&entry, commands);
+                            return self.apply_in_errand(&entry, commands);
                         }
                         self.apply_commands(&entry, &commands, &mut changes, effects);
                     }
@@ -152,12 +152,12 @@ impl Replica {
                 },
             }
             self.monitor.follow(&entry, &changes, effects);
-            self.conclude(&entry, &mut changes, effects);
+            self.publish_changes(&entry, &mut changes, effects);
         }
     }
 
     /// Passes the changes of an applied entry on to the tree, the waiting queries and the master.
-    pub(super) fn conclude(&mut self, entry: &Entry, changes: &mut Vec<ClusterChange>, effects: &mut Effects) {
+    pub(super) fn publish_changes(&mut self, entry: &Entry, changes: &mut Vec<ClusterChange>, effects: &mut Effects) {
         self.local_snapshots.note_applied(entry.payload.command_bytes());
         self.erasure_cut.note_applied(self.now, entry.id.index, self.state.erased_ranges());
         if self.mastering.is_some() {
@@ -216,7 +216,7 @@ impl Replica {
             let answer = answer_to(self, command);
             self.note_dates(entry.id.epoch, command, &answer);
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
-                self.known_nodes.stir();
+                self.known_nodes.check_soon();
             }
             while let Some(Placed { waiter, .. }) = waiters.next_if(|waiting| is_ours && waiting.place == place) {
                 self.respond(waiter, Ok(answer.clone()), effects);

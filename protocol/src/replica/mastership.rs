@@ -23,7 +23,7 @@ impl Replica {
         let view = self.state.master_view(epoch);
         self.task_times.begin(&view.tasks);
         effects.local.push(LocalInput::Master(master::Input::Begin(Box::new(view))));
-        self.say_leads(None, effects);
+        self.announce_master(None, effects);
     }
 
     /// Handles an operator's request to transfer leadership. If it names another epoch, that leadership has already
@@ -57,7 +57,7 @@ impl Replica {
             return effects.note("no leadership transfer: no other voter has answered recently");
         };
         let context = self.context();
-        self.core(now, consensus::Input::Transfer { context, to }, effects);
+        self.step_consensus(now, consensus::Input::Transfer { context, to }, effects);
     }
 
     /// Stops the master, which then confirms that it has stopped. If there is no master yet, the replica confirms it

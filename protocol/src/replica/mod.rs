@@ -81,7 +81,7 @@ use gathering::Gathering;
 use heavy::Heavy;
 use history::change_history::ChangeHistory;
 use history::event_history::EventHistory;
-use history::tree_news::Untold;
+use history::tree_news::PendingTreeChanges;
 use monitor::Monitor;
 use renewals::Renewals;
 use requests::{Forwarded, UnconfirmedRead};
@@ -206,7 +206,7 @@ pub struct Replica {
     /// Recent changes of keys, for watches.
     change_history: ChangeHistory,
     /// Changes of the tree for a server in this process, if one follows it.
-    untold: Option<Untold>,
+    tree_changes: Option<PendingTreeChanges>,
     /// News for the task history, if this node keeps one.
     task_news: Option<Vec<TaskNews>>,
     /// The work for the archiver, and the reports of all archivers.
@@ -324,7 +324,7 @@ impl Replica {
             blocking_queries: BlockingQueries::default(),
             freshness: Freshness::new(now),
             change_history,
-            untold: None,
+            tree_changes: None,
             task_news: None,
             archiving: Archiving::default(),
             event_history,
@@ -383,7 +383,7 @@ impl Replica {
                     self.monitor.hear(from, &message, effects);
                 }
                 let told = voters::catch_up::commit_told(&message);
-                self.core(now, consensus::Input::Message { from, message }, effects);
+                self.step_consensus(now, consensus::Input::Message { from, message }, effects);
                 self.note_goal(from, told);
             }
             Input::Founding { from, message: founding::Message::Leads { epoch } } => {
@@ -394,11 +394,11 @@ impl Replica {
             }
             Input::Founding { message: founding::Message::Removed, .. } => self.on_removed(now, effects),
             Input::Founding { from, message } => {
-                self.found(now, effects, |founding, out| founding.message(now, from, message, out));
+                self.step_founding(now, effects, |founding, out| founding.message(now, from, message, out));
             }
             Input::Resolved { place, node } => {
                 let leads = self.consensus.role() == Role::Leader;
-                self.found(now, effects, |founding, out| {
+                self.step_founding(now, effects, |founding, out| {
                     founding.resolved(now, place, node);
                     founding.tick(now, leads, out);
                 });
@@ -410,7 +410,7 @@ impl Replica {
             Input::ClusterExists => self.founding.cluster_exists(),
             Input::FoundWithout { places } => {
                 let leads = self.consensus.role() == Role::Leader;
-                self.found(now, effects, |founding, out| {
+                self.step_founding(now, effects, |founding, out| {
                     founding.found_without(now, &places, out);
                     founding.tick(now, leads, out);
                 });
@@ -421,24 +421,24 @@ impl Replica {
             Input::Renew { epoch, renewals } => self.renew_for_master(epoch, renewals),
             Input::Configure { epoch, target } => {
                 let context = self.context();
-                self.core(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
+                self.step_consensus(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
             }
             Input::Transfer { to } => self.on_transfer(now, to, effects),
             Input::Leave => self.consensus.leave(),
-            Input::Surrendered { epoch } => self.core(now, consensus::Input::Surrendered { epoch }, effects),
+            Input::Surrendered { epoch } => self.step_consensus(now, consensus::Input::Surrendered { epoch }, effects),
             Input::Placed { epoch, commands } => {
                 self.early_grants.on_answer();
                 self.on_propose(epoch, commands, effects);
             }
             Input::Explained { context, waits } => self.on_explained(context, waits, effects),
             Input::Persisted { seq } => self.on_persisted(now, seq, effects),
-            Input::StorageFailed { why } => self.core(now, consensus::Input::StorageFailed { why }, effects),
+            Input::StorageFailed { why } => self.step_consensus(now, consensus::Input::StorageFailed { why }, effects),
             Input::Evidence { node, incarnation } => {
-                self.core(now, consensus::Input::Evidence { node, incarnation }, effects);
+                self.step_consensus(now, consensus::Input::Evidence { node, incarnation }, effects);
             }
             Input::LinkUp { node, incarnation } => {
                 self.known_nodes.link_up(node, incarnation);
-                self.say_leads(Some(node), effects);
+                self.announce_master(Some(node), effects);
                 self.founding.link_up(now, node);
                 self.local_snapshots.link_up(now, node, effects);
             }
@@ -453,7 +453,7 @@ impl Replica {
             Input::Forgotten { node } => self.known_nodes.forget(node, self.state.roster()),
             Input::Suspected { node } => {
                 self.observe_suspicion(node);
-                self.core(now, consensus::Input::Suspected { node }, effects);
+                self.step_consensus(now, consensus::Input::Suspected { node }, effects);
             }
         }
         self.note_crowd(effects);
@@ -463,9 +463,9 @@ impl Replica {
         self.propose_batch(now, effects);
         self.confirm_renewals(effects);
         self.end_stale_waits(now, effects);
-        let is_followed = self.untold.as_ref().is_some_and(|untold| untold.is_eager);
+        let is_followed = self.tree_changes.as_ref().is_some_and(|tree_changes| tree_changes.is_eager);
         self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed || now < self.hosting_until);
-        self.tell_part(effects);
+        self.publish_part(effects);
         self.check_catch_up();
         self.end_roll_calls(now, effects);
         self.store_version(effects);
@@ -565,27 +565,27 @@ impl Replica {
             self.sweep(effects);
         }
         if self.erasure_cut.tick(now) {
-            self.local_snapshots.urge();
+            self.local_snapshots.request_snapshot();
         }
         self.local_snapshots.tick(now, effects);
         self.snapshot_sender.tick(now, effects);
         self.frozen_states.tick(now);
-        self.core(now, consensus::Input::Tick, effects);
+        self.step_consensus(now, consensus::Input::Tick, effects);
         // These decisions need the roster and the sessions of all committed entries.
         if !self.consensus.is_applying_paused() {
             self.reconcile_voters(now, effects);
             self.raise_version(now, effects);
         }
-        self.say_leads_again(now, effects);
+        self.repeat_announcement(now, effects);
         let leads = self.consensus.role() == Role::Leader;
-        self.found(now, effects, |founding, out| founding.tick(now, leads, out));
+        self.step_founding(now, effects, |founding, out| founding.tick(now, leads, out));
     }
 
     fn on_persisted(&mut self, now: Nanos, seq: u64, effects: &mut Effects) {
         if let Some((_, genesis)) = self.accepted.take_if(|(accepted, _)| *accepted <= seq) {
             effects.publish.push(Event::Founded(genesis));
         }
-        self.core(now, consensus::Input::Persisted { seq }, effects);
+        self.step_consensus(now, consensus::Input::Persisted { seq }, effects);
     }
 
     fn on_link_down(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
@@ -594,12 +594,12 @@ impl Replica {
         self.founding.link_down(node);
         self.known_nodes.link_down(now, node);
         self.forget_known_master(node);
-        self.give_back_forwarded(|forwarded| forwarded.to == node, effects);
-        self.core(now, consensus::Input::Unreachable { node }, effects);
+        self.abandon_forwarded(|forwarded| forwarded.to == node, effects);
+        self.step_consensus(now, consensus::Input::Unreachable { node }, effects);
     }
 
     /// Runs one step of consensus and carries out its effects.
-    fn core(&mut self, now: Nanos, input: consensus::Input, effects: &mut Effects) {
+    fn step_consensus(&mut self, now: Nanos, input: consensus::Input, effects: &mut Effects) {
         let mut out = std::mem::take(&mut self.scratch);
         self.consensus.step(now, input, &mut out);
         self.carry_out(&mut out, effects);
@@ -607,7 +607,7 @@ impl Replica {
     }
 
     /// Runs one step of the bootstrap and carries out its effects.
-    fn found(
+    fn step_founding(
         &mut self,
         now: Nanos,
         effects: &mut Effects,
@@ -712,7 +712,7 @@ impl Replica {
         if leader != self.leader {
             self.observe_lost_master(leader);
             self.leader = leader;
-            self.give_back_forwarded(|forwarded| Some(forwarded.to) != leader, effects);
+            self.abandon_forwarded(|forwarded| Some(forwarded.to) != leader, effects);
         }
     }
 

@@ -13,8 +13,8 @@
 //!
 //! * With a correct clock, the numbers of a successor are above the numbers of all earlier clusters (F31 in
 //!   `docs/internals/rules.md`).
-//! * If the known numbers are ahead of the clock by more than [`SKEW_MS`], the new ones are at least half a [`LEAP`] above
-//!   them. If they are ahead by less, the step is small, so that the clock soon catches up with the new ones.
+//! * If the known numbers are ahead of the clock by more than [`SKEW_MS`], the new ones are at least half a [`LEAP`]
+//!   above them. If they are ahead by less, the step is small, so that the clock soon catches up with the new ones.
 
 use std::ops::RangeInclusive;
 

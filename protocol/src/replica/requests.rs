@@ -177,12 +177,12 @@ impl Replica {
     pub(super) fn read(&mut self, now: Nanos, waiter: WaitingRequest, query: Query, effects: &mut Effects) {
         let context = self.context();
         self.reads.insert(context, UnconfirmedRead { waiter, query });
-        self.core(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
+        self.step_consensus(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
     }
 
     /// Returns true if this node can answer the query from its own state, because it holds the log and follows a
-    /// leader. The roster and the waits of tasks need facts that only the leader knows. A node with a stalled disk would
-    /// wait for entries that it cannot apply.
+    /// leader. The roster and the waits of tasks need facts that only the leader knows. A node with a stalled disk
+    /// would wait for entries that it cannot apply.
     pub(super) fn reads_here(&self, query: &Query) -> bool {
         let follows = self.consensus.role() == Role::Follower && self.consensus.leader().is_some();
         let has_copy = self.consensus.is_member() && !self.is_outside() && !self.consensus.is_disk_stalled(self.now);
@@ -224,7 +224,7 @@ impl Replica {
 
     /// Reports an unknown outcome for forwarded requests that will get no response. Their clients send them again under
     /// the same numbers.
-    pub(super) fn give_back_forwarded(&mut self, is_lost: impl Fn(&Forwarded) -> bool, effects: &mut Effects) {
+    pub(super) fn abandon_forwarded(&mut self, is_lost: impl Fn(&Forwarded) -> bool, effects: &mut Effects) {
         let lost: Vec<WaitingRequest> =
             self.forwarded.values().filter(|forwarded| is_lost(forwarded)).map(|forwarded| forwarded.waiter).collect();
         for waiter in lost {
@@ -260,7 +260,7 @@ impl Replica {
         if let Some(read) = self.state.archive_read(query, &answer) {
             return self.ask_archive(waiter, read, effects);
         }
-        match is_to_come(query, &answer) {
+        match awaited_subject(query, &answer) {
             Some(subject) => self.wait(subject, waiter, query.clone(), effects),
             None => self.respond(waiter, Ok(answer), effects),
         }
@@ -330,7 +330,7 @@ impl Replica {
 }
 
 /// Returns the subject to wait for, if the response does not yet contain what the query asks for.
-fn is_to_come(query: &Query, answer: &Answer) -> Option<Subject> {
+fn awaited_subject(query: &Query, answer: &Answer) -> Option<Subject> {
     match (query, answer) {
         (Query::Await(task), Answer::Task(view)) if !view.state.is_final() => Some(Subject::Task(*task)),
         (Query::TaskOutcome { task, waits: true }, Answer::TaskOutcome(outcome)) => {

@@ -27,7 +27,7 @@ pub(super) struct Raising {
     /// The epoch of the leadership that the other fields belong to.
     epoch: Epoch,
     /// The time of the next check.
-    look_at: Nanos,
+    check_at: Nanos,
     /// The time since which all nodes speak this newer version, as far as this leader knows.
     since: Option<(Nanos, Version)>,
     /// The last version that this leader has proposed.
@@ -41,11 +41,11 @@ impl Replica {
         if self.raising.epoch != epoch {
             self.raising = Raising { epoch, ..Raising::default() };
         }
-        if next > self.speaks || now < self.raising.look_at || !self.consensus.is_at_work() {
+        if next > self.speaks || now < self.raising.check_at || !self.consensus.is_at_work() {
             return;
         }
         // Each step needs the response to a heartbeat. A new cluster refuses many requests until its version has risen.
-        self.raising.look_at = now + self.profile.heartbeat;
+        self.raising.check_at = now + self.profile.heartbeat;
         let spoken = (next.0..=self.speaks.0).map(Version).take_while(|version| self.all_speak(*version));
         let Some(last) = spoken.last() else {
             self.raising.since = None;

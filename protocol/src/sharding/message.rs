@@ -106,8 +106,8 @@ pub enum Response {
         batch: u64,
         /// The number of messages at its front that were given to the actor or have failed.
         done: u32,
-        /// The messages that have failed. The other messages after the front have not reached the actor, and may be sent
-        /// again.
+        /// The messages that have failed. The other messages after the front have not reached the actor, and may be
+        /// sent again.
         failed: Vec<(u64, DeliveryFailure)>,
         /// True if those other messages come back because their shard moves, and not because their actor cannot start.
         is_moving: bool,

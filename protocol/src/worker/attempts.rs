@@ -104,13 +104,13 @@ impl Attempts {
     /// Records that a handler is told to stop. A result that it had ready before may still be reported.
     pub(super) fn stop(&mut self, fence: Fence) -> Option<Running> {
         let running = self.take(fence)?;
-        self.bury(fence, Gone { attempt: running.attempt, end: LocalEnd::Stopped });
+        self.remember_gone(fence, Gone { attempt: running.attempt, end: LocalEnd::Stopped });
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
     }
 
     /// Records that an attempt will not start, although it is granted and its handler waits.
-    pub(super) fn call_off(&mut self, fence: Fence) -> Option<Running> {
+    pub(super) fn cancel_unstarted(&mut self, fence: Fence) -> Option<Running> {
         let running = self.take(fence)?;
         self.decline(fence, running.attempt);
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
@@ -161,7 +161,7 @@ impl Attempts {
     }
 
     /// Records that a handler has returned. Returns its attempt if it was told to stop.
-    pub(super) fn settle(&mut self, fence: Fence) -> Option<Stopping> {
+    pub(super) fn on_returned(&mut self, fence: Fence) -> Option<Stopping> {
         self.stopping.remove(&fence)
     }
 
@@ -174,19 +174,19 @@ impl Attempts {
     pub(super) fn forget(&mut self, fence: Fence, attempt: Attempt) {
         self.ended.remove(&fence);
         if !self.running.contains_key(&fence) {
-            self.bury(fence, Gone { attempt, end: LocalEnd::Over });
+            self.remember_gone(fence, Gone { attempt, end: LocalEnd::Over });
         }
     }
 
     /// Records that an attempt neither runs nor has a result, and will not start here. Returns true if it certainly
     /// never started.
     pub(super) fn decline(&mut self, fence: Fence, attempt: Attempt) -> bool {
-        self.bury(fence, Gone { attempt, end: LocalEnd::Declined });
+        self.remember_gone(fence, Gone { attempt, end: LocalEnd::Declined });
         self.gone(fence).is_some_and(|gone| gone.end == LocalEnd::Declined)
     }
 
     /// Returns the attempt whose handler may still report under this fence, and true if that handler was told to stop.
-    pub(super) fn speaker(&self, fence: Fence) -> Option<(Attempt, bool)> {
+    pub(super) fn reporting_attempt(&self, fence: Fence) -> Option<(Attempt, bool)> {
         let running = self.running.get(&fence).map(|running| (running.attempt, false));
         running
             .or_else(|| self.gone(fence).filter(|gone| gone.end == LocalEnd::Stopped).map(|gone| (gone.attempt, true)))
@@ -257,7 +257,7 @@ impl Attempts {
         }
     }
 
-    fn bury(&mut self, fence: Fence, gone: Gone) {
+    fn remember_gone(&mut self, fence: Fence, gone: Gone) {
         if fence > self.forgotten
             && let Err(index) = self.search_gone(fence)
         {

@@ -63,12 +63,12 @@ pub struct Worker {
     /// The resources of the handlers that wait for other tasks.
     held_by_parents: Resources,
     /// The resources of the handlers of earlier sessions. The master does not count them, so they are not offered.
-    held_by_leftovers: Resources,
+    held_by_old_sessions: Resources,
     /// The GPUs that the offer lists as taken.
     taken_gpus: GpuSet,
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
-    speak_at: Nanos,
+    next_request_at: Nanos,
     /// The factor by which the master has stretched the session, according to the last `Welcome`.
     stretch: u32,
     run_state: RunState,
@@ -128,10 +128,10 @@ impl Worker {
             interrupted: Interrupted::default(),
             allocations: Allocations::default(),
             held_by_parents: Resources::default(),
-            held_by_leftovers: Resources::default(),
+            held_by_old_sessions: Resources::default(),
             taken_gpus: GpuSet::NONE,
             seen: Fence(0),
-            speak_at: now,
+            next_request_at: now,
             stretch: 1,
             run_state: RunState::Working,
             is_closed: false,
@@ -173,14 +173,17 @@ impl Worker {
         if self.prefetch.size() != prefetched {
             self.announce_offer(now);
         }
-        self.speak(now, effects);
+        self.send_due_messages(now, effects);
     }
 
     /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
-        let speak =
-            if self.run_state != RunState::Gone && self.listener().is_some() { self.speak_at } else { Nanos::NEVER };
+        let speak = if self.run_state != RunState::Gone && self.reachable_master().is_some() {
+            self.next_request_at
+        } else {
+            Nanos::NEVER
+        };
         let end = self.session.map_or(Nanos::NEVER, |session| session.end);
         let stop = self.attempts.next_deadline();
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
@@ -243,8 +246,8 @@ impl Worker {
         }
         effects.note("attempts that survive outages continue without a master");
         self.lapsed = self.session.take();
-        self.meet_again(now);
-        self.hurry_stopping(effects);
+        self.schedule_hello(now);
+        self.abort_stopping(effects);
     }
 
     /// Returns the attempts that run under a lapsed session, each with the time at which it must stop.
@@ -258,7 +261,7 @@ impl Worker {
     fn lose_session(&mut self, now: Nanos, effects: &mut Effects) {
         (self.session, self.lapsed) = (None, None);
         self.is_welcome = false;
-        self.speak_at = now;
+        self.next_request_at = now;
         if !is_on(Bug::OutlivesItsSession) {
             self.abort_all(effects);
         }
@@ -267,12 +270,12 @@ impl Worker {
     /// Stops all handlers immediately, because their session has ended. Handlers that are already stopping lose the
     /// rest of their grace period.
     pub(super) fn abort_all(&mut self, effects: &mut Effects) {
-        self.hurry_stopping(effects);
+        self.abort_stopping(effects);
         let running: Vec<Fence> = self.attempts.running().keys().copied().collect();
         self.abort(&running, AbortCause::SessionLost, effects);
     }
 
-    fn hurry_stopping(&self, effects: &mut Effects) {
+    fn abort_stopping(&self, effects: &mut Effects) {
         for (&fence, &Stopping { attempt, .. }) in self.attempts.stopping() {
             effects.publish.push(Event::Abort { attempt, fence, why: AbortCause::SessionLost });
         }
@@ -300,10 +303,10 @@ impl Worker {
             self.epoch = epoch;
             self.master = Some(from);
             self.is_welcome = false;
-            self.speak_at = now;
+            self.next_request_at = now;
         }
         match message {
-            ToWorker::Here { .. } => self.meet_again(now),
+            ToWorker::Here { .. } => self.schedule_hello(now),
             // A response to an earlier process of this node. It came too late and arrived on the link of this process.
             ToWorker::Welcome { incarnation, .. } if incarnation != self.config.incarnation => {}
             ToWorker::Welcome { session, ttl, sent, .. } => {
@@ -311,7 +314,7 @@ impl Worker {
                 let sent = sent.min(now);
                 self.announcement.on_answer(sent);
                 self.stretch = self.config.profile.stretch_of(ttl);
-                self.speak_at = self.speak_at.min(now + self.renewal());
+                self.next_request_at = self.next_request_at.min(now + self.renewal());
                 let span = shortened(ttl).saturating_sub(GRACE);
                 self.on_welcome(now, WorkerSession { id: session, end: sent + span }, effects);
             }
@@ -323,7 +326,7 @@ impl Worker {
             ToWorker::Stop { attempt, fence, .. } => {
                 self.on_cancel(attempt, fence, effects);
                 if !self.attempts.await_stop(fence) || is_on(Bug::ConfirmsStopEarly) {
-                    self.say(ToMaster::Stopped { task: attempt.task, fence }, effects);
+                    self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
                 }
             }
             ToWorker::FinishAck { task, fence, .. } => self.attempts.forget(fence, Attempt { task, number: 0 }),
@@ -331,9 +334,9 @@ impl Worker {
     }
 
     /// Schedules a `Hello`, which names all held attempts, because the master or the link to it may be new.
-    fn meet_again(&mut self, now: Nanos) {
+    fn schedule_hello(&mut self, now: Nanos) {
         self.is_welcome = false;
-        self.speak_at = now;
+        self.next_request_at = now;
     }
 
     fn on_welcome(&mut self, now: Nanos, offered: WorkerSession, effects: &mut Effects) {
@@ -351,7 +354,7 @@ impl Worker {
         if is_same && self.is_welcome {
             self.interrupted.forget_reported();
         } else {
-            self.interrupted.report(offered.id).into_iter().for_each(|message| self.say(message, effects));
+            self.interrupted.report(offered.id).into_iter().for_each(|message| self.send_to_master(message, effects));
         }
         self.session = Some(WorkerSession { id: offered.id, end });
         self.is_welcome = true;
@@ -377,9 +380,9 @@ impl Worker {
 
     fn on_dispatch(&mut self, now: Nanos, grant: Grant, options: PackedOptions, effects: &mut Effects) {
         let (fence, attempt) = (grant.fence, grant.attempt);
-        let has_right = self.session.is_some_and(|session| session.id == grant.session);
+        let has_session = self.session.is_some_and(|session| session.id == grant.session);
         let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
-        if !has_right && !is_known {
+        if !has_session && !is_known {
             // Either the response about our session is lost or in flight; then the master dispatches this again after
             // the next answer. Or the grant is for an earlier process of this node, which may have started it.
             return;
@@ -389,7 +392,10 @@ impl Worker {
             return;
         }
         if let Some(ended) = self.attempts.ended().get(&fence) {
-            self.say(ToMaster::Finish { task: attempt.task, fence, outcome: ended.outcome.clone() }, effects);
+            self.send_to_master(
+                ToMaster::Finish { task: attempt.task, fence, outcome: ended.outcome.clone() },
+                effects,
+            );
             return;
         }
         let has_handler = self.has_handler(&grant.kind);
@@ -420,11 +426,11 @@ impl Worker {
     }
 
     fn hand_back(&mut self, now: Nanos, attempt: Attempt, fence: Fence, never_started: bool, effects: &mut Effects) {
-        self.say(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
+        self.send_to_master(ToMaster::HandBack { task: attempt.task, fence, never_started }, effects);
         if never_started && self.prefetch.is_expected() {
             self.prefetch.pause(now);
             // The master considers this worker full until its next request.
-            self.speak_at = self.speak_at.min(now + FULL_PAUSE);
+            self.next_request_at = self.next_request_at.min(now + FULL_PAUSE);
         }
     }
 
@@ -469,10 +475,10 @@ impl Worker {
         if self.is_stopping() && matches!(outcome, Outcome::Failed { .. } | Outcome::Faulted { .. }) {
             self.attempts.stop(fence); // It is no longer held, so another node may start it.
         }
-        if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.settle(fence) {
-            self.say(ToMaster::Stopped { task: attempt.task, fence }, effects);
+        if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.on_returned(fence) {
+            self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
         }
-        match self.attempts.speaker(fence) {
+        match self.attempts.reporting_attempt(fence) {
             Some((attempt, false)) => self.report(fence, attempt, bounded(outcome), effects),
             Some((attempt, true)) if matches!(outcome, Outcome::Done { .. }) => {
                 self.report(fence, attempt, bounded(outcome), effects);
@@ -484,7 +490,7 @@ impl Worker {
     /// Hands an attempt back because its external program is lost. Its handler still has to return. If the program had
     /// a result ready, the result may still be reported.
     fn on_lost(&mut self, now: Nanos, fence: Fence, may_have_started: bool, effects: &mut Effects) {
-        let lost = if may_have_started { self.attempts.stop(fence) } else { self.attempts.call_off(fence) };
+        let lost = if may_have_started { self.attempts.stop(fence) } else { self.attempts.cancel_unstarted(fence) };
         if let Some(Running { attempt, .. }) = lost {
             self.hand_back(now, attempt, fence, !may_have_started, effects);
         }
@@ -540,23 +546,23 @@ impl Worker {
 
     fn report(&mut self, fence: Fence, attempt: Attempt, outcome: Outcome, effects: &mut Effects) {
         self.attempts.end(fence, UnjudgedResult { attempt, outcome: outcome.clone() });
-        self.say(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
+        self.send_to_master(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
     }
 
     // ---- messages to the master ----
 
     /// Sends the messages that are due: `Goodbye`, `Hello` or `Renew`, and then all results that are not judged yet.
     /// Results come last, because they may fill the link.
-    fn speak(&mut self, now: Nanos, effects: &mut Effects) {
+    fn send_due_messages(&mut self, now: Nanos, effects: &mut Effects) {
         self.say_goodbye(now, effects);
-        if self.run_state == RunState::Gone || now < self.speak_at || self.listener().is_none() {
+        if self.run_state == RunState::Gone || now < self.next_request_at || self.reachable_master().is_none() {
             return;
         }
-        self.speak_at = now + self.renewal();
+        self.next_request_at = now + self.renewal();
         self.send_request(now, effects);
         for (&fence, ended) in self.attempts.ended() {
             let outcome = ended.outcome.clone();
-            self.say(ToMaster::Finish { task: ended.attempt.task, fence, outcome }, effects);
+            self.send_to_master(ToMaster::Finish { task: ended.attempt.task, fence, outcome }, effects);
         }
     }
 
@@ -566,11 +572,11 @@ impl Worker {
         self.announcement.on_request(now);
         match self.session.filter(|_| self.is_welcome && !self.announcement.is_pending()) {
             Some(WorkerSession { id: session, .. }) => {
-                self.say(ToMaster::Renew { epoch, session, held, seen: self.seen, sent }, effects);
+                self.send_to_master(ToMaster::Renew { epoch, session, held, seen: self.seen, sent }, effects);
             }
             None => {
                 self.seen = Fence(0);
-                self.say(ToMaster::Hello { epoch, offer: Box::new(self.offer()), held, sent }, effects);
+                self.send_to_master(ToMaster::Hello { epoch, offer: Box::new(self.offer()), held, sent }, effects);
             }
         }
     }
@@ -578,14 +584,14 @@ impl Worker {
     /// Sends a message again that did not fit on the congested link. Returns the size of its result in bytes, or `None`
     /// if the message is no longer needed.
     pub(super) fn send_again(&mut self, now: Nanos, message: UnsentMessage, effects: &mut Effects) -> Option<usize> {
-        self.listener().filter(|_| self.run_state != RunState::Gone)?;
+        self.reachable_master().filter(|_| self.run_state != RunState::Gone)?;
         let UnsentMessage::Result(fence) = message else {
             self.send_request(now, effects);
             return Some(0);
         };
         let UnjudgedResult { attempt, outcome } = self.attempts.ended().get(&fence)?.clone();
         let bytes = outcome.size();
-        self.say(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
+        self.send_to_master(ToMaster::Finish { task: attempt.task, fence, outcome }, effects);
         Some(bytes)
     }
 
@@ -597,7 +603,7 @@ impl Worker {
         }
         let RunState::Draining(until) = self.run_state else { return };
         // With a master, wait for its welcome even without a session: a `Hello` in flight may open one.
-        let is_heard = if self.listener().is_some() { self.is_welcome } else { self.session.is_none() };
+        let is_heard = if self.reachable_master().is_some() { self.is_welcome } else { self.session.is_none() };
         if now < until && !(self.attempts.is_empty() && is_heard) {
             return;
         }
@@ -606,13 +612,13 @@ impl Worker {
         self.abort_all(effects);
         if let Some(WorkerSession { id, .. }) = self.session.take() {
             let begun = if is_on(Bug::GoodbyeNamesNothing) { Begun::default() } else { self.attempts.begun() };
-            self.say(ToMaster::Goodbye { session: id, begun }, effects);
+            self.send_to_master(ToMaster::Goodbye { session: id, begun }, effects);
         }
         effects.publish.push(Event::Drained);
     }
 
-    fn say(&self, message: ToMaster, effects: &mut Effects) {
-        if let Some(master) = self.listener() {
+    fn send_to_master(&self, message: ToMaster, effects: &mut Effects) {
+        if let Some(master) = self.reachable_master() {
             effects.send(master, message);
         }
     }
@@ -625,7 +631,7 @@ impl Worker {
     }
 
     /// Returns the master if messages can reach it.
-    fn listener(&self) -> Option<NodeId> {
+    fn reachable_master(&self) -> Option<NodeId> {
         self.master.filter(|master| *master == self.config.node || self.links.contains(master))
     }
 }

@@ -57,8 +57,8 @@ pub enum Input {
     /// Replaces the kinds that the node leaves out of its offer, because it cannot run them at present. Running
     /// attempts continue.
     Withhold(Vec<String>),
-    /// The program that had or should have got this attempt is lost. Another worker may start the task, and the loss does
-    /// not count as a failure of the task.
+    /// The program that had or should have got this attempt is lost. Another worker may start the task, and the loss
+    /// does not count as a failure of the task.
     Lost {
         /// The fence of the attempt's grant.
         fence: Fence,

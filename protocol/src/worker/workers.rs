@@ -5,8 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * An input about an attempt goes to the worker that has started it. So a worker is not accepted while handlers of its
-//!   earlier stay have not returned.
+//! * An input about an attempt goes to the worker that has started it. So a worker is not accepted while handlers of
+//!   its earlier stay have not returned.
 //! * A node that shuts down waits for its external workers. If it must stop before, it leaves their sessions alone,
 //!   because their programs may continue at another node.
 //! * A request or a result that did not fit on a congested link is sent again as soon as the link is writable.

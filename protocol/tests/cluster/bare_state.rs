@@ -1,5 +1,6 @@
 //! The commands of scripts that begin with `state`. They show rules about thousands of sessions or workers with join
-//! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only voter.
+//! tokens, which the simulator cannot hold, and rules about jobs. Nodes are named by number, and node 1 is the only
+//! voter.
 
 mod hooks;
 mod inputs;

@@ -8,7 +8,8 @@
 //! * No slot of a healthy node stays free, and no result of such a node waits for a timer.
 //! * A flapping worker soon ceases to take tasks that it would lose.
 //!
-//! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster gray::replay -- --nocapture` prints the events of a seed.
+//! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster gray::replay -- --nocapture` prints the events of a
+//! seed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

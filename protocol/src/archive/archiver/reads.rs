@@ -63,7 +63,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                 }
                 Ok(part) => part,
                 Err(error) => {
-                    self.unless_failed(name, error)?;
+                    self.check_condition_known(name, error)?;
                     FilePart { name, offset: 0, bytes: Bytes::new(), is_last: true }
                 }
             };
@@ -79,7 +79,7 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     /// Returns an error if the file's condition is unknown, because the operating system has refused the read or the
     /// disk is not listed yet.
-    fn unless_failed(&mut self, name: FileName, error: ReadError) -> Result<(), Unavailable> {
+    fn check_condition_known(&mut self, name: FileName, error: ReadError) -> Result<(), Unavailable> {
         if let ReadError::Failed(why) = error {
             self.health.failure = Some(why);
             return Err(Unavailable(name));
@@ -103,7 +103,7 @@ impl<S: ArchiveDisk> BundleFiles for Archiver<S> {
     fn frames(&mut self, file: FileName, task: TaskId) -> Result<Option<Vec<Bytes>>, Unavailable> {
         match self.copies.frames(file, task) {
             Ok(frames) => return Ok(Some(frames)),
-            Err(error) => self.unless_failed(file, error)?,
+            Err(error) => self.check_condition_known(file, error)?,
         }
         if self.is_removed(file) {
             Ok(Some(Vec::new()))

@@ -49,7 +49,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     pub(super) fn adopt(&mut self, name: FileName, content: Bytes) -> bool {
         let Some((copy, content)) = self.copies.combine(name, content) else { return false };
         let is_repair = self.copies.on_disk(name).is_some();
-        let is_written = self.may_write() && self.attempt(|copies| copies.write(copy, &content));
+        let is_written = self.may_write() && self.try_change(|copies| copies.write(copy, &content));
         self.unwritten_because = self.health.failure.clone().filter(|_| !is_written);
         if !is_written {
             self.fills_gaps_first = true;

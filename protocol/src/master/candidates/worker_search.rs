@@ -75,7 +75,7 @@ impl<'a> WorkerSearch<'a> {
             return None;
         }
         while let Some(node) = self.probes.pop_first() {
-            if candidates.admit(&self.task, node).is_ok() && !candidates.meet(node).has_new_grant {
+            if candidates.admit(&self.task, node).is_ok() && !candidates.examine(node).has_new_grant {
                 return Some(node);
             }
         }
@@ -129,7 +129,7 @@ impl<'a> WorkerSearch<'a> {
             && self.read.peek().is_none_or(|first| at_best < first.0)
         {
             if next.closed.contains(self.requirements().depth) {
-                self.unread = self.free.range((Bound::Excluded(next.last_alike()), Bound::Unbounded));
+                self.unread = self.free.range((Bound::Excluded(next.last_with_same_depths()), Bound::Unbounded));
                 continue;
             }
             self.unread.next();

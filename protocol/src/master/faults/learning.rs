@@ -1,7 +1,7 @@
 //! The maintenance of faults: the master records the outcomes of attempts, and checks where the affected works are
 //! running. The parent module defines these terms.
 
-use super::{LAPSE, key_of};
+use super::{FAULT_TIMEOUT, key_of};
 use crate::master::candidates::Candidates;
 use crate::master::filter::PlacementRequest;
 use crate::master::machine::Master;
@@ -48,7 +48,7 @@ impl Master {
                 }
                 // Keep the record for a while after it has lapsed, so that one more failure makes the place failing
                 // again.
-                !fault.retries.is_empty() || now < fault.lapses_at() + LAPSE
+                !fault.retries.is_empty() || now < fault.lapses_at() + FAULT_TIMEOUT
             });
             faults.unproven.retain(|place| faults.places.contains_key(place));
             let due = faults.places.iter().filter(|(_, fault)| fault.is_failing(now) && fault.probe_at <= now);
@@ -84,7 +84,7 @@ impl Master {
         let mut candidates = Candidates::new(self.cluster_view(now));
         let blamed = self.workers.collected().filter(|&(node, task)| {
             let PlacementRequest { blame, .. } = PlacementRequest::collecting(task.id, &task.requirements, &candidates);
-            !blame.may_collect(candidates.meet(node))
+            !blame.may_collect(candidates.examine(node))
         });
         for (node, task) in blamed.map(|(node, task)| (node, task.id)).collect::<Vec<_>>() {
             self.workers.end_earmark(node, task);

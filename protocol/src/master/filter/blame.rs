@@ -81,7 +81,7 @@ impl<'a> Blame<'a> {
     /// there were failures.
     pub(super) fn collecting(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Self {
         let blame = Self::unserved(class, candidates.cluster_view());
-        if blame.is_blank() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
+        if blame.has_no_failures() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
     }
 
     /// Compares the suitable workers, up to the first one without suspicion. Returns `None` if no worker can run the
@@ -91,7 +91,7 @@ impl<'a> Blame<'a> {
         let group = blame.cluster.workers.offers().narrowest(class.requirements)?;
         let mut suitable =
             known.into_iter().chain(group.workers().filter(|&node| candidates.fits(node, class.requirements)));
-        if blame.is_blank() {
+        if blame.has_no_failures() {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
@@ -111,7 +111,7 @@ impl<'a> Blame<'a> {
 
     /// Returns the best free places of a worker that the task may use: their suspicion, and their GPUs.
     pub(super) fn check(&self, worker: &Candidate<'_>) -> Result<(Suspicion, GpuSet), Unfit> {
-        if self.is_blank() && self.class.requirements.resources.gpus == 0 {
+        if self.has_no_failures() && self.class.requirements.resources.gpus == 0 {
             return Ok(Default::default());
         }
         let free = self.free_gpus(worker);
@@ -135,7 +135,7 @@ impl<'a> Blame<'a> {
     /// Returns the time or event at which this rule stops rejecting the worker.
     pub(super) fn end(&self, task: TaskId, worker: &Candidate<'_>) -> WaitEnd {
         match self.first_bar(worker) {
-            Some(Bar::Required) => WaitEnd::at(self.cluster.live_tasks.patient_until(task, self.cluster.now)),
+            Some(Bar::Required) => WaitEnd::at(self.cluster.live_tasks.avoidance_end(task, self.cluster.now)),
             Some(Bar::Failing(fault)) => {
                 WaitEnd::at(self.next_probe(fault).into_iter().chain([fault.lapses_at()]).min())
             }
@@ -237,7 +237,7 @@ impl<'a> Blame<'a> {
         self.faults?.places.get(&place)
     }
 
-    fn is_blank(&self) -> bool {
+    fn has_no_failures(&self) -> bool {
         self.faults.is_none() && self.class.avoids.is_empty()
     }
 }

@@ -76,7 +76,7 @@ impl Candidates<'_> {
         let may_prefetch = self.may_prefetch && !cluster.workers.earmarks().has(node);
 
         self.check_offer(requirements, node)?;
-        let worker = self.meet(node);
+        let worker = self.examine(node);
         let load_rank = worker.check_slot(&requirements.kind, may_prefetch)?;
         worker.isolation.check(task)?;
         load_rank.closed.check(requirements)?;
@@ -95,7 +95,7 @@ impl Candidates<'_> {
             return GpuSet::NONE;
         }
         let blame = Blame::new(self.cluster_view().live_tasks.class_ref_of(id, requirements), Some(node), self);
-        let worker = self.meet(node);
+        let worker = self.examine(node);
         let (_, gpus) = blame.and_then(|blame| blame.check(worker).ok()).unwrap_or_default();
         worker.new_gpus = worker.new_gpus | gpus;
         gpus
@@ -127,17 +127,17 @@ impl Candidates<'_> {
             Unfit::UNREACHABLE | Unfit::HANDED_BACK => WaitEnd::at(worker.session.as_ref().map(|it| it.deadline)),
             Unfit::FLAPPING => WaitEnd::at(cluster.workers.flapping.paused_until(node)),
             Unfit::SLOTS_TAKEN => worker.ledger.end_of(LedgerEntry::takes_slot),
-            Unfit::ISOLATION => self.meet(node).isolation.end(cluster.live_tasks),
+            Unfit::ISOLATION => self.examine(node).isolation.end(cluster.live_tasks),
             Unfit::DEPTH => depths::end(requirements, &worker.ledger),
             Unfit::IN_USE | Unfit::PARENTS => {
-                let free = &self.meet(node).free;
+                let free = &self.examine(node).free;
                 let lacking = || requirements.resources.iter().filter(|&(name, asked)| free.get(name) < asked);
                 worker.ledger.end_of(|it| {
                     it.has_resources() && lacking().any(|(name, _)| it.requirements.resources.get(name) > 0)
                 })
             }
-            Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.meet(node).spare.end(id, task, cluster),
-            Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, self.meet(node)),
+            Unfit::EARMARKED | Unfit::NO_TIME_LIMIT => self.examine(node).spare.end(id, task, cluster),
+            Unfit::AVOIDED | Unfit::FAILING => task.blame.end(id, self.examine(node)),
             _ => WaitEnd::new(),
         }
     }

@@ -81,7 +81,7 @@ impl TaskClass {
         let declines = failure_history.iter().flat_map(|it| &it.declines);
         let declined_by = declines.filter(|it| !it.could_run).map(|it| it.session).collect_tree();
         Self {
-            is_isolated: avoidance.is_patient() && known.is_some_and(is_suspect),
+            is_isolated: avoidance.waits_for_worker() && known.is_some_and(is_suspect),
             requirements: Requirements {
                 is_last_try,
                 declined_by,
@@ -134,7 +134,7 @@ impl Avoidance {
         if now < until { Self::Required(until) } else { Self::Preferred }
     }
 
-    fn is_patient(self) -> bool {
+    fn waits_for_worker(self) -> bool {
         matches!(self, Self::Required(_) | Self::Isolated(_))
     }
 }
@@ -152,8 +152,10 @@ pub(in crate::master) fn trial(failure_history: Option<&FailureHistory>) -> Dura
 }
 
 pub(super) fn rank(task: &LiveTask, avoidance: Avoidance) -> TaskRank {
-    let isolated =
-        task.failure_history.as_ref().filter(|failure_history| avoidance.is_patient() && is_suspect(failure_history));
+    let isolated = task
+        .failure_history
+        .as_ref()
+        .filter(|failure_history| avoidance.waits_for_worker() && is_suspect(failure_history));
     let ran_ms =
         isolated.map_or(0, |failure_history| u64::try_from(failure_history.longest.as_millis()).unwrap_or(u64::MAX));
     (Reverse(task.spec.priority), ran_ms, task.id)

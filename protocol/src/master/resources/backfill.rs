@@ -58,20 +58,20 @@ impl Earmark {
 
     /// Recomputes the earmark after the worker's attempts or offer have changed. The `earlier` earmarks are served
     /// first.
-    pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], outlook: &ResourceForecast<'_>) {
+    pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], forecast: &ResourceForecast<'_>) {
         let ahead: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
-        let free = outlook.free(&outlook.used, &ahead);
-        let is_in_sight = free.covers_devices(asked) && outlook.first_with(asked, &ahead).is_some();
-        let collected = if is_in_sight { asked.clone() } else { collected_from(&free, asked) };
+        let free = forecast.free(&forecast.used, &ahead);
+        let is_foreseeable = free.covers_devices(asked) && forecast.earliest_with(asked, &ahead).is_some();
+        let collected = if is_foreseeable { asked.clone() } else { collected_from(&free, asked) };
         for (name, amount) in asked.iter() {
             self.kept.set(name, self.kept.get(name).max(collected.get(name)).min(amount));
         }
-        self.is_weak = self.lacks_permits || outlook.offer.needs_parents_to_end(asked);
+        self.is_weak = self.lacks_permits || forecast.offer.needs_parents_to_end(asked);
         self.is_complete = !self.is_weak && free.covers(asked);
-        let (time, free_then) = outlook.first_with(&self.kept, &ahead).unzip();
+        let (time, free_then) = forecast.earliest_with(&self.kept, &ahead).unzip();
         self.latest_start = time;
         // Lent CPUs are free already, so the end of their lender would count them twice.
-        self.surplus = free_then.filter(|_| outlook.offer.held_by_parents.cpus == 0).unwrap_or(free);
+        self.surplus = free_then.filter(|_| forecast.offer.held_by_parents.cpus == 0).unwrap_or(free);
         self.surplus -= &self.kept;
     }
 
@@ -107,7 +107,7 @@ impl Earmark {
 impl<'a> ResourceForecast<'a> {
     /// Creates the forecast from a ledger, and from the grants of this placement that are not in the ledger yet.
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a WorkerLedger, placed: &[Booking<'a>]) -> Self {
-        let end = |it: &LedgerEntry| if it.stage == LedgerStage::Stopping { Some(AT_ONCE) } else { it.ends_by() };
+        let end = |it: &LedgerEntry| if it.stage == LedgerStage::Stopping { Some(IMMEDIATELY) } else { it.ends_by() };
         let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.requirements.resources));
         let mut ends: Vec<_> = held.chain(placed.iter().copied()).filter_map(|(end, it)| Some((end?, it))).collect();
         ends.sort_by_key(|&(end, _)| end);
@@ -115,8 +115,8 @@ impl<'a> ResourceForecast<'a> {
     }
 
     /// Returns the first time at which these amounts are certainly free, and all that is free then.
-    fn first_with(&self, asked: &Resources, ahead: &Resources) -> Option<(ClusterTime, Resources)> {
-        let (mut time, mut used, mut ends) = (AT_ONCE, self.used.clone(), self.ends.chunk_by(|a, b| a.0 == b.0));
+    fn earliest_with(&self, asked: &Resources, ahead: &Resources) -> Option<(ClusterTime, Resources)> {
+        let (mut time, mut used, mut ends) = (IMMEDIATELY, self.used.clone(), self.ends.chunk_by(|a, b| a.0 == b.0));
         while !self.free(&used, ahead).covers(asked) {
             for &(end, freed) in ends.next()? {
                 time = end;
@@ -146,4 +146,4 @@ pub(in crate::master) fn collected_from(free: &Resources, asked: &Resources) -> 
 }
 
 /// Stands for "immediately". It is earlier than the end of any new attempt.
-const AT_ONCE: ClusterTime = ClusterTime(0);
+const IMMEDIATELY: ClusterTime = ClusterTime(0);

@@ -123,14 +123,14 @@ impl Earmarks {
     pub(in crate::master) fn update(
         &mut self,
         node: NodeId,
-        outlook: &ResourceForecast<'_>,
+        forecast: &ResourceForecast<'_>,
         resource_holders: &ResourceHolders<'_>,
     ) {
         let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
         for index in 0..earmarks.len() {
             let (earlier, rest) = earmarks.split_at_mut(index);
             let wanted = resource_holders.with_margin(&self.by_task[&rest[0].task].task.requirements);
-            rest[0].update(&wanted.resources, earlier, outlook);
+            rest[0].update(&wanted.resources, earlier, forecast);
         }
     }
 
@@ -244,7 +244,7 @@ impl Master {
         let mut new = cluster.earmarks_without_permits();
         new.retain(|(_, task)| may_start(task));
         // An earmark or a period may have ended.
-        self.has_news |= !self.workers.earmarks().by_task.is_empty();
+        self.needs_placement |= !self.workers.earmarks().by_task.is_empty();
         for task in ended {
             self.workers.end_earmarks(task);
         }

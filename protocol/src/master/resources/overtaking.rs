@@ -45,7 +45,7 @@ impl<'a> Overtaking<'a> {
     /// Returns true if all places that the job of `next` has left are reserved for larger members.
     pub(in crate::master) fn is_job_taken(&mut self, next: NextTask<'a>, candidates: &Candidates<'a>) -> bool {
         let Some(job) = next.class.requirements.job.filter(|_| !is_on(Bug::KeepsNoPlaceInJob)) else { return false };
-        let (cluster, left) = (candidates.cluster_view(), candidates.jobs.left(Some(job)));
+        let (cluster, left) = (candidates.cluster_view(), candidates.jobs.remaining(Some(job)));
         if left == 0 || !cluster.live_tasks.is_limited(job) {
             return false;
         }
@@ -81,7 +81,7 @@ impl<'a> Overtaking<'a> {
             |larger: &Resources| next.class.requirements.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
             let (id, priority, requirements) = (passed.task, passed.priority, passed.class.requirements);
-            let worker = candidates.meet(node);
+            let worker = candidates.examine(node);
             let wanted = worker.resource_holders.with_margin(requirements);
             if offer.resources.covers(&requirements.resources)
                 && worker.spare.is_contested(&worker.free, (id, wanted.as_ref()), next.class.requirements)
@@ -92,7 +92,7 @@ impl<'a> Overtaking<'a> {
                 && cluster.workers.earmarks().may_add(id, node, cluster.now)
                 && !(passed.is_rival_of(next) && shares.has_enough(requirements, next.class.requirements))
                 && let Some(larger) = PlacementRequest::new(passed.class, Some(node), candidates)
-                && larger.blame.may_collect(candidates.meet(node))
+                && larger.blame.may_collect(candidates.examine(node))
             {
                 let kept = candidates.earmark(node, (id, wanted.as_ref()));
                 self.served.insert(id);

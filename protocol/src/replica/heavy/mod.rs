@@ -92,7 +92,7 @@ impl Replica {
     }
 
     /// Gives an entry to an errand, and applies nothing until it returns.
-    pub(super) fn apply_aside(&mut self, entry: &Entry, commands: Vec<Command>) {
+    pub(super) fn apply_in_errand(&mut self, entry: &Entry, commands: Vec<Command>) {
         self.consensus.pause_applying(entry.id.index);
         self.heavy.errands.push(Errand::apply(entry, commands, self.state.clone(), self.change_history.clone()));
     }
@@ -102,13 +102,14 @@ impl Replica {
         let reads = mem::take(&mut self.heavy.reads);
         self.heavy.applied = Some(applied);
         self.consensus.resume_applying();
-        self.core(now, consensus::Input::Tick, effects);
+        self.step_consensus(now, consensus::Input::Tick, effects);
         for context in reads {
             let Some(question) = self.reads.get(&context) else { continue };
-            // A leader proposes little during a pause, so it catches up. A follower might hold the read again and again.
+            // A leader proposes little during a pause, so it catches up. A follower might hold the read again and
+            // again.
             let has_caught_up = !self.consensus.is_applying_paused();
             if self.consensus.role() == Role::Leader || (has_caught_up && self.reads_here(&question.query)) {
-                self.core(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
+                self.step_consensus(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
             } else {
                 self.on_dropped(context, consensus::Drop::Behind, effects);
             }
@@ -130,12 +131,12 @@ impl Replica {
         for subject in self.blocking_queries.watching_any(&applied.keys) {
             self.repeat_watches(&subject, before, effects);
         }
-        self.conclude(entry, &mut applied.changes_beside_keys, effects);
+        self.publish_changes(entry, &mut applied.changes_beside_keys, effects);
         self.heavy.errands.push(Errand(ErrandWork::FreeEntry(applied)));
     }
 
-    /// Returns true if the message brings entries while too many wait behind a heavy one. It then counts as lost, so the
-    /// log of a follower that applies more slowly than its leader stays bounded. Heartbeats always pass.
+    /// Returns true if the message brings entries while too many wait behind a heavy one. It then counts as lost, so
+    /// the log of a follower that applies more slowly than its leader stays bounded. Heartbeats always pass.
     pub(super) fn is_too_far_behind(&self, message: &Message) -> bool {
         let has_entries = matches!(message, Message::Append(append) if !append.entries.is_empty());
         if !has_entries || !self.consensus.is_applying_paused() {
@@ -147,8 +148,8 @@ impl Replica {
     }
 }
 
-/// The greatest cost that a node applies on the thread of its actors in one step, in changed records. That takes a small
-/// part of an election timeout, and far longer than the start of a thread.
+/// The greatest cost that a node applies on the thread of its actors in one step, in changed records. That takes a
+/// small part of an election timeout, and far longer than the start of a thread.
 pub const HEAVY_COST: usize = 8_192;
 
 /// The number of bytes that count as one changed record, because they are copied and hashed.

@@ -30,7 +30,7 @@ pub struct TreeNews {
 
 /// The changes that the replica has not handed over yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(in crate::replica) struct Untold {
+pub(in crate::replica) struct PendingTreeChanges {
     changes: Vec<TreeChange>,
     has_gap: bool,
     /// The revision of the last tree that was handed over.
@@ -42,22 +42,27 @@ impl Replica {
     /// Begins to collect the changes of the tree. The caller must take them after every step. With `is_eager`, the
     /// leader is asked to report each commit immediately (R9).
     pub fn follow_tree(&mut self, is_eager: bool) {
-        self.untold.get_or_insert_default().is_eager = is_eager;
+        self.tree_changes.get_or_insert_default().is_eager = is_eager;
     }
 
     /// Returns the news of the tree, if it is followed.
     pub fn take_tree_news(&mut self, now: Nanos) -> Option<TreeNews> {
         let revision = self.state.revision();
-        let untold = self.untold.as_mut()?;
-        let untold = std::mem::replace(
-            untold,
-            Untold { revision: Some(revision), is_eager: untold.is_eager, ..Untold::default() },
+        let tree_changes = self.tree_changes.as_mut()?;
+        let tree_changes = std::mem::replace(
+            tree_changes,
+            PendingTreeChanges {
+                revision: Some(revision),
+                is_eager: tree_changes.is_eager,
+                ..PendingTreeChanges::default()
+            },
         );
         let is_applied = self.consensus.applied() >= self.consensus.commit() && !self.is_broken;
         Some(TreeNews {
-            tree: (untold.revision != Some(revision) || !untold.changes.is_empty()).then(|| self.state.tree()),
-            changes: untold.changes,
-            has_gap: untold.has_gap,
+            tree: (tree_changes.revision != Some(revision) || !tree_changes.changes.is_empty())
+                .then(|| self.state.tree()),
+            changes: tree_changes.changes,
+            has_gap: tree_changes.has_gap,
             current_until: self.consensus.lease_until(now).filter(|_| is_applied).unwrap_or_default(),
         })
     }
@@ -65,16 +70,16 @@ impl Replica {
     /// Moves the changes of the tree out of an entry's changes, and keeps them for the server.
     pub(in crate::replica) fn note_tree_changes(&mut self, changes: &mut Vec<ClusterChange>) {
         for change in changes.extract_if(.., |change| matches!(change, ClusterChange::Tree(_))) {
-            if let (ClusterChange::Tree(change), Some(untold)) = (change, &mut self.untold) {
-                untold.changes.push(change);
+            if let (ClusterChange::Tree(change), Some(tree_changes)) = (change, &mut self.tree_changes) {
+                tree_changes.changes.push(change);
             }
         }
     }
 
     /// Records that the state was replaced by a snapshot.
     pub(in crate::replica) fn note_tree_gap(&mut self) {
-        if let Some(untold) = &mut self.untold {
-            untold.has_gap = true;
+        if let Some(tree_changes) = &mut self.tree_changes {
+            tree_changes.has_gap = true;
         }
     }
 }

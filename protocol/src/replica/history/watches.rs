@@ -11,8 +11,8 @@
 //! * The changes between two revisions are reported completely and in order. They are reported once if the client
 //!   continues from the revision that the last response named.
 //! * A replica that has not reached the revision of a query lets it wait. It reports nothing older.
-//! * An entry answers every waiting watch that it concerns. So the entries before it hold nothing for a watch that still
-//!   waits, and the history may drop their changes.
+//! * An entry answers every waiting watch that it concerns. So the entries before it hold nothing for a watch that
+//!   still waits, and the history may drop their changes.
 
 use std::collections::BTreeSet;
 

@@ -63,7 +63,7 @@ impl Replica {
         let fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let behind = fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
         let trailing = self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + behind;
-        self.core(now, consensus::Input::Saved { meta, trailing }, effects);
+        self.step_consensus(now, consensus::Input::Saved { meta, trailing }, effects);
         self.erasure_cut.note_base(self.consensus.base().index);
     }
 
@@ -84,7 +84,7 @@ impl Replica {
         let Some(meta) = self.local_snapshots.ready().filter(|_| !is_busy).cloned() else {
             return;
         };
-        self.core(now, consensus::Input::Staged { meta }, effects);
+        self.step_consensus(now, consensus::Input::Staged { meta }, effects);
         if self.consensus.is_installing() {
             self.local_snapshots.installing();
         } else {

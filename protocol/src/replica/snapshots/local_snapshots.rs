@@ -96,7 +96,7 @@ impl LocalSnapshots {
     }
 
     /// Makes a snapshot due, as soon as it would differ from the last one.
-    pub(in crate::replica) fn urge(&mut self) {
+    pub(in crate::replica) fn request_snapshot(&mut self) {
         self.is_urgent = true;
     }
 
@@ -127,8 +127,8 @@ impl LocalSnapshots {
 
     // ---- the received image ----
 
-    /// Asks for a snapshot that a leader has named. If an image from this leader is arriving, it only remembers the newer
-    /// one. If a complete image waits for its installation, it does nothing.
+    /// Asks for a snapshot that a leader has named. If an image from this leader is arriving, it only remembers the
+    /// newer one. If a complete image waits for its installation, it does nothing.
     pub(in crate::replica) fn named(&mut self, now: Nanos, from: NodeId, meta: SnapMeta, effects: &mut Effects) {
         if self.ready.is_some() || self.installing.is_some() {
             return; // It is named again if it is needed after that.

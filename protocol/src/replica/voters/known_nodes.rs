@@ -5,8 +5,8 @@
 //! voters are alive. Every node records the first two, so that a new leader knows them immediately. The leader measures
 //! silences from the start of its leadership.
 //!
-//! Suppose that a voter stops responding. The leader's regular check, [`KnownNodes::look`], notes since when it has
-//! been silent. After `replace_after`, the voter counts as *lost*, and the policy chooses a replacement among the
+//! Suppose that a voter stops responding. The leader's regular check, [`KnownNodes::next_change`], notes since when it
+//! has been silent. After `replace_after`, the voter counts as *lost*, and the policy chooses a replacement among the
 //! linked members.
 //!
 //! # Invariants
@@ -63,13 +63,13 @@ pub(in crate::replica) struct KnownNodes {
     /// The incarnation of each node to which a link is up.
     links: BTreeMap<NodeId, Incarnation>,
     /// The time at which the link to a member broke, while there is no new one.
-    parted: BTreeMap<NodeId, Nanos>,
+    disconnected_at: BTreeMap<NodeId, Nanos>,
     /// The time since which each voter and learner has not answered or not kept up, as far as this leader knows.
     silent: BTreeMap<NodeId, Nanos>,
     /// The voters of the next change, and the time of that decision.
     decided: Option<(Nanos, BTreeSet<NodeId>)>,
     /// The time of the next check.
-    look_at: Nanos,
+    check_at: Nanos,
     /// True if this leadership was offered to a transfer target.
     has_offered: bool,
     /// The condition that the next step waits for, in words.
@@ -91,7 +91,7 @@ pub(in crate::replica) struct GossipMember {
 
 /// The voters, the learners and the candidates of one check, as the leader sees them.
 #[derive(Default)]
-struct Picture<'a> {
+struct VoterFacts<'a> {
     voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     /// Nodes that answer.
@@ -126,10 +126,10 @@ impl KnownNodes {
             shortlist: Shortlist::default(),
             probation: Probation::default(),
             links: BTreeMap::new(),
-            parted: BTreeMap::new(),
+            disconnected_at: BTreeMap::new(),
             silent: BTreeMap::new(),
             decided: None,
-            look_at: Nanos(0),
+            check_at: Nanos(0),
             has_offered: false,
             waits_for: None,
         }
@@ -158,7 +158,7 @@ impl KnownNodes {
         self.unindex(node);
         self.members.remove(&node);
         self.met.remove(&node);
-        self.parted.remove(&node);
+        self.disconnected_at.remove(&node);
     }
 
     fn unindex(&mut self, node: NodeId) {
@@ -179,7 +179,7 @@ impl KnownNodes {
 
     pub(in crate::replica) fn link_up(&mut self, node: NodeId, incarnation: Incarnation) {
         self.links.insert(node, incarnation);
-        self.parted.remove(&node);
+        self.disconnected_at.remove(&node);
     }
 
     /// Returns the number of members that gossip considers alive.
@@ -200,13 +200,13 @@ impl KnownNodes {
     pub(in crate::replica) fn link_down(&mut self, now: Nanos, node: NodeId) {
         self.probation.reset(node);
         if self.links.remove(&node).is_some() && self.members.contains_key(&node) {
-            self.parted.insert(node, now);
+            self.disconnected_at.insert(node, now);
         }
     }
 
     /// Schedules a check for the next tick, because something has changed.
-    pub(in crate::replica) fn stir(&mut self) {
-        self.look_at = Nanos(0);
+    pub(in crate::replica) fn check_soon(&mut self) {
+        self.check_at = Nanos(0);
     }
 
     /// Starts a leadership. The silences that an earlier one measured are too old.
@@ -215,49 +215,49 @@ impl KnownNodes {
         self.probation = Probation::default();
         self.decided = None;
         self.has_offered = false;
-        self.stir();
+        self.check_soon();
     }
 
-    /// Records why the step that [`Self::look`] has returned cannot begin.
+    /// Records why the step that [`Self::next_change`] has returned cannot begin.
     pub(in crate::replica) fn wait_for(&mut self, what: &str) {
         self.waits_for = Some(what.to_owned());
     }
 
     /// Returns the next step towards the roster, if this node leads and a check is due.
-    pub(in crate::replica) fn look(
+    pub(in crate::replica) fn next_change(
         &mut self,
         now: Nanos,
         consensus: &Consensus,
         snapshot_sender: &SnapshotSender,
         (state, version): (&State, Version),
     ) -> NextChange {
-        if now < self.look_at || !consensus.may_begin_change() {
+        if now < self.check_at || !consensus.may_begin_change() {
             return NextChange::Nothing;
         }
-        self.look_at = now + self.profile.election_timeout / 2;
-        let picture = self.picture(now, consensus, snapshot_sender, (state, version));
-        let lost = self.lost(now, &picture, state.roster());
+        self.check_at = now + self.profile.election_timeout / 2;
+        let facts = self.facts(now, consensus, snapshot_sender, (state, version));
+        let lost = self.lost(now, &facts, state.roster());
         let roster = &self.inherited(state.roster());
-        let stable = self.probation.stable(now, self.profile, &picture.learners & &picture.heard);
+        let stable = self.probation.stable(now, self.profile, &facts.learners & &facts.heard);
         // A voter that is silent may only be frozen, with a link that has not broken yet.
         let has_failed = |node: &NodeId| {
-            self.links.contains_key(node) && (picture.answering.contains(node) || picture.learners.contains(node))
+            self.links.contains_key(node) && (facts.answering.contains(node) || facts.learners.contains(node))
         };
         let unreliable = self.probation.unreliable(now, lost.iter().copied().filter(has_failed));
-        self.keep_best(&picture, roster, &unreliable);
+        self.update_shortlist(&facts, roster, &unreliable);
         let next = policy::next(&policy::PolicyView {
             leader: self.node,
             roster,
-            voters: &picture.voters,
-            learners: &picture.learners,
-            heard: &picture.heard,
-            caught_up: &picture.caught_up,
+            voters: &facts.voters,
+            learners: &facts.learners,
+            heard: &facts.heard,
+            caught_up: &facts.caught_up,
             lost: &lost,
-            candidates: &picture.candidates,
-            unfit: &picture.unfit,
-            observers: &self.observers(&picture),
-            barred: &picture.barred,
-            zones: &picture.zones,
+            candidates: &facts.candidates,
+            unfit: &facts.unfit,
+            observers: &self.observers(&facts),
+            barred: &facts.barred,
+            zones: &facts.zones,
             former: state.former_voters(),
             promoted: state.promoted_voters(),
             stable: &stable,
@@ -269,9 +269,9 @@ impl KnownNodes {
         };
         match &next {
             NextChange::Change { voters, .. } | NextChange::HandOver { voters, .. }
-                if *voters != picture.voters && !self.is_confirmed(now, voters, &picture) =>
+                if *voters != facts.voters && !self.is_confirmed(now, voters, &facts) =>
             {
-                self.look_at = now + self.profile.heartbeat;
+                self.check_at = now + self.profile.heartbeat;
                 NextChange::Nothing
             }
             _ => next,
@@ -279,26 +279,26 @@ impl KnownNodes {
     }
 
     /// Keeps the best candidates for the next check. The newest come first, because [`Self::has_newcomer`] needs them.
-    fn keep_best(&mut self, picture: &Picture<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
+    fn update_shortlist(&mut self, facts: &VoterFacts<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
         let mut spare: Vec<NodeId> =
-            picture.candidates.iter().copied().filter(|node| picture.may_come(*node, roster)).collect();
+            facts.candidates.iter().copied().filter(|node| facts.may_get_vote(*node, roster)).collect();
         spare.sort_by_cached_key(|node| (unreliable.contains(node), Reverse(self.met.get(node).copied())));
-        let zoned = spare.into_iter().map(|node| (node, picture.zones.get(&node).copied().flatten()));
+        let zoned = spare.into_iter().map(|node| (node, facts.zones.get(&node).copied().flatten()));
         self.shortlist.advance(&self.links, zoned);
     }
 
     /// Returns true if a majority of the old and of the new voters has answered a message that was sent after this
     /// change was decided.
-    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, picture: &Picture<'_>) -> bool {
+    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, facts: &VoterFacts<'_>) -> bool {
         let is_recent =
             |(since, decided): &(Nanos, _)| decided == voters && now < *since + self.profile.election_timeout;
         let Some((since, _)) = self.decided.as_ref().filter(|decided| is_recent(decided)) else {
             self.decided = Some((now, voters.clone()));
             return false;
         };
-        let answered = picture.heard_since(*since);
+        let answered = facts.heard_since(*since);
         let has_majority = |set: &BTreeSet<NodeId>| set.intersection(&answered).count() > set.len() / 2;
-        let is_confirmed = has_majority(&picture.voters) && has_majority(voters);
+        let is_confirmed = has_majority(&facts.voters) && has_majority(voters);
         self.decided.take_if(|_| is_confirmed);
         is_confirmed
     }
@@ -331,46 +331,46 @@ impl KnownNodes {
         snapshot_sender: &SnapshotSender,
         (state, version): (&State, Version),
     ) -> (Vec<PeerView>, Option<String>) {
-        let picture = self.picture(now, consensus, snapshot_sender, (state, version));
-        let heard = picture.heard_since(since);
-        let all = picture.voters.union(&picture.learners).chain(picture.candidates.difference(&picture.barred));
+        let facts = self.facts(now, consensus, snapshot_sender, (state, version));
+        let heard = facts.heard_since(since);
+        let all = facts.voters.union(&facts.learners).chain(facts.candidates.difference(&facts.barred));
         let seat = |&node: &NodeId| PeerView {
             node,
-            is_here: heard.contains(&node) || picture.candidates.contains(&node),
-            is_caught_up: picture.caught_up.contains(&node),
+            is_here: heard.contains(&node) || facts.candidates.contains(&node),
+            is_caught_up: facts.caught_up.contains(&node),
         };
         (all.map(seat).collect(), self.waits_for.clone())
     }
 
-    fn picture<'a>(
+    fn facts<'a>(
         &self,
         now: Nanos,
         consensus: &Consensus,
         snapshot_sender: &SnapshotSender,
         (state, version): (&'a State, Version),
-    ) -> Picture<'a> {
-        let Some(conf) = consensus.conf() else { return Picture::default() };
-        let mut picture = Picture {
+    ) -> VoterFacts<'a> {
+        let Some(conf) = consensus.conf() else { return VoterFacts::default() };
+        let mut facts = VoterFacts {
             voters: conf.voters.iter().copied().collect(),
             learners: conf.learners.iter().copied().collect(),
             heard: BTreeSet::from([self.node]),
             acked: BTreeMap::from([(self.node, Nanos::NEVER)]),
-            ..Picture::default()
+            ..VoterFacts::default()
         };
         for follower in consensus.followers(now) {
-            picture.acked.insert(follower.node, follower.acked);
+            facts.acked.insert(follower.node, follower.acked);
             if follower.is_heard {
-                picture.answering.insert(follower.node);
+                facts.answering.insert(follower.node);
             }
             // A node that fetches an image accepts no entries in the meantime.
             if follower.keeps_up || (follower.is_heard && snapshot_sender.serves(now, follower.node)) {
-                picture.heard.insert(follower.node);
+                facts.heard.insert(follower.node);
             }
             if follower.is_caught_up {
-                picture.caught_up.insert(follower.node);
+                facts.caught_up.insert(follower.node);
             }
         }
-        let is_new = |node: &NodeId| !picture.voters.contains(node) && !picture.learners.contains(node);
+        let is_new = |node: &NodeId| !facts.voters.contains(node) && !facts.learners.contains(node);
         let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
         // The session of an earlier process does not tell which build runs there now.
         let is_same = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
@@ -380,59 +380,59 @@ impl KnownNodes {
         let preferred = self.inherited(state.roster()).preferred;
         let named = preferred.iter().chain(&self.observing).chain(state.former_voters().values().flatten());
         let nodes = self.shortlist.nodes(&self.links).chain(named.copied());
-        picture.candidates =
+        facts.candidates =
             nodes.filter(|node| self.links.contains_key(node) && is_alive(node) && may_hold(node)).collect();
-        picture.unfit = self.unfit(&picture);
-        self.read_offers(state, &mut picture);
-        picture
+        facts.unfit = self.unfit(&facts);
+        self.read_offers(state, &mut facts);
+        facts
     }
 
     /// Adds the zones and the barred nodes.
-    fn read_offers<'a>(&self, state: &'a State, picture: &mut Picture<'a>) {
-        for &node in picture.voters.iter().chain(&picture.learners).chain(&picture.candidates) {
+    fn read_offers<'a>(&self, state: &'a State, facts: &mut VoterFacts<'a>) {
+        for &node in facts.voters.iter().chain(&facts.learners).chain(&facts.candidates) {
             let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
             let offer = state.announced_by(node).filter(|_| is_current);
-            picture.zones.extend(offer.map(|offer| (node, offer.zone())));
+            facts.zones.extend(offer.map(|offer| (node, offer.zone())));
             // A learner without a session may have restarted with other settings.
-            let is_due = picture.learners.contains(&node) && picture.caught_up.contains(&node);
-            if offer.map_or(is_due && picture.heard.contains(&node), |offer| offer.never_votes) {
-                picture.barred.insert(node);
+            let is_due = facts.learners.contains(&node) && facts.caught_up.contains(&node);
+            if offer.map_or(is_due && facts.heard.contains(&node), |offer| offer.never_votes) {
+                facts.barred.insert(node);
             }
         }
     }
 
     /// Returns the ephemeral nodes, or none if one of them is a voter already. If all voters keep their data, a cluster
     /// that is restarted must not depend on ephemeral nodes.
-    fn unfit(&self, picture: &Picture<'_>) -> BTreeSet<NodeId> {
+    fn unfit(&self, facts: &VoterFacts<'_>) -> BTreeSet<NodeId> {
         let is_ephemeral = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_ephemeral);
-        if self.is_ephemeral || picture.voters.iter().any(is_ephemeral) {
+        if self.is_ephemeral || facts.voters.iter().any(is_ephemeral) {
             return BTreeSet::new();
         }
-        picture.learners.iter().chain(&picture.candidates).copied().filter(is_ephemeral).collect()
+        facts.learners.iter().chain(&facts.candidates).copied().filter(is_ephemeral).collect()
     }
 
     /// Returns the observers. A leader gets no gossip about itself, so it does not count itself. The next leader
     /// corrects that.
-    fn observers(&self, picture: &Picture<'_>) -> BTreeSet<NodeId> {
-        let all = picture.voters.iter().chain(&picture.learners).chain(&picture.candidates);
+    fn observers(&self, facts: &VoterFacts<'_>) -> BTreeSet<NodeId> {
+        let all = facts.voters.iter().chain(&facts.learners).chain(&facts.candidates);
         all.filter(|node| self.members.get(node).is_some_and(|known| known.is_observer)).copied().collect()
     }
 
     /// Returns the nodes that are given up. They did not answer or keep up for too long, or another node has taken
     /// their place (F27).
-    fn lost(&mut self, now: Nanos, picture: &Picture<'_>, roster: &Roster) -> BTreeSet<NodeId> {
-        let members: BTreeSet<NodeId> = picture.voters.union(&picture.learners).copied().collect();
-        self.silent.retain(|node, _| members.contains(node) && !picture.heard.contains(node));
+    fn lost(&mut self, now: Nanos, facts: &VoterFacts<'_>, roster: &Roster) -> BTreeSet<NodeId> {
+        let members: BTreeSet<NodeId> = facts.voters.union(&facts.learners).copied().collect();
+        self.silent.retain(|node, _| members.contains(node) && !facts.heard.contains(node));
         let mut lost = BTreeSet::new();
-        for &node in members.difference(&picture.heard) {
+        for &node in members.difference(&facts.heard) {
             let since = *self.silent.entry(node).or_insert(now);
             // A learner that is dropped too early can become one again. A voter gets more time, and so does a node with
             // a slow disk.
-            let is_worth_more = picture.voters.contains(&node) || picture.answering.contains(&node);
-            let is_silent = !picture.answering.contains(&node);
-            let is_short = !is_worth_more || is_silent && self.has_newcomer(node, since, picture, roster);
+            let is_worth_more = facts.voters.contains(&node) || facts.answering.contains(&node);
+            let is_silent = !facts.answering.contains(&node);
+            let is_short = !is_worth_more || is_silent && self.has_newcomer(node, since, facts, roster);
             let timeout = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
-            if now >= since + timeout || self.is_displaced(node, &picture.voters) {
+            if now >= since + timeout || self.is_displaced(node, &facts.voters) {
                 lost.insert(node);
             }
         }
@@ -443,10 +443,15 @@ impl KnownNodes {
     /// replaces one machine after another has started that node as the replacement, and waits until it votes before
     /// removing the next voter. A node that restarts with its data is not new, and a voter that only reboots gets its
     /// vote back.
-    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, picture: &Picture<'_>, roster: &Roster) -> bool {
-        let parted = self.parted.get(&node).copied().unwrap_or(silent_since).min(silent_since);
-        let may_come = |other: &&NodeId| picture.may_come(**other, roster);
-        picture.candidates.iter().chain(&picture.learners).filter(may_come).any(|other| self.is_newer(*other, parted))
+    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, facts: &VoterFacts<'_>, roster: &Roster) -> bool {
+        let disconnected_at = self.disconnected_at.get(&node).copied().unwrap_or(silent_since).min(silent_since);
+        let may_get_vote = |other: &&NodeId| facts.may_get_vote(**other, roster);
+        facts
+            .candidates
+            .iter()
+            .chain(&facts.learners)
+            .filter(may_get_vote)
+            .any(|other| self.is_newer(*other, disconnected_at))
     }
 
     /// Returns true if this node was first heard of after that time.
@@ -472,8 +477,8 @@ impl KnownNodes {
             !voters.contains(other) || self.met.get(&node).is_some_and(|met| self.is_newer(*other, *met))
         };
         let at_address = self.by_address.range((known.address, least)..=(known.address, most)).map(|(_, other)| *other);
-        let parted = self.parted.get(&node).copied().unwrap_or(Nanos::NEVER);
-        let namesakes = self.by_name.range((known.name, parted, most)..=(known.name, Nanos::NEVER, most));
+        let disconnected_at = self.disconnected_at.get(&node).copied().unwrap_or(Nanos::NEVER);
+        let namesakes = self.by_name.range((known.name, disconnected_at, most)..=(known.name, Nanos::NEVER, most));
         at_address
             .filter(is_new)
             .chain(namesakes.map(|(.., other)| *other))
@@ -498,9 +503,9 @@ impl KnownNodes {
     }
 }
 
-impl Picture<'_> {
+impl VoterFacts<'_> {
     /// Returns true if this node may get a vote without an operator's order.
-    fn may_come(&self, node: NodeId, roster: &Roster) -> bool {
+    fn may_get_vote(&self, node: NodeId, roster: &Roster) -> bool {
         !self.unfit.contains(&node) && !self.barred.contains(&node) && !roster.excluded.contains(&node)
     }
 

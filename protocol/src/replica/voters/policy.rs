@@ -68,7 +68,7 @@ pub(in crate::replica) struct PolicyView<'a> {
 
 impl PolicyView<'_> {
     /// Returns true if this node must not be a voter: it is lost, excluded or barred.
-    fn is_out(&self, node: NodeId) -> bool {
+    fn must_not_vote(&self, node: NodeId) -> bool {
         self.lost.contains(&node) || self.roster.excluded.contains(&node) || self.barred.contains(&node)
     }
 
@@ -79,7 +79,7 @@ impl PolicyView<'_> {
             .iter()
             .chain(self.candidates)
             .copied()
-            .filter(|node| !self.is_out(*node) && is_fit(node))
+            .filter(|node| !self.must_not_vote(*node) && is_fit(node))
             .collect()
     }
 
@@ -148,15 +148,15 @@ struct Seats {
     /// Learners that become voters in this step.
     ready: BTreeSet<NodeId>,
     /// Learners that become voters when they have caught up.
-    coming: BTreeSet<NodeId>,
+    catching_up: BTreeSet<NodeId>,
     /// Members that become learners, so that they can become voters later.
-    called: BTreeSet<NodeId>,
+    recruited: BTreeSet<NodeId>,
 }
 
 impl Seats {
     fn of(view: &PolicyView<'_>) -> Self {
         let roster = view.roster;
-        let staying: BTreeSet<NodeId> = view.voters.iter().copied().filter(|node| !view.is_out(*node)).collect();
+        let staying: BTreeSet<NodeId> = view.voters.iter().copied().filter(|node| !view.must_not_vote(*node)).collect();
         let missing = usize::from(roster.target).saturating_sub(staying.len());
         if missing == 0
             && staying == *view.voters
@@ -164,12 +164,14 @@ impl Seats {
         {
             return Self::moving_to(view, &better);
         }
-        let (learners, called): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
-            choice::takers(view, &staying, missing).into_iter().partition(|node| view.learners.contains(node));
-        let (ready, coming) = learners.into_iter().partition(|node| is_ready(view, *node));
-        let mut seats = Self { staying, missing, ready, coming, called };
-        if seats.waits_for_company(view) {
-            seats.coming.append(&mut seats.ready);
+        let (learners, recruited): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
+            choice::choose_for_vacancies(view, &staying, missing)
+                .into_iter()
+                .partition(|node| view.learners.contains(node));
+        let (ready, catching_up) = learners.into_iter().partition(|node| is_ready(view, *node));
+        let mut seats = Self { staying, missing, ready, catching_up, recruited };
+        if seats.waits_for_another_learner(view) {
+            seats.catching_up.append(&mut seats.ready);
         }
         seats
     }
@@ -179,20 +181,26 @@ impl Seats {
     fn moving_to(view: &PolicyView<'_>, better: &BTreeSet<NodeId>) -> Self {
         let (new, none) = (better - view.voters, BTreeSet::new);
         if new.iter().all(|node| is_ready(view, *node) && view.stable.contains(node)) {
-            return Self { staying: better & view.voters, missing: 0, ready: new, coming: none(), called: none() };
+            return Self {
+                staying: better & view.voters,
+                missing: 0,
+                ready: new,
+                catching_up: none(),
+                recruited: none(),
+            };
         }
-        let (coming, called) = new.into_iter().partition(|node| view.learners.contains(node));
-        Self { staying: view.voters.clone(), missing: 0, ready: none(), coming, called }
+        let (catching_up, recruited) = new.into_iter().partition(|node| view.learners.contains(node));
+        Self { staying: view.voters.clone(), missing: 0, ready: none(), catching_up, recruited }
     }
 
     /// Returns true if the ready learners should wait for another one. Two voters need both for a majority, and four
     /// need three. So an even number is not worth a change while one more learner is coming. If more than two voters
     /// are wanted, the second one is added alone only if an operator named it. If it then died with its disk, the first
     /// voter could never continue, but alone it can.
-    fn waits_for_company(&self, view: &PolicyView<'_>) -> bool {
+    fn waits_for_another_learner(&self, view: &PolicyView<'_>) -> bool {
         let count = self.staying.len() + self.ready.len();
         let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
-        let comes = self.coming.iter().any(|node| view.heard.contains(node));
+        let comes = self.catching_up.iter().any(|node| view.heard.contains(node));
         let is_trap = count == 2 && view.roster.target > 2 && self.ready.is_disjoint(&view.roster.preferred);
         is_growth && (is_trap || comes && count.is_multiple_of(2))
     }
@@ -202,7 +210,7 @@ impl Seats {
         let mut voters: BTreeSet<NodeId> = self.staying.union(&self.ready).copied().collect();
         let leaving_later = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
         let mut unfilled = usize::from(view.roster.target).saturating_sub(voters.len()).min(leaving_later);
-        let comes = !self.coming.is_empty() || !self.called.is_empty();
+        let comes = !self.catching_up.is_empty() || !self.recruited.is_empty();
         let excluded = |node: &NodeId| view.roster.excluded.contains(node);
         let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
         // Voters that can still answer keep their votes first.
@@ -222,7 +230,7 @@ impl Seats {
     fn learners(&self, view: &PolicyView<'_>, voters: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let may_observe = |node: &&NodeId| !view.lost.contains(node) && !view.roster.removed.contains(node);
         let observers = view.observers.iter().filter(may_observe);
-        let all = self.ready.iter().chain(&self.coming).chain(&self.called).chain(observers);
+        let all = self.ready.iter().chain(&self.catching_up).chain(&self.recruited).chain(observers);
         all.filter(|node| !voters.contains(node)).copied().collect()
     }
 
@@ -231,11 +239,11 @@ impl Seats {
         if moves_votes {
             return Some("a majority of the voters, old and new".into());
         }
-        if let Some(node) = self.coming.iter().find(|node| !is_ready(view, **node)) {
+        if let Some(node) = self.catching_up.iter().find(|node| !is_ready(view, **node)) {
             return Some(format!("{node} to catch up"));
         }
         if self.missing == 0 {
-            return self.coming.first().map(|node| format!("{node} to keep up for a while"));
+            return self.catching_up.first().map(|node| format!("{node} to keep up for a while"));
         }
         if let Some(node) = view.roster.preferred.intersection(view.barred).find(|node| view.zones.contains_key(node)) {
             return Some(format!("{node} to run without --never-vote, or to be demoted"));
@@ -243,7 +251,7 @@ impl Seats {
         let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));
         Some(match absent {
             Some(node) => format!("{node} to become reachable"),
-            None => match self.missing.saturating_sub(self.called.len() + self.coming.len()) {
+            None => match self.missing.saturating_sub(self.recruited.len() + self.catching_up.len()) {
                 1 => "1 more member that may vote".to_owned(),
                 count => format!("{count} more members that may vote"),
             },

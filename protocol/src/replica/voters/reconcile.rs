@@ -3,8 +3,8 @@
 //! Only voters and learners hold the log, so only they receive the leader's heartbeats. The master therefore announces
 //! itself to all other nodes once per renewal period, and these forward their requests to it.
 //!
-//! A node also learns here that an operator has removed it: the master repeats the message (`say_leads`), and the node
-//! believes it after a renewal period (`on_removed`).
+//! A node also learns here that an operator has removed it: the master repeats the message (`announce_master`), and the
+//! node believes it after a renewal period (`on_removed`).
 //!
 //! # Invariants
 //!
@@ -31,14 +31,15 @@ pub(in crate::replica) struct AnnouncedMaster {
 }
 
 impl Replica {
-    /// Keeps this node out of the voters of a new cluster. The leader of an existing one reads the node's offer instead.
+    /// Keeps this node out of the voters of a new cluster. The leader of an existing one reads the node's offer
+    /// instead.
     pub fn never_vote(&mut self) {
         self.founding.never_vote();
     }
 
     /// Starts the next step towards the roster, if this node leads and there is one.
     pub(in crate::replica) fn reconcile_voters(&mut self, now: Nanos, effects: &mut Effects) {
-        let (voters, learners) = match self.known_nodes.look(
+        let (voters, learners) = match self.known_nodes.next_change(
             now,
             &self.consensus,
             &self.snapshot_sender,
@@ -49,8 +50,8 @@ impl Replica {
             NextChange::HandOver { voters, learners } => {
                 match self.known_nodes.transfer_target(now, &self.consensus, &voters) {
                     Some(to) => return self.on_transfer(now, Some(to), effects),
-                    // There is no transfer target, or a transfer has failed before. This node leads until the change that
-                    // removes it is committed.
+                    // There is no transfer target, or a transfer has failed before. This node leads until the change
+                    // that removes it is committed.
                     None => (voters, learners),
                 }
             }
@@ -61,12 +62,12 @@ impl Replica {
         effects.note(format!("the voters change to {} with {} learners", named(&voters), learners.len()));
         let target = TargetConfig { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
         let (context, epoch) = (self.context(), self.consensus.epoch());
-        self.core(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
+        self.step_consensus(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
     }
 
     /// Tells every linked node without a place in the log that this node is the master, or that the other node was
     /// removed. With `only`, tells just that node.
-    pub(in crate::replica) fn say_leads(&self, only: Option<NodeId>, effects: &mut Effects) {
+    pub(in crate::replica) fn announce_master(&self, only: Option<NodeId>, effects: &mut Effects) {
         if !self.consensus.is_at_work() {
             return;
         }
@@ -86,10 +87,10 @@ impl Replica {
         }
     }
 
-    pub(in crate::replica) fn say_leads_again(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(in crate::replica) fn repeat_announcement(&mut self, now: Nanos, effects: &mut Effects) {
         if now >= self.leads_at {
             self.leads_at = now + self.profile.renewal;
-            self.say_leads(None, effects);
+            self.announce_master(None, effects);
         }
     }
 
@@ -110,7 +111,7 @@ impl Replica {
         let is_news = self.known_master.is_none_or(|master| master.node != node);
         self.known_master = Some(AnnouncedMaster { node, epoch, at: now });
         if is_news && self.is_outside() {
-            self.give_back_forwarded(|forwarded| forwarded.to != node, effects);
+            self.abandon_forwarded(|forwarded| forwarded.to != node, effects);
         }
         self.wake_client(effects);
     }
@@ -178,7 +179,7 @@ impl Replica {
     }
 
     /// Publishes the role of this node in the log if it has changed.
-    pub(in crate::replica) fn tell_part(&mut self, effects: &mut Effects) {
+    pub(in crate::replica) fn publish_part(&mut self, effects: &mut Effects) {
         let part = self.part();
         if part != self.told_part {
             self.told_part = part;

@@ -83,8 +83,8 @@ impl HostedActor {
         self.instance.is_some()
     }
 
-    /// Returns true if a batch of this sender is unsettled. The sender may have given it up and sent the next one, which
-    /// must not take turns with it.
+    /// Returns true if a batch of this sender is unsettled. The sender may have given it up and sent the next one,
+    /// which must not take turns with it.
     pub(super) fn has_batch_of(&self, sender: Endpoint) -> bool {
         self.batches().any(|batch| batch.from == sender)
     }

@@ -45,7 +45,8 @@ impl HostedShard {
         }
     }
 
-    /// Returns true if a batch of this depth may run. The instance at depth `own`, which would handle it, does not count.
+    /// Returns true if a batch of this depth may run. The instance at depth `own`, which would handle it, does not
+    /// count.
     pub(super) fn takes(&self, depth: u8, own: Option<u8>) -> bool {
         let has_other = |(at, count): (&u8, &usize)| *count > usize::from(own == Some(*at));
         self.revoked_at.is_none() || (self.depths.range(..depth).any(has_other) && !is_on(Bug::BlocksNestedCalls))

@@ -117,6 +117,6 @@ impl KeyLane {
 /// The size at which a batch takes no further message, in bytes.
 const BATCH_BYTES: usize = 128 << 10;
 
-/// The wait after which a call from a handler counts as one level deeper. With a longer one, a cycle takes longer to end.
-/// With a shorter one, new calls keep a moving shard busy. In the simulator, this value gives the shortest moves.
+/// The wait after which a call from a handler counts as one level deeper. With a longer one, a cycle takes longer to
+/// end. With a shorter one, new calls keep a moving shard busy. In the simulator, this value gives the shortest moves.
 const WAIT_PER_DEPTH: Duration = Duration::from_millis(500);

@@ -37,7 +37,7 @@ pub struct ShardSender {
     /// The keys that have messages.
     lanes: BTreeMap<Arc<str>, KeyLane>,
     /// The hosts that owe a response.
-    hosts: BTreeMap<Endpoint, Debts>,
+    hosts: BTreeMap<Endpoint, OwedResponses>,
     /// The keys whose batch was refused, or whose shard has no holder.
     stalled: BTreeSet<Arc<str>>,
     totals: LaneTotals,
@@ -91,8 +91,8 @@ pub enum SenderOrder {
 
 /// The responses that one host owes.
 #[derive(Debug, Default)]
-struct Debts {
-    batches: BTreeMap<u64, Flight>,
+struct OwedResponses {
+    batches: BTreeMap<u64, BatchInFlight>,
     calls: BTreeMap<u64, ActorCall>,
     /// The reviews since its last response. A count, unlike a time, stands still while this process is frozen.
     silent_reviews: u32,
@@ -101,7 +101,7 @@ struct Debts {
 }
 
 #[derive(Debug)]
-struct Flight {
+struct BatchInFlight {
     key: Arc<str>,
     messages: Vec<Buffered>,
 }
@@ -145,7 +145,7 @@ impl ShardSender {
     /// Returns the number of buffered or unsettled messages that are not calls.
     #[must_use]
     pub fn casts(&self) -> usize {
-        let in_flight = self.hosts.values().flat_map(|debts| debts.batches.values()).flat_map(|it| &it.messages);
+        let in_flight = self.hosts.values().flat_map(|owed| owed.batches.values()).flat_map(|it| &it.messages);
         in_flight.chain(self.lanes.values().flat_map(|lane| &lane.waiting)).filter(|it| !it.message.is_call).count()
     }
 
@@ -233,7 +233,7 @@ impl ShardSender {
             return;
         }
         let (placement, depth) = (self.placement.as_ref(), lane.depth(now));
-        let responds = |holder: &ShardOwner| self.hosts.get(&holder.host).is_none_or(|debts| !debts.is_given_up);
+        let responds = |holder: &ShardOwner| self.hosts.get(&holder.host).is_none_or(|owed| !owed.is_given_up);
         let Some(ShardOwner { host, fence, .. }) = placement.and_then(|it| it.holder(key, depth)).filter(responds)
         else {
             self.stalled.insert(key.clone());
@@ -242,13 +242,13 @@ impl ShardSender {
         let is_divisible = placement.is_some_and(|placement| placement.settles_batches);
         let messages = lane.take_batch(if is_divisible { BATCH_LEN } else { INDIVISIBLE_BATCH_LEN });
         let id = self.next_id();
-        let (debts, mut timeouts) = (self.hosts.entry(host).or_default(), Vec::new());
+        let (owed, mut timeouts) = (self.hosts.entry(host).or_default(), Vec::new());
         for call in messages.iter().filter(|it| it.message.is_call) {
-            debts.calls.insert(call.message.id, ActorCall { key: key.clone(), batch: id, deadline: call.deadline });
+            owed.calls.insert(call.message.id, ActorCall { key: key.clone(), batch: id, deadline: call.deadline });
             timeouts.push(call.deadline.since(now));
         }
         let copies = messages.iter().map(|it| it.message.clone()).collect();
-        debts.batches.insert(id, Flight { key: key.clone(), messages });
+        owed.batches.insert(id, BatchInFlight { key: key.clone(), messages });
         let batch = Batch { id, fence, version: self.version, key: key.clone(), messages: copies };
         let request = if is_divisible {
             Request::DeliverWith(batch, Callers { depth, timeouts })
@@ -259,16 +259,16 @@ impl ShardSender {
     }
 
     fn on_response(&mut self, now: Nanos, host: Endpoint, response: Response, orders: &mut SenderOrders) {
-        let Some(debts) = self.hosts.get_mut(&host) else { return };
-        debts.silent_reviews = 0;
-        if mem::take(&mut debts.is_given_up) {
+        let Some(owed) = self.hosts.get_mut(&host) else { return };
+        owed.silent_reviews = 0;
+        if mem::take(&mut owed.is_given_up) {
             self.retry_at.get_or_insert(now);
         }
         match response {
             Response::Handled(id) => self.settle(now, (host, id), usize::MAX, |_| None, orders),
             Response::Retry(id) => self.settle(now, (host, id), 0, |_| None, orders),
             Response::Settled { batch, done, failed, is_moving } => {
-                let flight = debts.batches.get(&batch).filter(|_| is_moving);
+                let flight = owed.batches.get(&batch).filter(|_| is_moving);
                 if let Some(lane) = flight.and_then(|flight| self.lanes.get_mut(&flight.key)) {
                     lane.progressed = Some(now);
                 }
@@ -281,7 +281,7 @@ impl ShardSender {
             }
             Response::Rejected(id, why) => self.settle(now, (host, id), usize::MAX, |_| Some(why.clone()), orders),
             Response::Reply(id, outcome) => {
-                if let Some(ActorCall { key, .. }) = debts.calls.remove(&id) {
+                if let Some(ActorCall { key, .. }) = owed.calls.remove(&id) {
                     orders.push(match outcome {
                         Ok(reply) => SenderOrder::Replied(id, reply),
                         Err(why) => SenderOrder::Failed(id, key, why),
@@ -290,7 +290,7 @@ impl ShardSender {
             }
             Response::Unknown { question, mut ids } => {
                 // A call that was refused may have been sent again since the request.
-                ids.retain(|id| debts.calls.get(id).is_none_or(|call| call.batch < question));
+                ids.retain(|id| owed.calls.get(id).is_none_or(|call| call.batch < question));
                 self.give_up(now, host, ids, orders);
             }
         }
@@ -299,8 +299,8 @@ impl ShardSender {
     /// Ends batches and calls whose outcome will never be known.
     fn give_up(&mut self, now: Nanos, host: Endpoint, ids: Vec<u64>, orders: &mut SenderOrders) {
         for id in ids {
-            let Some(debts) = self.hosts.get_mut(&host) else { return };
-            if let Some(ActorCall { key, .. }) = debts.calls.remove(&id) {
+            let Some(owed) = self.hosts.get_mut(&host) else { return };
+            if let Some(ActorCall { key, .. }) = owed.calls.remove(&id) {
                 orders.push(SenderOrder::Failed(id, key, DeliveryFailure::Unknown));
             } else if is_on(Bug::RepeatsLostBatches) {
                 self.settle(now, (host, id), 0, |_| None, orders);
@@ -319,15 +319,15 @@ impl ShardSender {
         mut failure: impl FnMut(&Message) -> Option<DeliveryFailure>,
         orders: &mut SenderOrders,
     ) {
-        let Some(debts) = self.hosts.get_mut(&host) else { return };
-        let Some(Flight { key, messages }) = debts.batches.remove(&batch) else { return };
+        let Some(owed) = self.hosts.get_mut(&host) else { return };
+        let Some(BatchInFlight { key, messages }) = owed.batches.remove(&batch) else { return };
         let lane = self.lanes.get_mut(&key).expect("a key with a batch in flight has a lane");
         let mut returned = Vec::new();
         for (position, buffered) in messages.into_iter().enumerate() {
             let (Message { id, is_call, .. }, why) = (&buffered.message, failure(&buffered.message));
             let is_taken = position < done && why.is_none();
             // A call that has had its outcome gets no other, and is not sent again.
-            let is_open = !is_taken && (!is_call || debts.calls.remove(id).is_some());
+            let is_open = !is_taken && (!is_call || owed.calls.remove(id).is_some());
             if is_open && why.is_none() {
                 returned.push(buffered);
                 continue;
@@ -363,9 +363,9 @@ impl ShardSender {
 
     /// Asks these hosts about all that was sent to them up to the id `last`.
     fn ask(&mut self, is_asked: impl Fn(&Endpoint) -> bool, last: u64, orders: &mut SenderOrders) {
-        for (host, debts) in self.hosts.iter().filter(|(host, _)| is_asked(host)) {
-            let open = debts.open(last);
-            if !open.is_empty() || debts.is_given_up {
+        for (host, owed) in self.hosts.iter().filter(|(host, _)| is_asked(host)) {
+            let open = owed.open(last);
+            if !open.is_empty() || owed.is_given_up {
                 self.last_id += 1;
                 orders.push(SenderOrder::Send(*host, Request::Ask { id: self.last_id, open }));
             }
@@ -377,15 +377,15 @@ impl ShardSender {
     fn review(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.expire_waiting(now, orders);
         let holders = self.placement.as_ref().map(|placement| placement.hosts.clone()).unwrap_or_default();
-        self.hosts.retain(|host, debts| {
-            !debts.batches.is_empty() || !debts.calls.is_empty() || (debts.is_given_up && holders.contains(host))
+        self.hosts.retain(|host, owed| {
+            !owed.batches.is_empty() || !owed.calls.is_empty() || (owed.is_given_up && holders.contains(host))
         });
         for host in Vec::from_iter(self.hosts.keys().copied()) {
-            let debts = self.hosts.get_mut(&host).expect("it was just listed");
-            debts.silent_reviews = debts.silent_reviews.saturating_add(1);
+            let owed = self.hosts.get_mut(&host).expect("it was just listed");
+            owed.silent_reviews = owed.silent_reviews.saturating_add(1);
             let limit = if holders.contains(&host) { SILENT_HOLDER } else { SILENT_FORMER_HOLDER };
-            debts.is_given_up |= debts.silent_reviews > limit;
-            let ids = if debts.is_given_up { debts.open(self.reviewed) } else { debts.overdue_calls(now) };
+            owed.is_given_up |= owed.silent_reviews > limit;
+            let ids = if owed.is_given_up { owed.open(self.reviewed) } else { owed.overdue_calls(now) };
             self.give_up(now, host, ids, orders);
         }
         self.ask(|_| true, self.reviewed, orders);
@@ -425,7 +425,7 @@ impl ShardSender {
     }
 }
 
-impl Debts {
+impl OwedResponses {
     /// Returns the ids of the batches up to `last` that are unsettled, and of their unanswered calls.
     fn open(&self, last: u64) -> Vec<u64> {
         let calls = self.calls.iter().filter(|(_, call)| call.batch <= last).map(|(id, _)| *id);

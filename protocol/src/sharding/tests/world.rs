@@ -1,4 +1,5 @@
-//! A simulated cluster: the real state places the shards, and real senders and hosts exchange frames over a bad network.
+//! A simulated cluster: the real state places the shards, and real senders and hosts exchange frames over a bad
+//! network.
 //!
 //! The actors are models that take a random time for their start, each message and their stop. Some handlers call
 //! another key. A host learns of its grants late, and so does a sender. A frozen host does nothing, and ends with its
@@ -466,8 +467,8 @@ const STEP_MS: u64 = 5;
 /// The longest time for which a host refuses new work while other hosts continue.
 const REFUSAL_MAX_MS: u64 = 2000;
 
-/// The model's actors are nearly saturated, so the backlog of a fault can take minutes to handle. The casts that are left
-/// after the shutdown then wait for another minute.
+/// The model's actors are nearly saturated, so the backlog of a fault can take minutes to handle. The casts that are
+/// left after the shutdown then wait for another minute.
 const RUN_MAX_MS: u64 = 400_000;
 
 /// Shorter than the stop timeout, so that shards that block each other show as failed calls.

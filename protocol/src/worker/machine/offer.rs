@@ -26,7 +26,7 @@ impl Worker {
         if !self.is_open() {
             offer.slots = 0;
         }
-        offer.resources -= &self.held_by_leftovers;
+        offer.resources -= &self.held_by_old_sessions;
         offer.held_by_parents.clone_from(&self.held_by_parents);
         // Shares count against the limit for labels, too. They exist only in clusters that are too old for resources.
         if !offer.shares.is_empty() && check_offer(&offer).is_err() {
@@ -53,7 +53,7 @@ impl Worker {
     pub(super) fn announce_offer(&mut self, by: Nanos) {
         self.announcement.on_change();
         self.is_welcome = false;
-        self.speak_at = self.speak_at.min(by);
+        self.next_request_at = self.next_request_at.min(by);
     }
 
     pub(in crate::worker) fn set_slots(&mut self, now: Nanos, slots: u32) {
@@ -107,7 +107,7 @@ impl Worker {
     pub(super) fn review_resources(&mut self, now: Nanos) {
         if self.allocations.is_empty()
             && self.held_by_parents.is_empty()
-            && self.held_by_leftovers.is_empty()
+            && self.held_by_old_sessions.is_empty()
             && self.taken_gpus.is_empty()
         {
             return;
@@ -115,8 +115,8 @@ impl Worker {
         let parents =
             self.allocations.sum(|fence, _| self.attempts.loans.is_lent(fence) && !is_on(Bug::LendsNoProcessors));
         let leftovers = self.allocations.sum(|_, session| self.session().is_some_and(|own| own != session));
-        if (&parents, &leftovers) != (&self.held_by_parents, &self.held_by_leftovers) {
-            (self.held_by_parents, self.held_by_leftovers) = (parents, leftovers);
+        if (&parents, &leftovers) != (&self.held_by_parents, &self.held_by_old_sessions) {
+            (self.held_by_parents, self.held_by_old_sessions) = (parents, leftovers);
             self.announce_offer(now + HELLO_PAUSE * self.lent);
         }
         if !self.taken_gpus.is_empty() {

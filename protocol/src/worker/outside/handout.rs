@@ -11,7 +11,8 @@
 //!
 //! * An attempt is handed out once. Only a repetition of the same poll, by its key, gets it again.
 //! * Only a queued attempt goes back as never started. The report of a fetched one may have been lost on the way.
-//! * A stopping attempt does not go back. One that has exceeded its time limit has failed, whatever becomes of its program.
+//! * A stopping attempt does not go back. One that has exceeded its time limit has failed, whatever becomes of its
+//!   program.
 //! * An attempt ends once.
 
 use crate::state::AttemptLoss;

@@ -1,4 +1,5 @@
-//! The commands of scripts that begin with `schedule`. They are about one schedule, whose runs overlap unless it is `serial`.
+//! The commands of scripts that begin with `schedule`. They are about one schedule, whose runs overlap unless it is
+//! `serial`.
 
 use std::time::Duration;
 

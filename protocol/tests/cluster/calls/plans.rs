@@ -1,7 +1,7 @@
 //! Tasks that wait for a time, for others or for limits, and schedules whose ticks several nodes propose.
 //!
-//! Each host has a date of its own. They differ by up to some seconds, and sometimes one is wrong by hours for a while. In
-//! version 3, each host takes itself for the one that proposes ticks, and old proposals come again.
+//! Each host has a date of its own. They differ by up to some seconds, and sometimes one is wrong by hours for a while.
+//! In version 3, each host takes itself for the one that proposes ticks, and old proposals come again.
 //!
 //! # Invariants
 //!

@@ -1,6 +1,7 @@
 //! Tasks with choices about their retries, workers with defaults, and attempts that compute their pause (D32 to D34).
 //!
-//! These tasks also have headers (D31), and some have a hook (N6), or follow a task whose record expires meanwhile (D30).
+//! These tasks also have headers (D31), and some have a hook (N6), or follow a task whose record expires meanwhile
+//! (D30).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

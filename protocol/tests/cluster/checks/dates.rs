@@ -59,7 +59,8 @@ impl Oracle {
     }
 
     /// Checks that each date that a command has passed has a task or is counted as skipped, that none comes early, and
-    /// that no missed date is skipped by a schedule that makes up for all. `before` has the schedules before the command.
+    /// that no missed date is skipped by a schedule that makes up for all. `before` has the schedules before the
+    /// command.
     pub fn every_date_is_accounted_for(
         &mut self,
         command: &Command,

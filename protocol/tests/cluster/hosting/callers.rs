@@ -1,7 +1,7 @@
 //! The callers of actors, and an operator who removes an account and looks after dead letters.
 //!
-//! A caller must get the result that the ledger has for its message. The turn lies between the call and its reply in the
-//! order of the log, so the calls of one actor are linearizable.
+//! A caller must get the result that the ledger has for its message. The turn lies between the call and its reply in
+//! the order of the log, so the calls of one actor are linearizable.
 
 use std::time::Duration;
 

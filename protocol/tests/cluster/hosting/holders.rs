@@ -1,4 +1,5 @@
-//! The holders of shards in the log. The checks compare each set before and after a command, and spread no shards themselves.
+//! The holders of shards in the log. The checks compare each set before and after a command, and spread no shards
+//! themselves.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -86,7 +86,8 @@ impl World {
         same("I11", "number of fresh calls without a reply", expected.saturating_sub(self.hosting.replies), 0)
     }
 
-    /// Checks the money in the state, without the ledger. A deposit is a dead letter if too many of its hosts have ended.
+    /// Checks the money in the state, without the ledger. A deposit is a dead letter if too many of its hosts have
+    /// ended.
     fn the_sum_is_kept(&self) -> Verdict {
         let state = &self.check.oracle.state;
         let balance = |key| Account::of(view(state, &account(key)).state.map(|state| state.value).as_ref()).balance;

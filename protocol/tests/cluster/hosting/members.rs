@@ -1,4 +1,5 @@
-//! The members of the sets: each opens a session, joins, and follows its grants until it has drained or lost the session.
+//! The members of the sets: each opens a session, joins, and follows its grants until it has drained or lost the
+//! session.
 //!
 //! They drive [`Grants`] and [`ActorHost`] as the library does. Beyond that, hosts send some reports again, much later.
 

@@ -1,7 +1,7 @@
 //! The commands of golden scripts for shards and actors. They need a cluster with the word `actors`.
 //!
-//! Each begins with `at` and a process. A set is `shards`, `singleton` or `bank`, and an actor is `singleton` or the key
-//! of an account.
+//! Each begins with `at` and a process. A set is `shards`, `singleton` or `bank`, and an actor is `singleton` or the
+//! key of an account.
 //!
 //! | command | meaning |
 //! |---|---|

@@ -1,4 +1,5 @@
-//! A seeded generator of logs. It plays the clients, the workers and the master, and reads the state to aim its commands.
+//! A seeded generator of logs. It plays the clients, the workers and the master, and reads the state to aim its
+//! commands.
 
 mod actors;
 mod archive;

@@ -3,7 +3,8 @@
 use super::*;
 
 impl Options {
-    /// Draws the settings of `seed` with a limit that makes many entries heavy. Every third run has ZooKeeper's clients.
+    /// Draws the settings of `seed` with a limit that makes many entries heavy. Every third run has ZooKeeper's
+    /// clients.
     pub fn draw_with_heavy_entries(seed: u64) -> Self {
         let mut dice = Dice(seed ^ 0x4ea7_4ea7_4ea7_4ea7);
         let drawn = if seed.is_multiple_of(3) { Self::draw_with_zookeeper(seed) } else { Self::draw(seed) };

@@ -331,7 +331,8 @@ impl World {
         }
     }
 
-    /// Fetches an attempt, unless the poll comes too late. Then the node withdraws the slots and hands the attempt back.
+    /// Fetches an attempt, unless the poll comes too late. Then the node withdraws the slots and hands the attempt
+    /// back.
     fn poll_for(&mut self, index: usize, fence: Fence) {
         let Some(late_by) = self.programs[index].late_by.take().or_else(|| self.draw_late_poll()) else {
             return self.fetch(index, fence);

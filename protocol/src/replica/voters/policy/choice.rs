@@ -21,7 +21,11 @@ use crate::state::majority_zone;
 use crate::types::NodeId;
 
 /// Returns the nodes that should fill the `missing` vacancies beside the `staying` voters.
-pub(super) fn takers(view: &PolicyView<'_>, staying: &BTreeSet<NodeId>, missing: usize) -> BTreeSet<NodeId> {
+pub(super) fn choose_for_vacancies(
+    view: &PolicyView<'_>,
+    staying: &BTreeSet<NodeId>,
+    missing: usize,
+) -> BTreeSet<NodeId> {
     let preferred = &view.roster.preferred;
     let (named, others): (Vec<NodeId>, Vec<NodeId>) =
         view.eligible().into_iter().partition(|node| preferred.contains(node));
@@ -63,7 +67,7 @@ fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let (zone, _) = majority(view, view.voters)?;
     let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect_tree();
     let new = best(view, view.voters, spare)?;
-    if zones.len() < 3 || voters_beside(view, view.voters, new)? >= view.voters.len() / 2 {
+    if zones.len() < 3 || voters_in_zone_of(view, view.voters, new)? >= view.voters.len() / 2 {
         return None;
     }
     let crowd = view.voters.difference(view.promoted).copied().filter(|node| view.zone(*node) == Some(zone));
@@ -74,7 +78,7 @@ fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
 /// Returns the best of `nodes` to join these voters.
 fn best(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
     nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
-        let beside = voters_beside(view, voters, *node);
+        let beside = voters_in_zone_of(view, voters, *node);
         let makes_majority = beside.is_some_and(|count| count >= usize::from(view.roster.target / 2));
         let crowding = (makes_majority, beside.unwrap_or(usize::MAX));
         let delay = (!is_ready(view, *node), !view.learners.contains(node));
@@ -84,7 +88,7 @@ fn best(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> O
 }
 
 /// Returns the number of these voters in the zone of a node, if it has one.
-fn voters_beside(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> Option<usize> {
+fn voters_in_zone_of(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, node: NodeId) -> Option<usize> {
     let zone = view.zone(node)?;
     Some(voters.iter().filter(|voter| view.zone(**voter) == Some(zone)).count())
 }
