@@ -1,11 +1,11 @@
-//! Checks of the repository that the compiler does not make: the layers, the size of folders, and the links in the
-//! docs. `docs/internals/architecture.md` describes the structure.
+//! Checks of the repository that the compiler does not make: the layers, the size of directories, the links in the
+//! docs, and the terms in comments. `docs/internals/architecture.md` describes the structure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// Our crates from the bottom up: the folder, and the crates of ours that it may use.
+/// Our crates from the bottom up: the directory, and the crates of ours that it may use.
 const LAYERS: [(&str, &[&str]); 15] = [
     ("state", &[]),
     ("protocol", &["state"]),
@@ -41,10 +41,10 @@ const LAYERS: [(&str, &[&str]); 15] = [
     ),
 ];
 
-/// The folders of the command line.
+/// The directories of the command line.
 const COMMANDS: [&str; 3] = ["node/cli/src", "node/lab/src", "node/bin"];
 
-/// The folders at the top of the repository, without `target`.
+/// The directories at the top of the repository, without `target`.
 const FOLDERS: [&str; 14] = [
     ".ci",
     "actors",
@@ -246,7 +246,7 @@ fn each_page_is_in_the_site_and_in_the_index() {
     }
 }
 
-/// A page names a path in backticks, from the top of the repository or from its own folder. Code names pages.
+/// A page names a path in backticks, from the top of the repository or from its own directory. Code names pages.
 #[test]
 fn the_named_paths_exist() {
     // Capitals, as in `tests/SUBJECT`, stand for any name.
@@ -328,14 +328,148 @@ fn comments_name_their_subject() {
     assert!(riddles.len() <= RIDDLES, "name the actor: {riddles:#?}");
 }
 
-/// The number of lines in comments that may say "whoever", "somebody" or "nobody": texts of examples. It only goes
-/// down.
+/// The number of lines in comments that may say "whoever", "somebody" or "nobody", in examples. It only goes down.
 const RIDDLES: usize = 14;
+
+/// Comments and docstrings use the terms of the manual. A released name belongs in backticks, where it does not count.
+#[test]
+fn comments_avoid_the_retired_terms() {
+    let mut places = RETIRED_TERMS.map(|_| Vec::new());
+    for file in files(&FOLDERS).into_iter().filter(|file| file.ends_with(".rs") || file.ends_with(".py")) {
+        let text = read(&file);
+        let comments = if file.ends_with(".rs") { rust_comments(&text) } else { python_comments(&text) };
+        for (term, line, phrase) in retired_terms_in(&comments) {
+            places[term].push(format!("    {file}:{line}: {phrase}\n"));
+        }
+    }
+    let (mut counts, mut excess) = (String::new(), String::new());
+    for ((phrases, usual, allowed), places) in RETIRED_TERMS.iter().zip(places) {
+        let count = format!("{}: {} uses, {allowed} allowed; write: {usual}\n", phrases[0], places.len());
+        counts += &count;
+        if places.len() > *allowed {
+            excess += &(count + &places.concat());
+        }
+    }
+    assert!(excess.is_empty(), "comments use retired terms too often:\n{excess}\nall counts:\n{counts}");
+}
+
+#[test]
+fn retired_terms_are_found_only_in_the_prose_of_comments() {
+    let found = |comments: Vec<String>| {
+        Vec::from_iter(retired_terms_in(&comments).into_iter().map(|(_, line, phrase)| format!("{line}: {phrase}")))
+    };
+    // The marks are added here, so that the test above does not find these samples.
+    let rust = [
+        "let folder = \"http:%folder\"; % The Keeper's `folder` is in the right order, at",
+        "%/ once. Look at, once more, `a shelf` and sub_folder.",
+        "%/ ```",
+        "%/ let shelf = 1;",
+        "%/ ```",
+        "%! Each right has a holder.",
+    ];
+    assert_eq!(found(rust_comments(&rust.join("\n").replace('%', "//"))), ["1: at once", "1: keeper", "6: each right"]);
+    let python = ["chore = 1  # A folder.", "\"\"\"A seat,", "a shelf.\"\"\"", "shelf = \"#chore\""];
+    assert_eq!(found(python_comments(&python.join("\n"))), ["1: folder", "2: seat", "3: shelf"]);
+}
+
+/// The retired terms: their spellings, the usual term, and the number of uses that may remain in all comments. A use
+/// remains if it explains a released name or has its ordinary meaning. The numbers only go down.
+const RETIRED_TERMS: [(&[&str], &str, usize); 17] = [
+    (&["once key", "once keys"], "idempotency key", 40),
+    (&["the page"], "the web UI", 60),
+    (&["outside worker", "outside workers"], "external worker", 12),
+    (&["for good"], "permanently", 0),
+    (&["give way", "gives way", "gave way"], "is evicted", 0),
+    (&["at once"], "concurrently, or immediately", 80),
+    (&["by itself", "by themselves"], "automatically", 32),
+    (&["go on", "goes on", "going on", "went on"], "continues, resumes", 40),
+    (&["folder", "folders"], "directory", 60),
+    (&["processor", "processors"], "CPU, core", 40),
+    (&["that of", "those of"], "the noun itself", 60),
+    (
+        &["a right", "the right", "each right", "its right", "the rights", "its rights", "all rights"],
+        "lock, primitive, permission",
+        100,
+    ),
+    (&["seat", "seats"], "vote, voting membership", 12),
+    (&["a text", "texts"], "string", 32),
+    (&["keeper", "keepers"], "archiver, resource holder, retention reason", 0),
+    (&["shelf", "shelves"], "disk, directory", 0),
+    (&["chore", "chores"], "maintenance", 0),
+];
+
+/// The beginnings of the words before which "right" means "correct".
+const CORRECT_THINGS: [&str; 6] = ["result", "way", "place", "order", "node", "one"];
+
+/// Returns each use of a retired term in the comments of one file: its index in [`RETIRED_TERMS`], its line, and its
+/// spelling. A phrase may continue on the next line.
+fn retired_terms_in(comments: &[String]) -> Vec<(usize, usize, &'static str)> {
+    let (lines, tokens): (Vec<usize>, Vec<String>) = prose_tokens(comments).into_iter().unzip();
+    let prose = format!(" {} ", tokens.join(" "));
+    let mut found = Vec::new();
+    for (term, (phrases, ..)) in RETIRED_TERMS.iter().enumerate() {
+        // Few files contain a phrase, and this test is much faster than the search for its lines.
+        for phrase in phrases.iter().filter(|phrase| prose.contains(&format!(" {phrase} "))) {
+            let words: Vec<&str> = phrase.split(' ').collect();
+            for (start, _) in tokens.windows(words.len()).enumerate().filter(|(_, window)| **window == *words) {
+                let next = tokens.get(start + words.len()).map_or("", String::as_str);
+                if !(phrase.ends_with(" right") && CORRECT_THINGS.iter().any(|word| next.starts_with(word))) {
+                    found.push((term, lines[start], *phrase));
+                }
+            }
+        }
+    }
+    found.sort_by_key(|&(_, line, _)| line);
+    found
+}
+
+/// Returns the words of comments in lower case, each with its line. Punctuation and inline code become empty tokens,
+/// so that no phrase spans them. Blocks of code are left out.
+fn prose_tokens(comments: &[String]) -> Vec<(usize, String)> {
+    let (mut tokens, mut is_in_block) = (Vec::new(), false);
+    for (line, comment) in (1..).zip(comments).filter(|(_, comment)| !comment.is_empty()) {
+        is_in_block ^= comment.matches("```").count() % 2 == 1;
+        if is_in_block {
+            continue;
+        }
+        let prose = Vec::from_iter(comment.split('`').step_by(2)).join(" . ").to_lowercase();
+        for chunk in prose.split_whitespace() {
+            let words = chunk.split(|c: char| !c.is_alphanumeric() && c != '_');
+            tokens.extend(words.map(|word| (line, word.to_owned())));
+        }
+    }
+    tokens
+}
+
+/// Returns the comment of each line of a Rust file, or an empty string for a line without one.
+fn rust_comments(text: &str) -> Vec<String> {
+    text.lines().map(|line| comment_after(line, "//").trim_start_matches(['/', '!']).to_owned()).collect()
+}
+
+/// Returns the comment or the part of a docstring in each line of a Python file.
+fn python_comments(text: &str) -> Vec<String> {
+    let mut is_in_docstring = false;
+    let comment_of = |line: &str| {
+        let mut parts = Vec::new();
+        for (index, part) in line.split("\"\"\"").enumerate() {
+            is_in_docstring ^= index > 0;
+            parts.push(if is_in_docstring { part } else { comment_after(part, "# ") });
+        }
+        parts.join(" ")
+    };
+    text.lines().map(comment_of).collect()
+}
+
+/// Returns the rest of a line after the first `mark` that begins the line or follows a space. That excludes URLs.
+fn comment_after<'a>(line: &'a str, mark: &str) -> &'a str {
+    let begins_comment = |&(at, _): &(usize, &str)| at == 0 || line[..at].ends_with(' ');
+    line.match_indices(mark).find(begins_comment).map_or("", |(at, _)| &line[at + mark.len()..])
+}
 
 /// The top-level modules of a crate, each with the other ones that it names.
 type Imports = BTreeMap<String, BTreeSet<String>>;
 
-/// Returns the imports of the crate in a folder, without those of tests and of the `exempt` paths.
+/// Returns the imports of the crate in a directory. It skips tests and the `exempt` paths.
 fn imports(folder: &str, exempt: &[&str]) -> Imports {
     let is_module = |name: &str| exists(&format!("{folder}/{name}")) || exists(&format!("{folder}/{name}.rs"));
     let mut imports = Imports::new();
@@ -374,7 +508,7 @@ fn circles(mut imports: Imports) -> Imports {
     }
 }
 
-/// Returns the sorted names of the dependencies of the crate in a folder, without those of its tests.
+/// Returns the sorted names of the dependencies of the crate in a directory, without its dev-dependencies.
 fn dependencies(folder: &str) -> Vec<String> {
     let manifest = read(&format!("{folder}/Cargo.toml"));
     let sections = manifest.split("\n[").filter_map(|section| section.split_once("]\n"));
@@ -429,7 +563,7 @@ fn sources(folders: &[&str]) -> Vec<String> {
     files(folders).into_iter().filter(|file| file.ends_with(".rs")).collect()
 }
 
-/// Returns the files below these folders, without hidden ones and without those that tools generate.
+/// Returns the files below these directories, without hidden ones and without those that tools generate.
 fn files(folders: &[&str]) -> Vec<String> {
     let is_generated = |name: &str| name.starts_with('.') || ["target", "build", "__pycache__"].contains(&name);
     let entries = folders.iter().flat_map(|folder| entries(folder)).filter(|path| !is_generated(name_of(path)));
