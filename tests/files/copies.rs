@@ -1,4 +1,4 @@
-//! Tests of the second copy of outputs and failed logs, and of their removal (O1 to O3 and O5 in the rules).
+//! Tests of copying and removing outputs and failed logs (O1 to O3 and O5 in `docs/internals/rules.md`).
 
 use std::fs;
 use std::path::PathBuf;
@@ -24,7 +24,7 @@ fn outputs_outlive_a_lost_voter_and_are_copied_again() {
     let counts = || [&first, &second].map(|output| (0..3).filter_map(|index| output.file_at(&cluster, index)).count());
     cluster.until("the lost copy and the lost original are replaced", || counts() == [2, 2]);
 
-    // The asked node has the damaged file.
+    // The node that receives the request has the damaged file.
     fs::write(first.file_at(&cluster, 0).unwrap(), first.text.replace('7', "8")).unwrap();
     first.read(&cluster);
 
@@ -84,7 +84,7 @@ fn the_files_of_a_worker_with_a_token_outlive_it_and_keep_their_permissions() {
     assert_printed(&attached, &seq(1000));
     assert!(err(&attached).contains(seq(2000).trim_end()), "{}", err(&attached));
 
-    // The prefix of a token decides about a copy as about its task.
+    // The prefix of a token restricts access to a copy in the same way as to its task.
     let [allowed, other] = ["exec", "photos"]
         .map(|prefix| out(&ask(&cluster, &["token", "new", prefix, "--role=observer", "--prefix", prefix])));
     cluster.processes.restart_with_flags(0, &["--require-token"]).expect("it starts again");

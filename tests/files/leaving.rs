@@ -57,7 +57,7 @@ fn a_dead_node_with_the_only_copy_is_removed_only_by_force_and_the_loss_is_a_pro
 fn an_output_that_vanishes_from_its_disk_is_a_problem() {
     let cluster = TestCluster::with(|settings| settings.nodes = 1);
     cluster.ended(&cluster.submit_script("head -c 1000000 /dev/zero"));
-    // The node misses only a file that it has entered into its ledger.
+    // The node notices the loss of a file only after it has entered the file into its ledger.
     cluster.sweep(0);
     fs::remove_dir_all(cluster.processes.data_directory(0).join("outputs")).unwrap();
     cluster.until("the loss is reported", || !cluster.problems(&ProblemCode::LostOutputs).is_empty());

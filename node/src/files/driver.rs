@@ -27,7 +27,7 @@ pub(super) struct Driver {
     machine: Mutex<FileReplica>,
     /// The moment that is the machine's time zero.
     started: Instant,
-    /// The machine has at most one request for each of its jobs, which bounds this queue.
+    /// The queue of effects. It is bounded because each activity of the machine has at most one open request.
     effects: mpsc::UnboundedSender<Effect>,
     callers: Mutex<BTreeMap<CallId, oneshot::Sender<Response>>>,
     last_call: AtomicU64,
@@ -60,11 +60,12 @@ impl Driver {
 }
 
 impl Files {
-    /// Returns the machine, for a question. The guard must be dropped before the next step.
+    /// Locks the machine, for example to query it. The guard must be dropped before the next step.
     pub(super) fn machine(&self) -> MutexGuard<'_, FileReplica> {
         self.driver.machine.lock()
     }
 
+    /// Gives an input to the machine, replies to waiting callers, and queues the effects that need I/O.
     pub(super) fn step(&self, input: Input) {
         let (driver, mut effects) = (&self.driver, Vec::new());
         let mut machine = self.machine();

@@ -1,5 +1,9 @@
-//! The task history of the cluster: each node with the log fills the gaps of its own from the voters, and asks them
-//! during a search while it still has one.
+//! The replication of the task history between nodes.
+//!
+//! Suppose that a voter was down for a day, and then catches up from a snapshot. It has never applied the entries of
+//! the tasks that finished meanwhile, so its history has a *gap*. Each node that stores the log fetches the tasks in
+//! its gaps from the voters. Until a gap is filled, searches on this node also query the voters. A node that leaves
+//! asks a voter to fill its own gaps from the leaving node first.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -24,13 +28,13 @@ use tokio::time::{sleep, timeout};
 
 use super::peers::Peers;
 
-/// The history of this node, and its access to those of the voters. Cheap to clone.
+/// The task history of this node, and its access to the voters' histories. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ClusterHistory {
     pub(super) handle: Option<HistoryHandle>,
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
-    /// True if the voters were asked since this node has got the log.
+    /// True if this node has tried to fill its gaps since it began to store the log.
     has_asked: Arc<AtomicBool>,
 }
 
@@ -59,6 +63,7 @@ impl ClusterHistory {
         }
     }
 
+    /// Responds to a request from the node `from`.
     pub(crate) async fn answer(&self, from: NodeId, request: HistoryRequest) -> HistoryReply {
         let result = match (self.kept(), request) {
             (Err(why), _) => Err(why),
@@ -72,14 +77,15 @@ impl ClusterHistory {
         result.unwrap_or_else(HistoryReply::Failed)
     }
 
-    /// Takes all erased tasks and the time of the cluster, and returns when no file has these tasks.
+    /// Removes the erased tasks from the history, and returns when no file contains them. `erased` is the set of all
+    /// erased tasks, and `now` is the cluster time.
     pub(crate) async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
         let Some(handle) = &self.handle else { return Ok(()) };
         handle.obey(erased, now).await
     }
 
-    /// Adds the tasks that the voters have in the gaps of a page. `asker` is the process that gets it, unless that is
-    /// this one.
+    /// Completes a page of search results with the tasks that the voters have in its gaps. `asker` is the process that
+    /// requested it, or `None` for this process.
     pub(crate) async fn complete(
         &self,
         asker: Option<NodeId>,
@@ -87,7 +93,7 @@ impl ClusterHistory {
         mut own: HistoryPage,
     ) -> HistoryPage {
         if !is_complete(&own) {
-            // A slow voter leaves the gap in the page.
+            // If the voters are too slow, the results keep their gap.
             let _ = timeout(SEARCH_MAX, self.search_voters(asker, search, &mut own)).await;
         }
         own
@@ -114,6 +120,8 @@ impl ClusterHistory {
         self.kept().is_err() || self.mastership.borrow().part == Part::Outside || self.has_asked.load(Ordering::Relaxed)
     }
 
+    /// Fills the gaps once the replica has caught up. Afterwards, it tries again whenever the gaps or the sources
+    /// change, and otherwise with a growing delay.
     async fn keep_filled(&self, handle: &HistoryHandle) {
         while !self.has_caught_up().await {
             sleep(START_PAUSE).await;
@@ -137,7 +145,8 @@ impl ClusterHistory {
         }
     }
 
-    /// Returns true if this node's replica has reached the cluster. The history then knows the gap of a snapshot.
+    /// Returns true if this node's replica has caught up with the cluster. By then, the history knows of any gap that a
+    /// snapshot has left.
     async fn has_caught_up(&self) -> bool {
         let Ok(Answer::Summary(cluster)) = self.peers.client.read(Query::Summary).await else { return false };
         let own = self.peers.client.read_stale(Query::Summary).await;
@@ -157,7 +166,7 @@ impl ClusterHistory {
         GapsToFill { gaps, sources }
     }
 
-    /// Asks each source in turn. Returns false if there are gaps, and no source has answered for all of them.
+    /// Fetches from each source in turn. Returns false if there are gaps, and no source has responded for all of them.
     async fn fill(&self, handle: &HistoryHandle, need: &GapsToFill) -> bool {
         let mut is_answered = need.gaps.is_empty();
         for &source in &need.sources {
@@ -169,7 +178,7 @@ impl ClusterHistory {
         is_answered
     }
 
-    /// Asks a node for each gap, and again for the rest of a gap that has shrunk.
+    /// Requests each gap from a node. If a response fills only part of a gap, the rest is requested next.
     async fn fill_from(&self, handle: &HistoryHandle, source: NodeId) -> Result<(), String> {
         let mut asked = HashSet::new();
         loop {
@@ -178,14 +187,15 @@ impl ClusterHistory {
             let reply = self.ask(source, HistoryRequest::Fetch(gap)).await?;
             let began = Instant::now();
             handle.fill(gap, reply).await?;
-            // The log has the disk for at least half of the time.
+            // This leaves the disk to the replicated log for at least half of the time.
             sleep(began.elapsed()).await;
         }
     }
 
     async fn search_voters(&self, asker: Option<NodeId>, search: &HistorySearch, page: &mut HistoryPage) {
         let voters = self.peers.voters().await;
-        // A voter completes its pages itself. Its search may stem from this function, and would go round for ever.
+        // A voter completes its own results. Its request may come from this same function, so forwarding it could cause
+        // an endless loop.
         if asker.is_some_and(|asker| voters.contains(&asker)) {
             return;
         }
@@ -228,7 +238,7 @@ impl ClusterHistory {
         self.handle.as_ref().filter(|handle| handle.is_on()).ok_or_else(|| "it keeps no task history".to_owned())
     }
 
-    /// Waits until the view of this node meets a condition, which is never if the node has stopped.
+    /// Waits until this node's view of the master meets a condition. Never returns if the node has stopped.
     async fn until(&self, condition: fn(&KnownMaster) -> bool) {
         let has_stopped = self.mastership.clone().wait_for(condition).await.is_err();
         if has_stopped {
@@ -237,28 +247,29 @@ impl ClusterHistory {
     }
 }
 
-/// Returns true if a page lacks only removed tasks. Every history comes to begin with such a gap.
+/// Returns true if a page lacks only tasks that were removed. Every history eventually begins with such a gap.
 fn is_complete(page: &HistoryPage) -> bool {
     page.gaps.iter().all(|gap| gap.cause == GapCause::Removed)
 }
 
-/// The interval in which a node looks for new gaps and voters. It costs no message.
+/// The interval at which a node checks for new gaps and voters. The check sends no message.
 const CHECK: Duration = Duration::from_secs(1);
 
 /// The longest time after which the voters are asked again for a gap that they could not fill.
 const RETRY_MAX: Duration = Duration::from_secs(60);
 
-/// The pause between two tries of a node that is not ready yet.
+/// The delay between two tries while the node is starting.
 const START_PAUSE: Duration = Duration::from_millis(100);
 
-/// The time for which such a node tries again if no voter answers.
+/// The time for which a starting node retries if no voter responds.
 const START_MAX: Duration = Duration::from_secs(3);
 
 /// The time that a search waits for the voters.
 const SEARCH_MAX: Duration = Duration::from_secs(1);
 
-/// The time for which a voter fills before it answers a leaving node. A question may take five seconds.
+/// The time for which a voter fills its gaps before it responds to a leaving node. The request times out after five
+/// seconds.
 const FILL_TURN: Duration = Duration::from_secs(3);
 
-/// The number of such turns after which a leaving node gives up: ten minutes.
+/// The number of such requests after which a leaving node gives up: ten minutes in all.
 const TURNS_MAX: usize = 200;

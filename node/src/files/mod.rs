@@ -62,15 +62,16 @@ pub(crate) struct Files {
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
     runtime: Handle,
+    /// Limits the number of threads that block on the disk.
     disk_calls: Arc<Semaphore>,
     /// Limits the parts from other nodes that wait for the disk, so that they leave threads for readers.
     incoming_writes: Semaphore,
     /// The uploads that this node is fetching.
     fetches: claims::Claims,
     checked_uploads: uploads::CheckedUploads,
-    /// Notified when a hand-over has dealt with the outputs.
+    /// Notified when this node has finished its attempt to hand over its outputs.
     outputs_handed_over: Notify,
-    /// True if this node has received the files that were due to it as a new voter.
+    /// True once this node, as a new voter, has stopped waiting for its first files.
     is_settled: AtomicBool,
 }
 
@@ -133,24 +134,24 @@ impl Files {
         self.machine().sole_outputs(self.driver.now())
     }
 
-    /// Returns the confirmed losses, if there are any.
+    /// Returns the outputs that are confirmed to be lost, if there are any.
     pub(crate) fn lost_outputs(&self) -> Option<LostOutputs> {
         self.machine().lost_outputs()
     }
 
-    /// Returns the fault of the store, if this node has a store and that has one.
+    /// Returns the current fault of the output store, or `None` if it works or is not configured.
     pub(crate) fn store_fault(&self) -> Option<StoreFault> {
         let is_unshared = self.machine().is_store_unshared(self.driver.now());
         self.store.as_ref()?.fault().or(is_unshared.then_some(StoreFault::Unshared))
     }
 
-    /// Waits until a hand-over has dealt with the outputs.
+    /// Waits until this node has finished its attempt to hand over its outputs.
     pub(crate) async fn handed_over(&self) {
         self.outputs_handed_over.notified().await;
     }
 
-    /// Connects to the exchange. That runs on the thread of the heartbeats, so all work moves to the runtime of the
-    /// files.
+    /// Registers the handlers for requests from other processes. They are called on the thread that also sends the
+    /// heartbeats, so they pass all work to the runtime of the files.
     fn serve(self: &Arc<Self>) {
         let Some(exchange) = &self.peers.exchange else { return };
         let weak = Arc::downgrade(self);
@@ -167,7 +168,7 @@ impl Files {
         }
     }
 
-    /// Sweeps whenever a test orders it. After an error, the order stays, and the next sweep tries again.
+    /// Sweeps whenever a test requests it. After an error, the request stays pending, so the sweep is retried.
     async fn sweep_on_order(self: Arc<Self>) {
         loop {
             conditions::sweep_ordered().await;
@@ -177,7 +178,7 @@ impl Files {
         }
     }
 
-    /// Runs a call that waits for the disk on another thread.
+    /// Runs a blocking disk operation on another thread.
     async fn on_disk<T: Send + 'static>(&self, call: impl FnOnce(&OutputStore) -> T + Send + 'static) -> T {
         let (outputs, permit) = (self.outputs.clone(), self.disk_calls.clone().acquire_owned().await);
         let call = spawn_blocking(move || {
@@ -254,7 +255,8 @@ where
 
 /// Awaits at most `limit` futures at a time, and returns their results in order.
 ///
-/// Unlike with `StreamExt::buffered`, a slow future does not keep later ones from starting before a shared deadline.
+/// Unlike with `StreamExt::buffered`, one slow future does not delay the start of later ones. That matters when they
+/// share a deadline.
 async fn join_limited<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
     let (permits, mut limited) = (&Semaphore::new(limit), Vec::new());
     for future in work {

@@ -25,8 +25,8 @@ impl AttemptFiles {
 }
 
 impl Files {
-    /// Begins to copy the files of an attempt. The future ends when the outcome may be reported, and dropping it stops
-    /// nothing.
+    /// Starts to copy the files of an attempt. The future completes when the outcome may be reported. Dropping it does
+    /// not stop the copying.
     pub(crate) fn replicate(&self, files: AttemptFiles) -> BoxFuture<'static, ()> {
         let AttemptFiles { attempt, outputs, has_failed_log } = files;
         let failed_log = has_failed_log.then_some(attempt);

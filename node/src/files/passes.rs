@@ -1,5 +1,7 @@
-//! Orders for a [`MaintenancePass`] on this node or on others. The caller names each order with a random number, the
-//! *round*, and polls it until the pass has ended.
+//! Starts and polls a [`MaintenancePass`] over the files of this node or of other nodes.
+//!
+//! For example, a new voter asks all nodes to repair their missing copies. A pass can take longer than one request may.
+//! So the caller chooses a random id, the *round*, and repeats the request with that id until the pass has ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{CONCURRENT_NODES, Files, join_limited};
 
 impl Files {
-    /// Orders or polls a pass on any node, also on this one. Waits up to a second for its end.
+    /// Starts or polls a pass on any node, including this one. Waits up to a second for the pass to end.
     pub(crate) async fn poll_pass(&self, node: NodeId, pass: MaintenancePass, round: u64) -> Result<Backlog, String> {
         if pass == MaintenancePass::HandOver && !self.peers.exchanges_files().await {
             return Box::pin(self.backlog_before_upgrade(node)).await;
@@ -26,7 +28,8 @@ impl Files {
         }
     }
 
-    /// Lets all members and voters make a pass. Returns the name of each that has not finished in time, and the reason.
+    /// Runs a pass on all members and voters. Returns the name of each node that has not finished in time, with the
+    /// reason.
     pub(crate) async fn run_pass_everywhere(&self, pass: MaintenancePass, wait: Duration) -> Vec<(String, String)> {
         let deadline = Instant::now() + wait;
         let mut nodes = BTreeSet::from_iter(self.peers.voters().await);
@@ -45,7 +48,7 @@ impl Files {
         self.machine().backlog(pass, round)
     }
 
-    /// Waits until a node has made a fresh pass, and returns its obstacle. The caller limits the time.
+    /// Runs a new pass on a node, and waits for it. The error says why work remains. The caller must set a timeout.
     async fn run_pass(&self, node: NodeId, pass: MaintenancePass) -> Result<(), String> {
         let round = rand::random();
         loop {
@@ -56,6 +59,7 @@ impl Files {
         }
     }
 
+    /// Returns the hand-over backlog in a cluster that is too old to copy files: all outputs of the node remain.
     async fn backlog_before_upgrade(&self, node: NodeId) -> Result<Backlog, String> {
         match self.answer_stored(node, StoredQuestion::Count).await {
             StoredAnswer::Count(files) => {

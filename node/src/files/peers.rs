@@ -1,4 +1,4 @@
-//! The other nodes, as places for files: their presence, their votes, and the exchange with them.
+//! The other nodes as locations for files: which are up, which are voters, and how to send them requests.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,15 +16,16 @@ use tokio::time::timeout;
 
 use crate::compat;
 
-/// The access of a node to the others. Cheap to clone.
+/// A node's view of the other nodes, and its connections to them. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Peers {
     pub(crate) me: NodeId,
     pub(crate) client: Client,
     pub(crate) directory: Arc<dyn Directory>,
     pub(crate) exchange: Option<Output>,
+    /// The cached list of the other voters.
     known: Arc<Mutex<Option<KnownVoters>>>,
-    /// The nodes that have not answered lately, with the time of that.
+    /// The nodes that have recently failed to respond, with the time of the last failure.
     failures: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
@@ -58,7 +59,8 @@ impl Peers {
         Self { me, client, directory, exchange, known: Arc::default(), failures: Arc::default() }
     }
 
-    /// Returns true if the cluster is known to have the exchange of files. From then on, this costs no request.
+    /// Returns true if the cluster version is known to support the exchange of files. Once that is true, the check
+    /// needs no request.
     pub(crate) async fn exchanges_files(&self) -> bool {
         timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
     }
@@ -68,8 +70,10 @@ impl Peers {
         self.known_voters().await.unwrap_or_default()
     }
 
-    /// Returns the other voters, up or not. They come from the roster, because a worker chooses its own gossip tags.
-    /// Without an answer, the last list counts. `None` before the first answer.
+    /// Returns the other voters, whether they are up or not, or `None` before the first successful read. If a later
+    /// read fails, the last list is returned.
+    ///
+    /// The list comes from the replicated state, because a worker can put any role into its gossip tags.
     pub(crate) async fn known_voters(&self) -> Option<Vec<NodeId>> {
         if let Some(known) = self.known.lock().as_mut() {
             if known.asked.elapsed() < VOTERS_AGE_MAX {
@@ -84,7 +88,7 @@ impl Peers {
         self.known.lock().as_ref().map(|known| known.voters.clone())
     }
 
-    /// Reads the facts that decide where files go. `client` reads the drains and the zones.
+    /// Reads the facts that decide where files are copied. The drained workers and the zones are read through `client`.
     pub(super) async fn voter_facts(&self, client: Client) -> VoterFacts {
         if !self.exchanges_files().await {
             return VoterFacts::default();
@@ -93,12 +97,13 @@ impl Peers {
         VoterFacts { exchanges_files: true, others, details }
     }
 
-    /// Asks a node, and notes a failure if it does not answer. The box keeps the futures of all callers small.
+    /// Sends a request to a node, and records a failure if it does not respond. The box keeps the callers' futures
+    /// small.
     pub(super) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
         Box::pin(self.ask_unnoted(node, question)).await.inspect_err(|_| self.note_failure(node))
     }
 
-    /// Asks a node, unless it is known to be down. An error begins with `node NAME`.
+    /// Sends a request to a node, unless it is known to be down. Records no failure. An error begins with `node NAME`.
     pub(super) async fn ask_unnoted(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
         let Some(Peer { name, link, is_up, has_left, .. }) = self.directory.peer(node) else {
             return Err(format!("node {} is not in the cluster", short(node)));
@@ -115,7 +120,7 @@ impl Peers {
         exchange.ask_files((node, link), question).await.map_err(|why| format!("node {name} does not answer: {why}"))
     }
 
-    /// Describes an answer that is not the expected one.
+    /// Returns the error message for a refusal or another unexpected response.
     pub(super) fn refusal(&self, node: NodeId, answer: FileAnswer) -> String {
         let name = self.name_of(node);
         match answer {
@@ -157,7 +162,7 @@ async fn read_details(client: Client) -> Option<VoterDetails> {
 /// Time limit for reading the version, the voters or the drains.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Time for which a node is asked last after it has not answered.
+/// Time for which a node is tried last after it has failed to respond.
 const FAILURE_MEMORY: Duration = Duration::from_secs(10);
 
 /// Time after which the voters are read again.

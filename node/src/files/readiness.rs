@@ -22,8 +22,8 @@ impl Files {
         self.archive.failure().filter(|_| self.part() != Part::Outside)
     }
 
-    /// Waits for a vote, and then until the history and the archive are here and all nodes have repaired their copies.
-    /// Only a missing archive keeps a voter from being ready for longer than [`SETTLE_MAX`].
+    /// Waits until this node is a voter, then until it has the history and the archive and all nodes have repaired
+    /// their copies, and marks it as ready. Only a missing archive delays that for longer than [`SETTLE_MAX`].
     pub(super) async fn settle(self: Arc<Self>) {
         let mut mastership = self.mastership.clone();
         let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();

@@ -1,11 +1,14 @@
 //! Reads of files, wherever they are: on this disk, at the node that the result names, in the store, or at a voter.
 //!
-//! A reader never asks beyond the end of a file. So an empty part stands for a damaged file, to which any other place
-//! is preferred.
+//! For example, a client asks node A for an output that node B has written. A tries its own disk, then B, then the
+//! output store, and then the other voters.
+//!
+//! A reader never requests bytes beyond the end of a file. An empty part therefore means that the file is damaged, and
+//! the other locations are tried.
 //!
 //! # Invariants
 //!
-//! * A file is reported as lost only if all of these places have answered.
+//! * A file is reported as lost only if all of these locations have responded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -23,10 +26,10 @@ use tokio::time::{Instant, timeout_at};
 use super::peers::Peer;
 use super::{CONCURRENT_NODES, Files, join_limited, records};
 
-/// The number of places that have a file.
+/// The number of locations that have a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Copies {
-    /// No node that answers has it.
+    /// No node that responds has it.
     Missing,
     /// One node has it.
     One,
@@ -34,10 +37,10 @@ pub(crate) enum Copies {
     Safe,
 }
 
-/// The answer of a place: a part, no file, or the reason why it cannot tell.
+/// The result of a read at one location: a part, `None` if the file is not there, or the reason for a failure.
 type Found = Result<Option<Bytes>, String>;
 
-/// A place to read from, in the order in which places are asked.
+/// A location to read from. The variants are in the order in which they are tried.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Source {
     Named(NodeId),
@@ -46,7 +49,7 @@ enum Source {
 }
 
 impl Files {
-    /// Answers a question about the outputs whose results name this node.
+    /// Responds to a request about stored outputs. `named` is the node that the task's result names as their writer.
     pub(super) async fn answer_stored(&self, named: NodeId, question: StoredQuestion) -> StoredAnswer {
         let answer = match question {
             StoredQuestion::Part { attempt, stream, offset } => {
@@ -75,7 +78,7 @@ impl Files {
         answer.unwrap_or_else(StoredAnswer::Unavailable)
     }
 
-    /// Asks the named node in the form that all releases know.
+    /// Forwards a request to the named node, in the encoding that all releases understand.
     async fn pass_on(&self, named: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
         let Peer { name, link, .. } = self.named_peer(named)?;
         let exchange = self.peers.exchange.as_ref().ok_or_else(|| format!("its node {name} does not answer"))?;
@@ -101,13 +104,14 @@ impl Files {
         found.ok().flatten().filter(|file| !file.is_empty())
     }
 
-    /// Reads for another node, from the own disk or the own store.
+    /// Reads a part for another node, from this node's disk or from its output store.
     pub(super) async fn read_here(&self, id: FileId, offset: u64) -> Found {
         let own = self.read_disk(id, offset).await;
         if is_part(&own) { own } else { best_of(own, self.read_store(id, offset).await) }
     }
 
-    /// Asks one place after the other. If one is slow, the next is asked beside it.
+    /// Tries the other locations in turn, until one returns the part. If a location is slow, the next one is tried
+    /// concurrently. `own` is the result from this node's disk.
     pub(super) async fn read_elsewhere(&self, named: Option<NodeId>, id: FileId, offset: u64, own: Found) -> Found {
         let deadline = Instant::now() + READ_TIMEOUT;
         let voters = self.peers.known_voters().await;
@@ -131,7 +135,7 @@ impl Files {
         }
     }
 
-    /// Returns the places other than this disk. Those that have failed lately come last.
+    /// Returns the locations other than this disk. Locations that have recently failed come last.
     fn sources(&self, named: Option<NodeId>, voters: Vec<NodeId>) -> Vec<Source> {
         let voters = voters.into_iter().filter(|voter| Some(*voter) != named).map(Source::Voter);
         let first = named.filter(|node| *node != self.peers.me).map(Source::Named);
@@ -143,6 +147,7 @@ impl Files {
         sources
     }
 
+    /// Returns the error message for a location that does not respond.
     fn silence_of(&self, source: Source) -> String {
         match source {
             Source::Named(node) => format!("its node {} does not answer", self.peers.name_of(node)),
@@ -167,7 +172,8 @@ impl Files {
         }
     }
 
-    /// Reads from this disk. With the first part, it checks the hash of a file that may have a copy.
+    /// Reads a part from this disk. For the first part, it verifies the file's hash, unless the file is too large to
+    /// have a copy.
     async fn read_disk(&self, id: FileId, offset: u64) -> Found {
         let part = match self.on_disk(move |disk| disk.read(id, offset, PART_MAX)).await {
             Ok(part) => part,
@@ -200,7 +206,7 @@ impl Files {
         Box::pin(records::file(&client, id)).await.map_err(|error| error.to_string())
     }
 
-    /// Counts the places of files, each of which comes with the node that its result names.
+    /// Counts the locations of each file. Each file is paired with the node that its task's result names.
     pub(crate) async fn copies(&self, files: &[(NodeId, FileRef)]) -> Vec<Copies> {
         if !self.peers.exchanges_files().await {
             return vec![Copies::One; files.len()];
@@ -220,7 +226,7 @@ impl Files {
         files.iter().map(|(_, file)| copies.get(&file.id).copied().unwrap_or(Copies::Missing)).collect()
     }
 
-    /// Returns those files that a node has, on its disk or in its store.
+    /// Returns the location of each of these files that a node has, on its disk or in its output store.
     async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
         let mut found = BTreeMap::new();
         for batch in files.chunks(BATCH) {
@@ -235,7 +241,8 @@ fn is_part(found: &Found) -> bool {
     matches!(found, Ok(Some(part)) if !part.is_empty())
 }
 
-/// Returns the answer that leaves the reader more hope, or the first of two equal ones.
+/// Returns the more useful of two results, or the first if they rank equally. A part ranks above an error (the file may
+/// still exist), an error above a damaged file, and a damaged file above a missing one.
 fn best_of(first: Found, second: Found) -> Found {
     let rank = |found: &Found| (is_part(found), found.is_err(), matches!(found, Ok(Some(_))));
     if rank(&second) > rank(&first) { second } else { first }
@@ -248,10 +255,10 @@ fn stored_answer(found: Found) -> Result<StoredAnswer, String> {
 /// Maximum number of bytes that are read at a time. The end of a log is shorter.
 const PART_MAX: usize = 512 << 10;
 
-/// Time after which the next place is asked, too.
+/// Time after which the next location is tried concurrently.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
 
-/// Time limit for all places together. The caller waits for five seconds.
+/// Timeout for all locations together. The caller waits for five seconds.
 const READ_TIMEOUT: Duration = Duration::from_millis(4_500);
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! The responses of a node on the exchange of files. The state machine decides which files the node takes and confirms.
+//! The handlers for other nodes' requests about files. The state machine decides which files this node accepts and
+//! confirms.
 //!
 //! # Invariants
 //!
-//! * A worker that has joined with a token sends, and learns of, only the files of its own attempts. They get only the
-//!   disk space of ordinary copies, also when the worker leaves.
+//! * A worker that has joined with a token can send and query only the files of its own attempts. These files get only
+//!   the disk space of ordinary copies, even when the worker is leaving.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -97,7 +98,8 @@ impl Files {
         Ok(files.iter().map(location).collect())
     }
 
-    /// Returns the attempts of those files for which the caller has no permission. A partner has proved it before.
+    /// Returns the attempts among these files that the caller may not access. A member may access all attempts, and a
+    /// caller that is already the partner for a file has proved its permission before.
     async fn foreign_attempts(&self, caller: FileCaller, files: &[FileRef]) -> Result<BTreeSet<Attempt>, String> {
         if caller.is_member {
             return Ok(BTreeSet::new());
@@ -108,5 +110,5 @@ impl Files {
     }
 }
 
-/// Time for which a part waits for the disk, before its sender learns that this node is busy.
+/// Time for which a part waits for the disk before the node responds with `Busy`.
 const TURN_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! Facts about files from the records of their tasks, or from those of uploads.
+//! Reads facts about files from the replicated records of their tasks and uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -48,7 +48,7 @@ impl FileFacts {
     }
 }
 
-/// Reads the records of those tasks that have one. Results can be large, so only one page of them is in memory.
+/// Reads the records of these tasks, and skips missing ones. Results can be large, so it holds one page at a time.
 async fn read(client: &Client, mut tasks: &[TaskId]) -> Result<BTreeMap<TaskId, FileFacts>, Error> {
     let mut records = BTreeMap::new();
     while !tasks.is_empty() {
@@ -101,7 +101,8 @@ pub(crate) async fn uploads(client: &Client, keys: &[UploadKey]) -> Result<Vec<O
     Ok(files)
 }
 
-/// Returns the length and the hash of a file. They never change, so a stale read seldom needs a second one.
+/// Returns the length and the hash of a file. They never change, so this tries a stale read first, and makes a
+/// linearizable read only if that finds nothing.
 pub(super) async fn file(client: &Client, id: FileId) -> Result<Option<FileRef>, Error> {
     for client in [client.clone().stale(), client.clone()] {
         let found = if id.kind == FileKind::Upload {
@@ -116,7 +117,7 @@ pub(super) async fn file(client: &Client, id: FileId) -> Result<Option<FileRef>,
     Ok(None)
 }
 
-/// Returns those attempts that neither a record nor the history gives to this node.
+/// Returns the attempts for which neither the task's record nor the history shows that they ran on `node`.
 pub(super) async fn foreign(
     client: &Client,
     node: NodeId,

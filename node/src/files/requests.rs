@@ -151,7 +151,7 @@ impl Files {
         Erasures::try_from(answer).map_err(|error| sdk::error::Error::from(error).to_string())
     }
 
-    /// Returns those files that the store shows within [`STORE_TIMEOUT`].
+    /// Returns the files that are found in the output store within [`STORE_TIMEOUT`].
     async fn find_in_store(&self, store: &Store, files: Vec<FileRef>, in_any_cluster: bool) -> Vec<FileRef> {
         let (cluster, deadline) = (self.cluster(), Instant::now() + STORE_TIMEOUT);
         let look_up = |file| async move {
@@ -178,7 +178,7 @@ fn describe(&LocalFile { id, dir, bytes, age, .. }: &LocalFile) -> DiskFile {
     DiskFile { id, dir, bytes, age }
 }
 
-/// Time in which the store must show the files of one request. The asking node waits for five seconds.
+/// Timeout for finding the files of one request in the store. The requesting node waits for five seconds.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Maximum number of files that one request looks up in the store concurrently.

@@ -32,7 +32,7 @@ impl Files {
         }
     }
 
-    /// Returns those nodes that respond and are not leaving.
+    /// Returns the nodes that respond and are not leaving.
     pub(super) async fn probe(&self, nodes: Vec<NodeId>, stops_at_first: bool) -> BTreeSet<NodeId> {
         let probe = |node| async move { self.have(node, Vec::new(), Intent::Pair).await.is_ok().then_some(node) };
         let probes = Vec::from_iter(nodes.into_iter().map(probe));
@@ -87,13 +87,13 @@ impl Files {
             let path = local.ok_or_else(|| format!("{} is not on the disk", file.id))?.path;
             let stored = store.put(self.cluster(), file, path).await;
             if stored.is_err() && store.fault().is_none() {
-                // The fault is on this disk. A damaged file gets no further retry.
+                // The store works, so the fault is on this disk. If the file is damaged, it is not retried.
                 let _ = self.verify(file).await;
             }
             stored.map_err(|fault| format!("the store cannot be used ({})", fault.as_str()))
         });
         loop {
-            // The store has its own time limits, so an upload that is still running counts as advancing.
+            // The store has its own timeouts, so an upload that is still running counts as progress.
             self.step(Input::Progressed);
             if let Ok(stored) = timeout(UPLOAD_TICK, &mut upload).await {
                 return stored;
@@ -102,10 +102,10 @@ impl Files {
     }
 }
 
-/// Time for which a part is offered to a busy voter.
+/// Time for which a part is resent to a busy voter.
 const BUSY_MAX: Duration = Duration::from_secs(30);
 
-/// Pause between two such offers.
+/// Delay before a part is resent to a busy voter.
 const BUSY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Interval at which an upload counts as progress.

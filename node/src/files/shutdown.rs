@@ -10,12 +10,12 @@ use tokio::time::timeout;
 use super::{Files, delegate};
 
 impl Files {
-    /// Takes no more files, and begins to hand over those that the node has, while its attempts end.
+    /// Stops accepting files, and starts to hand over this node's files while its attempts end.
     pub(crate) fn begin_shutdown(&self) {
         self.step(Input::BeginShutdown);
     }
 
-    /// Hands over the rest within about this time, and logs what remains.
+    /// Hands over the remaining files within about `time`, and logs a warning if the only copy of an output stays here.
     pub(crate) async fn finish_shutdown(self: &Arc<Self>, time: Duration) {
         let last_pass = delegate(Arc::downgrade(self), |files| async move { files.last_hand_over().await });
         let ended = timeout(time.max(SHUTDOWN_MIN), last_pass).await.ok().flatten();
@@ -31,7 +31,7 @@ impl Files {
         let _ = timeout(REMOVAL_MAX, self.on_disk(OutputStore::remove_temporary)).await;
     }
 
-    /// Returns the reason why files remain, if any do.
+    /// Runs the final hand-over. Returns the reason why files remain, if any do.
     async fn last_hand_over(&self) -> Option<String> {
         let has_new_files = self.machine().has_new_files();
         if !(has_new_files || self.has_files().await) || self.peers.directory.others().is_empty() {
@@ -41,7 +41,7 @@ impl Files {
     }
 }
 
-/// Minimum time for the files in a shutdown, also if the attempts have used all of it.
+/// Minimum time for the hand-over, even if the attempts have used up the whole time for the shutdown.
 const SHUTDOWN_MIN: Duration = Duration::from_secs(2);
 
 /// Time for which a shutdown waits for the removal of an ephemeral node's files.

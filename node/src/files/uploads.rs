@@ -1,7 +1,8 @@
-//! Uploads on a node: it takes them from clients, and fetches them for its commands.
+//! Uploads on a node: it receives them from clients, and fetches them for the commands that it runs.
 //!
-//! An upload has a second place like an output, in any size. A node that only runs its commands keeps a **cached** copy
-//! among its spare files, which is no partner's and may be evicted.
+//! Suppose that a user sends a directory with a command. The client uploads it to one node, which copies it to a second
+//! location like an output, whatever its size. The node that later runs the command fetches the upload, and keeps it as
+//! a *cached* copy among its spare files. A cached copy does not count as the second copy, and may be evicted.
 //!
 //! # Invariants
 //!
@@ -36,11 +37,11 @@ pub(crate) async fn open_upload(files: Weak<Files>, hash: UploadHash) -> Result<
 }
 
 impl Files {
-    /// Takes a part of an upload from a client. The last part starts the copy to a second place.
+    /// Receives a part of an upload from a client. The last part starts the copy to a second location.
     ///
     /// # Errors
     ///
-    /// Those of [`OutputStore::receive`](sdk::handler::outputs::OutputStore::receive).
+    /// The same as for [`OutputStore::receive`](sdk::handler::outputs::OutputStore::receive).
     pub(crate) async fn take_upload(
         &self,
         file: FileRef,
@@ -69,7 +70,8 @@ impl Files {
         Ok(progress)
     }
 
-    /// Writes a part durably. Returns true if the file is whole. `sender` only keeps transfers of the same file apart.
+    /// Writes a part, and returns true if the file is then complete and durable. `sender` is no real node: it only
+    /// distinguishes concurrent transfers of the same file.
     async fn write_upload(&self, file: FileRef, sender: NodeId, offset: u64, part: Bytes) -> io::Result<bool> {
         self.delete_if_damaged(file.id).await?;
         let began = Instant::now();
@@ -105,17 +107,18 @@ impl Files {
         self.open_checked(hash).await.ok_or_else(|| unstored(ErrorKind::StorageFull.into()))
     }
 
-    /// Returns true if the working directory of a command has recently had no room.
+    /// Returns true if the working directory of a command has recently run out of disk space.
     pub(crate) fn lacks_scratch_space(&self) -> bool {
         self.outputs.lacks_scratch_space()
     }
 
+    /// Opens an upload if this process has already verified its hash, and the file still exists.
     async fn open_checked(&self, hash: UploadHash) -> Option<File> {
         let id = self.checked_uploads.0.lock().get(&hash).copied()?;
         self.on_disk(move |disk| disk.open(id).ok()).await
     }
 
-    /// Returns the file that has this content.
+    /// Looks up the upload with this hash in the cluster.
     async fn upload_with(&self, hash: UploadHash) -> Result<FileRef, TaskError> {
         let found = records::uploads(&self.peers.client, &[UploadKey::Hash(hash)]).await;
         let found =
@@ -153,6 +156,7 @@ impl Files {
     }
 }
 
+/// Returns the attempt's error for an upload that cannot be written to this node's disk.
 fn unstored(error: io::Error) -> TaskError {
     TaskError::unstored("cannot store the files of the command in the node's data directory", &error)
 }

@@ -1,4 +1,7 @@
-//! The questions and answers about the files of tasks. Nodes send them from cluster version 9 on.
+//! The requests and responses that nodes exchange about the files of tasks, from cluster version 9 on.
+//!
+//! The types call a request a "question" and a response an "answer". A file travels in parts: for example, a node
+//! copies an output of 600 KiB to a voter with three `Put` requests, which get `Taken`, `Taken` and `Held`.
 
 use std::time::Duration;
 
@@ -9,10 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::stored::Stream;
 use crate::task_history::{HistoryReply, HistoryRequest};
 
-/// A question of one node to another. It may arrive twice.
+/// A request from one node to another. It may arrive twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileQuestion {
-    /// Sends a part of a file. The answer is `Taken`, or `FileLocation` as soon as the node has the whole file.
+    /// Sends a part of a file. The response is `Taken`, or `Held` as soon as the node has the whole file.
     Put {
         /// The file.
         file: FileRef,
@@ -25,47 +28,47 @@ pub enum FileQuestion {
         /// At most [`PUT_MAX`] bytes.
         part: Bytes,
     },
-    /// Asks which of these files the node has. The answer is `FileLocation`.
+    /// Asks which of these files the node has. The response is `Held`.
     Have {
         /// At most 100 files.
         files: Vec<FileRef>,
-        /// The purpose of the question.
+        /// The purpose of the request.
         intent: Intent,
     },
-    /// Asks for a part of a file from the disk or the store of the node. The answer is `Part` or `NoFile`.
+    /// Requests a part of a file from the node's disk or output store. The response is `Part` or `NoFile`.
     Read {
         /// The file.
         file: FileId,
         /// The position of the part, in bytes.
         offset: u64,
     },
-    /// Starts a pass over the files of the node, or polls it. The answer is `Backlog`.
+    /// Starts a maintenance pass over the files of the node, or polls its progress. The response is `Backlog`.
     Tend {
-        /// The work of the pass.
+        /// The kind of pass, such as a repair or a hand-over.
         chore: MaintenancePass,
-        /// A random number. One that the node does not know starts a pass.
+        /// A random id. An id that the node does not know starts a new pass, and a known id polls that pass.
         round: u64,
     },
-    /// Asks the history of the node. The answer is `History`.
+    /// Sends a request to the node's task history. The response is `History`.
     History(HistoryRequest),
 }
 
-/// The answer to a [`FileQuestion`].
+/// The response to a [`FileQuestion`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FileAnswer {
     /// The node has the part, and waits for the next one.
     Taken,
-    /// The place of each file of the question.
+    /// The location of each file that the request named, in the same order.
     Held(Vec<FileLocation>),
     /// A part of a file. It is empty at the end.
     Part(Bytes),
     /// The node has no such file.
     NoFile,
-    /// The rest of a pass.
+    /// The work that remains in a maintenance pass.
     Backlog(Backlog),
-    /// The reply of the history.
+    /// The response from the task history.
     History(HistoryReply),
-    /// The node has too much to do. The caller may retry.
+    /// The node is overloaded. The caller may retry.
     Busy,
     /// The node refuses, for this reason.
     Refused(String),

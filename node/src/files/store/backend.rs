@@ -1,4 +1,4 @@
-//! The operations that a folder and a bucket have in common.
+//! The operations that a shared directory and a bucket have in common.
 
 use std::io;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use futures_util::stream::BoxStream;
 
 use super::source::Source;
 
-/// A place for objects with keys of the form `FOLDER/NAME`. The caller sets the time limits.
+/// A storage for objects with keys of the form `DIRECTORY/NAME`. The caller sets the timeouts.
 ///
 /// The error `NotFound` means that an object is missing. A missing mount or bucket has another kind.
 pub(super) trait Backend: Send + Sync {
@@ -20,15 +20,16 @@ pub(super) trait Backend: Send + Sync {
     /// Returns the length of an object, in bytes.
     fn length(&self, key: String) -> Pending<u64>;
 
-    /// Reads a range of an object, as fast as the caller takes the chunks. They end early if the object is shorter.
+    /// Streams a range of an object, as fast as the caller consumes it. The stream ends early if the object is shorter.
     fn read(&self, key: String, range: Range<u64>) -> Chunks;
 
-    /// Deletes those of these objects that exist.
+    /// Deletes these objects, and ignores missing ones.
     fn delete(&self, keys: Vec<String>) -> Pending<()>;
 
-    /// Lists the names in a folder, at most [`PAGE`] at a time.
+    /// Lists the names in a directory, at most [`PAGE`] at a time.
     fn list(self: Arc<Self>, folder: String) -> Pages;
 
+    /// Lists the top-level directories. Each cluster that uses the store has one.
     fn folders(&self) -> Pending<Vec<String>>;
 
     /// Reads the credentials again, if there are any. Waits for the disk.

@@ -1,8 +1,8 @@
 //! Reading ahead: a response of the store stays open between the reads of its parts.
 //!
-//! Readers ask for one part after the other, and a bucket needs tens of milliseconds to begin a response. So the node
-//! requests up to [`AHEAD_MAX`] bytes, and takes each part from that response. The server sends on while the reader is
-//! busy, until the buffers of the connection are full.
+//! Readers request one part after the other, and a bucket needs tens of milliseconds to begin a response. So the node
+//! requests up to [`AHEAD_MAX`] bytes, and takes each part from that response. The server keeps sending while the
+//! reader is busy, until the buffers of the connection are full.
 //!
 //! # Invariants
 //!

@@ -1,15 +1,15 @@
-//! The faults of a store, which gossip carries as words.
+//! The faults of the output store. A node publishes its fault through gossip, as a single word.
 
 use std::io::{self, ErrorKind};
 
-/// The reason why a store protects no outputs.
+/// The reason why the output store cannot hold a second copy of outputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StoreFault {
-    /// It does not exist, does not answer, or fails.
+    /// It does not exist, does not respond, or fails.
     Away,
-    /// It has no room.
+    /// It has no free space.
     Full,
-    /// It refuses the keys or the user of the node.
+    /// It refuses the node's credentials or user.
     Denied,
     /// The voters do not see the files that the node has stored.
     Unshared,

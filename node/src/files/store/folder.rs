@@ -1,11 +1,11 @@
-//! A store in a folder that several machines have mounted.
+//! An output store in a directory that several machines have mounted.
 //!
 //! # Invariants
 //!
 //! * The root is never created. Without its mount, the files would go to the local disk.
 //! * A mount that hangs blocks at most [`THREADS_MAX`] threads.
-//! * Files and folders get the permissions of the root, whatever the umask is. If the root has the setgid bit, they get
-//!   its group, too. The nodes may run as different users.
+//! * Files and directories get the permissions of the root, whatever the umask is. If the root has the setgid bit, they
+//!   get its group, too. This matters because the nodes may run as different users.
 
 use std::fs::{self, DirEntry, File, Permissions, ReadDir};
 use std::io::{self, ErrorKind, Write as _};
@@ -26,6 +26,7 @@ use super::backend::{Backend, Chunks, PAGE, Pages, Pending};
 use super::downloads::PART_MAX;
 use super::source::Source;
 
+/// The backend for a shared directory. Each object is a file below `root`.
 #[derive(Clone)]
 pub(super) struct Folder {
     root: PathBuf,
@@ -107,7 +108,8 @@ impl Backend for Folder {
     }
 }
 
-/// Writes a draft, and renames it to `path`. Some file systems have no permissions, so setting them may fail.
+/// Writes a temporary file, and renames it to `path`. Errors from setting permissions are ignored, because some file
+/// systems have none.
 fn write(root: &Path, path: &Path, mut source: Source) -> io::Result<()> {
     let (folder, model) = (path.parent().unwrap_or(root), root.metadata()?);
     if !folder.exists() {
@@ -133,7 +135,7 @@ fn write(root: &Path, path: &Path, mut source: Source) -> io::Result<()> {
     sync_folder(folder)
 }
 
-/// Makes the names in a folder durable. Some network file systems refuse the call, because their server does that.
+/// Makes the names in a directory durable. Some network file systems refuse the call, because their server does that.
 fn sync_folder(folder: &Path) -> io::Result<()> {
     let synced = sync(&File::open(folder)?);
     if synced.as_ref().is_err_and(is_unsupported) { Ok(()) } else { synced }
@@ -153,7 +155,7 @@ pub(super) fn is_unsupported(error: &io::Error) -> bool {
     Errno::from_io_error(error).is_some_and(|errno| unsupported.contains(&errno))
 }
 
-/// Returns the next names of a folder, and removes the drafts among them whose writer has died.
+/// Returns the next page of names in a directory. Removes the drafts among them that a dead writer has left.
 fn next_page(entries: &mut ReadDir) -> io::Result<Vec<String>> {
     let page = entries.take(PAGE).collect::<io::Result<Vec<_>>>()?;
     let age = |entry: &DirEntry| entry.metadata().ok()?.modified().ok()?.elapsed().ok();
@@ -173,17 +175,18 @@ fn tolerate(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
 }
 
-/// Maximum number of threads that wait for the folder.
+/// Maximum number of threads that block on the shared directory.
 const THREADS_MAX: usize = 32;
 
 /// Maximum number of bytes that are written at a time.
 const WRITE_MAX: u64 = 256 << 10;
 
-/// The bit in the mode of a folder that gives its group to new files.
+/// The bit in the mode of a directory that gives its group to new files.
 const SETGID: u32 = 0o2000;
 
-/// The beginning of the name of an incomplete file.
+/// The name prefix of an incomplete file.
 const DRAFT: &str = ".draft-";
 
-/// Time without a write after which a draft is removed. The clock of the file server may differ from that of the node.
+/// Time without a write after which a draft is removed. It is long because the file server's clock may differ from the
+/// node's.
 const DRAFT_AGE_MAX: Duration = Duration::from_secs(3600);

@@ -45,6 +45,7 @@ impl Store {
         within(DELETE_TIMEOUT, self.backend.delete(keys)).await.map_err(|error| self.explain(&error))
     }
 
+    /// Records the fault behind an error, and returns a message for it.
     fn explain(&self, error: &io::Error) -> String {
         self.fail(error);
         format!("the store cannot be used: {error}")

@@ -1,13 +1,14 @@
-//! The store: a shared folder or a bucket that holds outputs of any size.
+//! The output store: a shared directory or a bucket that holds outputs of any size.
 //!
-//! An object has the key `CLUSTER/t42-1.stdout.SHA256`. A restored cluster has a new id, so a reader also looks into
-//! the folders of other clusters. The hash in the name makes that safe.
+//! An object has a key such as `CLUSTER/t42-1.stdout.SHA256`. A restored cluster has a new id, so a reader also looks
+//! in the directories of other clusters. The hash in the name makes that safe.
 //!
 //! # Invariants
 //!
-//! * An object appears whole, and only if its content has the hash in its name.
-//! * A node writes and deletes only in the folder of its cluster.
-//! * After a failure, `put` fails at once until a probe succeeds. So a faulty store delays few outcomes.
+//! * An object appears atomically, and only if its content has the hash in its name.
+//! * A node writes and deletes only in the directory of its own cluster.
+//! * After a failure, `put` fails immediately until a probe succeeds. A faulty store therefore delays the outcomes of
+//!   only a few attempts.
 
 mod backend;
 mod downloads;
@@ -50,7 +51,7 @@ pub(crate) struct Store {
     backend: Arc<dyn Backend>,
     downloads: Arc<Downloads>,
     fault: watch::Sender<Option<StoreFault>>,
-    /// The folders of other clusters, if they were listed since the last probe.
+    /// The directories of other clusters, if they were listed since the last probe.
     siblings: Arc<Mutex<Option<Vec<String>>>>,
     /// The listings that have further pages, by their numbers.
     listings: Arc<Mutex<BTreeMap<u64, Pages>>>,
@@ -95,8 +96,8 @@ impl Store {
         }
     }
 
-    /// Returns the reason why the store takes no files at the moment. It is never `Unshared`, which one node cannot
-    /// see.
+    /// Returns the reason why the store currently accepts no files. It is never `Unshared`, because one node alone
+    /// cannot detect that.
     pub(crate) fn fault(&self) -> Option<StoreFault> {
         *self.fault.borrow()
     }
@@ -116,8 +117,8 @@ impl Store {
         }
     }
 
-    /// Returns true if the folder of this cluster has a file. Only that is a second place: another cluster that has
-    /// printed the same bytes deletes its object with its own task.
+    /// Returns true if the directory of this cluster has the file. Only that counts as a second copy: if another
+    /// cluster has an object with the same bytes, it deletes that object together with its own task.
     pub(crate) async fn keeps(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
         match within(TIMEOUT, self.backend.length(format!("{cluster}/{}", name_of(file)))).await {
             Ok(length) => Ok(length == file.bytes),
@@ -126,7 +127,7 @@ impl Store {
         }
     }
 
-    /// Returns true if a reader finds a file in its whole length, in the folder of any cluster.
+    /// Returns true if a reader can find the file, at its full length, in the directory of any cluster.
     pub(crate) async fn has(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
         Ok(self.find(cluster, file, |key| self.backend.length(key)).await? == Some(file.bytes))
     }
@@ -150,12 +151,13 @@ impl Store {
         Ok(Some(part))
     }
 
-    /// Reads on in an open download. A failure is no fault of the store, which may have closed the idle connection.
+    /// Reads the next part from an open download. A failure does not count as a fault of the store, which may have
+    /// closed the idle connection.
     async fn resume(&self, file: FileRef, offset: u64) -> Option<(Bytes, Download)> {
         within(TIMEOUT, self.downloads.take(file, offset)?.read_part()).await.ok()
     }
 
-    /// Tries a request with each key that a file can have.
+    /// Tries a request with the file's key in this cluster's directory, and then in the other clusters' directories.
     async fn find<T>(
         &self,
         cluster: ClusterId,
@@ -180,6 +182,7 @@ impl Store {
         within(TIMEOUT, search).await.map_err(|error| self.fail(&error))
     }
 
+    /// Returns the directories of the other clusters in the store.
     async fn siblings_of(&self, cluster: ClusterId) -> io::Result<Vec<String>> {
         if let Some(known) = self.siblings.lock().clone() {
             return Ok(known);
@@ -191,7 +194,7 @@ impl Store {
         Ok(folders)
     }
 
-    /// Notes the fault behind an error, and logs a new one.
+    /// Records the fault behind an error, and logs it if it is new.
     fn fail(&self, error: &io::Error) -> StoreFault {
         let fault = StoreFault::of(error);
         if self.fault.send_replace(Some(fault)) != Some(fault) {
@@ -232,8 +235,8 @@ async fn within<T>(limit: Duration, request: impl Future<Output = io::Result<T>>
 /// Time limit of a request.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The slowest upload that does not run out of time, in bytes per second.
+/// The lowest upload rate that does not time out, in bytes per second.
 const RATE_MIN: u64 = 256 << 10;
 
-/// Maximum number of other clusters in whose folders a reader looks.
+/// Maximum number of other clusters in whose directories a reader looks.
 const SIBLINGS_MAX: usize = 16;

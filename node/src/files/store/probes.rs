@@ -48,7 +48,7 @@ impl Store {
     }
 }
 
-/// The beginning of the name of a probe.
+/// The name prefix of a probe object.
 pub(super) const PROBE: &str = "probe-";
 
 /// The length of a probe. A full file system may still keep a few bytes in an inode.

@@ -1,9 +1,9 @@
-//! A store in a bucket of S3, or of a server with its interface.
+//! An output store in a bucket of S3 or of a compatible server.
 //!
 //! # Invariants
 //!
-//! * The keys and the address come from the file of the settings. The environment can only name a role.
-//! * An error has only the status and the code of an answer. Its body may repeat the credentials of the request.
+//! * The credentials and the address come from the settings file. The environment can only name a role.
+//! * An error contains only the status and the code of a response, because the body may repeat the credentials.
 //! * All uploads of a process share [`BUFFERS_MAX`] bytes of memory.
 
 #[cfg(test)]
@@ -181,8 +181,8 @@ fn name_of(location: &Location) -> String {
     location.filename().unwrap_or_default().to_owned()
 }
 
-/// Reduces the error of a read. A server may answer 403 for a missing object if the keys may list only a prefix of the
-/// bucket (ceph/ceph#68577), so a listing decides.
+/// Converts the error of a read. A server may respond with 403 for a missing object if the credentials may list only a
+/// prefix of the bucket (ceph/ceph#68577), so a listing decides whether the object exists.
 async fn read_failure(client: &AmazonS3, location: &Location, error: object_store::Error) -> io::Error {
     if matches!(error, object_store::Error::PermissionDenied { .. }) {
         let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
@@ -194,7 +194,7 @@ async fn read_failure(client: &AmazonS3, location: &Location, error: object_stor
     failure(error)
 }
 
-/// Reduces an error to the answer of the server, or else to its first cause.
+/// Converts an error to the status and code of the server's response, or else to its root cause.
 fn failure(error: object_store::Error) -> io::Error {
     let mut cause: &(dyn Error + 'static) = &error;
     while let Some(deeper) = cause.source() {
@@ -251,8 +251,8 @@ const RETRIES: usize = 2;
 /// Time limit of one request with its body. It suffices for a part at the lowest rate.
 const REQUEST_TIMEOUT: Duration = TIMEOUT.saturating_add(Duration::from_secs(PART / RATE_MIN));
 
-/// Time after which a request is not retried, counted from its first start. So a part that has run out of time is sent
-/// once more, instead of the whole object.
+/// Time after which a request is not retried, counted from its first start. It allows a part that has timed out to be
+/// sent once more, so that the whole object need not be sent again.
 const RETRY_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_mul(2);
 
 /// Maximum number of bytes that are read of the settings.

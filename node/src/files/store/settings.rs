@@ -1,11 +1,11 @@
-//! The file with the address and the keys of a bucket: lines of the form `name = value`.
+//! The settings file with the address and the credentials of a bucket. It has lines of the form `name = value`.
 //!
 //! # Invariants
 //!
-//! * An error names a line, never a part of it.
-//! * A file without keys is refused unless it says `credentials = machine`. A client without keys asks the metadata
-//!   service of the cloud for those of the machine, which must not happen by mistake.
-//! * Only with that line does the environment count, and only its variables for [`ROLE_SOURCES`].
+//! * An error gives the number of a line, and never quotes its content.
+//! * A file without keys is refused unless it says `credentials = machine`. An S3 client without keys asks the cloud's
+//!   metadata service for the machine's credentials, which must not happen by mistake.
+//! * Environment variables are used only with that line, and only the variables for [`ROLE_SOURCES`].
 
 use std::collections::BTreeMap;
 
@@ -97,7 +97,7 @@ fn check(settings: &[Setting]) -> Result<(), String> {
     }
 }
 
-/// The one name that the client does not know.
+/// The only setting that is ours, and is not passed to the S3 client.
 const CREDENTIALS: &str = "credentials";
 
 /// The settings that belong together for a web identity, an ECS task and an EKS pod identity. The client uses the first

@@ -8,7 +8,7 @@ use protocol::files::FileRef;
 use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 
-/// A content with a known length and hash. If it differs from them, its last part cannot be read.
+/// A reader for content with a known length and hash. If the content differs from them, reading the last part fails.
 pub(super) struct Source {
     reader: Box<dyn Read + Send>,
     left: u64,
@@ -50,5 +50,5 @@ fn unusable(error: io::Error) -> io::Error {
     io::Error::new(UNUSABLE, error)
 }
 
-/// The kind of the errors of a source. No error of a store has it.
+/// The error kind for local content that is missing or damaged. No error of a store has this kind.
 pub(super) const UNUSABLE: ErrorKind = ErrorKind::InvalidData;

@@ -1,4 +1,4 @@
-//! Tests of a store in a folder.
+//! Tests of a store in a shared directory.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};

@@ -1,7 +1,7 @@
-//! The bounds for copies and for failed logs.
+//! The limits on the disk space for copies of other nodes' outputs, and for the logs of failed attempts.
 //!
-//! Each bound keeps a running total that ignores removals. The files in its directory are counted only at the first
-//! use, and when the total reaches the bound.
+//! Listing a directory is expensive, so each limit keeps a running total that only grows, and ignores deleted files.
+//! The files in the directory are counted only at the first use, and again when the total reaches the limit.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -11,16 +11,17 @@ use protocol::sorting::OrderBy as _;
 use super::OutputDir;
 use super::dirs::OutputDirs;
 
-/// The space of the copies. A full directory refuses further ones.
+/// The disk space that copies use. When their directory is full, further copies are refused.
 #[derive(Debug, Default)]
 pub(super) struct CopyBound {
+    /// The running total, in bytes.
     space: u64,
     /// The earliest time of the next count. `None` before the first one.
     next_count: Option<Instant>,
 }
 
 impl CopyBound {
-    /// Returns true if so many more bytes keep the directory within `max` bytes.
+    /// Returns true if the directory stays within `max` bytes after a file of `bytes` is added.
     pub(super) fn admits(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) -> bool {
         let (begin, fits) = (Instant::now(), |space: u64| space + space_of(bytes) <= max);
         if self.next_count.is_none_or(|next| next <= begin && !fits(self.space)) {
@@ -35,29 +36,31 @@ impl CopyBound {
     }
 }
 
-/// The space of the failed logs. A full directory loses its oldest ones.
+/// The disk space that the logs of failed attempts use. When their directory is full, the oldest logs are deleted.
 #[derive(Debug, Default)]
 pub(super) struct LogBound {
-    /// The bytes and the files. `None` before the first count.
+    /// The running totals of bytes and of files. `None` before the first count.
     sum: Option<(u64, u64)>,
-    /// The time of the last removal, and the age of the youngest log that it has removed.
+    /// The time of the last deletion, and the age that the youngest deleted log had at that time.
     removed: Option<(Instant, Duration)>,
 }
 
 impl LogBound {
-    /// Returns true if younger logs have been removed. Otherwise two full nodes would exchange a log without end.
+    /// Returns true if a log of this age is at least as old as a log that was already deleted for lack of space. Such a
+    /// log is refused, because otherwise two full nodes would send it back and forth forever.
     pub(super) fn is_too_old(&self, age: Duration) -> bool {
         self.removed.is_some_and(|(when, youngest)| age >= youngest + when.elapsed())
     }
 
-    /// Makes room for a new log in an output directory of `max` bytes.
+    /// Counts a new log, and deletes old logs if the directory would exceed `max` bytes or [`LOGS_MAX`] files.
     pub(super) fn add(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) {
         let known = self.sum.filter(|&(space, files)| space + space_of(bytes) <= max && files < LOGS_MAX);
         let (space, files) = known.unwrap_or_else(|| self.trim(dirs, max.saturating_sub(space_of(bytes))));
         self.sum = Some((space + space_of(bytes), files + 1));
     }
 
-    /// Frees a 16th of the bounds, so that the next count is far away. Returns the bytes and the files that stay.
+    /// Deletes the oldest logs until a 16th of each limit is free, so that the next count is not needed soon. Returns
+    /// the bytes and the number of the remaining files.
     fn trim(&mut self, dirs: &OutputDirs, max: u64) -> (u64, u64) {
         let (now, mut logs) = (Instant::now(), Vec::from_iter(dirs.list(OutputDir::FailedLogs)));
         logs.order_by_key(|log| log.age);
@@ -73,12 +76,12 @@ impl LogBound {
     }
 }
 
-/// Returns the bytes that a file of this length takes on a usual disk.
+/// Returns the disk space of a file of this length, assuming blocks of 4 KiB.
 pub(super) fn space_of(bytes: u64) -> u64 {
     bytes.next_multiple_of(4096)
 }
 
-/// The least time between two counts of the copies, in durations of a count.
+/// The minimum interval between two counts of the copies, as a multiple of the time that the last count took.
 const COUNT_INTERVAL: u32 = 20;
 
 /// Maximum number of failed logs.

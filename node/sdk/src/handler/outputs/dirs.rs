@@ -32,10 +32,11 @@ pub struct LocalFile {
 #[derive(Debug)]
 pub(super) struct OutputDirs {
     data: Option<PathBuf>,
-    /// The substitute for a data directory.
+    /// The temporary directory that a node without a data directory uses instead.
     temporary: Mutex<Option<TemporaryDirectory>>,
-    /// The output directories whose own names this process has made durable.
+    /// The output directories whose entries in the parent directory this process has synced.
     durable: Mutex<Vec<OutputDir>>,
+    /// Ensures that the drafts of earlier processes are removed only once.
     cleared: Once,
 }
 
@@ -54,7 +55,7 @@ impl OutputDirs {
         Ok(self.folder(dir)?.join(id.to_string()))
     }
 
-    /// Lists the files of a directory, as far as it can be read.
+    /// Lists the files of a directory, and skips the entries that cannot be read.
     pub(super) fn list(&self, dir: OutputDir) -> impl Iterator<Item = LocalFile> + Send + use<> {
         self.entries(dir).filter_map(move |entry| LocalFile::from_entry(&entry, dir))
     }
@@ -100,7 +101,7 @@ impl OutputDirs {
         }
     }
 
-    /// Creates a file that is not listed, and that is removed unless it gets a name.
+    /// Creates a draft: a temporary file that listings skip, and that is removed on drop unless it is persisted.
     pub(super) fn draft(&self, dir: OutputDir) -> io::Result<NamedTempFile> {
         self.clear_old_drafts();
         NamedTempFile::with_prefix_in(DRAFT_PREFIX, self.create(dir)?)
@@ -120,12 +121,12 @@ impl OutputDirs {
         *self.temporary.lock() = None;
     }
 
-    /// Returns true if the files outlast the process, so that a sync is of use.
+    /// Returns true if the files outlive the process. Otherwise there is no need to sync them.
     pub(super) fn is_lasting(&self) -> bool {
         self.data.is_some()
     }
 
-    /// Makes the names in an output directory durable.
+    /// Syncs an output directory, so that the names of its files are durable.
     pub(super) fn sync(&self, dir: OutputDir) -> io::Result<()> {
         File::open(self.folder(dir)?)?.sync_all()?;
         if !self.durable.lock().contains(&dir) {
@@ -144,6 +145,7 @@ impl OutputDirs {
     }
 }
 
+/// Returns the eviction class of a directory, which also determines the directory's name.
 fn worth(dir: OutputDir) -> Worth {
     match dir {
         OutputDir::Own => Worth::Output,

@@ -1,7 +1,8 @@
-//! The files that other nodes are sending, and the pace at which they are written.
+//! The files that other nodes are sending to this node, and the throttling of their writes.
 //!
-//! The log shares the disk, and its commits wait behind all data that the kernel is writing. So little data waits in
-//! memory, and the disk is left to the log at least half of the time.
+//! The replicated log is on the same disk, and each of its commits waits behind all data that the kernel is writing.
+//! Incoming files are therefore synced every [`SYNC_EVERY`] bytes, so that little data waits in memory. A pause follows
+//! each sync, so that the log has the disk for at least half of the time.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,17 +16,17 @@ use tempfile::NamedTempFile;
 
 use super::bounds::space_of;
 
-/// The transfers to this node. Its lock admits one writer at a time.
+/// The unfinished transfers to this node. The mutex around this value admits one writer at a time.
 #[derive(Debug)]
 pub(super) struct IncomingTransfers {
     transfers: HashMap<(NodeId, FileId), FileTransfer>,
-    /// The bytes since the last sync.
+    /// The number of bytes written since the last sync.
     unsynced: u64,
     /// The end of the pause after that sync.
     resumes: Instant,
 }
 
-/// A file that is not whole yet.
+/// A file of which only the first parts have arrived.
 #[derive(Debug)]
 struct FileTransfer {
     draft: NamedTempFile,
@@ -39,7 +40,8 @@ impl IncomingTransfers {
         Self { transfers: HashMap::new(), unsynced: 0, resumes: Instant::now() }
     }
 
-    /// Waits for the end of the pause. Fails if the sender, which has asked at this time, would wait too long.
+    /// Sleeps until the pause after the last sync has ended. Fails with `WouldBlock` if the request would then have
+    /// waited for more than [`WAIT_MAX`].
     pub(super) fn await_turn(&self, asked: Instant) -> io::Result<()> {
         let pause = self.resumes.saturating_duration_since(Instant::now());
         if asked.elapsed() + pause > WAIT_MAX {
@@ -49,7 +51,7 @@ impl IncomingTransfers {
         Ok(())
     }
 
-    /// Drops the transfers whose senders have given up.
+    /// Drops the transfers that have received no part for [`IDLE_MAX`].
     pub(super) fn expire(&mut self) {
         self.transfers.retain(|_, transfer| transfer.written.elapsed() < IDLE_MAX);
     }
@@ -70,7 +72,7 @@ impl IncomingTransfers {
         Ok(())
     }
 
-    /// Writes a part unless it is repeated. Returns the draft once it is whole. An error ends the transfer.
+    /// Appends a part, unless it is a duplicate. Returns the draft once it is complete. An error ends the transfer.
     pub(super) fn append(
         &mut self,
         from: NodeId,
@@ -96,7 +98,8 @@ impl IncomingTransfers {
         Ok(Some(transfer.draft))
     }
 
-    /// Sends new bytes to the disk. The sync of one file also waits behind the bytes of the others.
+    /// Starts to write new bytes to the disk, and syncs after every [`SYNC_EVERY`] bytes. One count covers all
+    /// transfers, because the sync of one file also waits behind the bytes of the others.
     fn pace(&mut self, file: &File, bytes: u64) -> io::Result<()> {
         platform::system().drop_cache(file);
         self.unsynced += space_of(bytes);
@@ -110,7 +113,7 @@ impl IncomingTransfers {
     }
 }
 
-/// Returns the error for a file that cannot be taken as it was sent.
+/// Returns the error for a file whose transfer is invalid.
 pub(super) fn invalid(id: FileId, why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("{id} {why}"))
 }
@@ -121,11 +124,11 @@ const TRANSFERS_MAX: usize = 256;
 /// The time without a part after which a transfer is dropped.
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
-/// The time for which a part waits for its turn. It is well below the sender's time limit.
+/// The longest time for which a part waits to be written. It is well below the sender's timeout.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Number of bytes between two syncs.
 const SYNC_EVERY: u64 = 4 << 20;
 
-/// The least time for those bytes, which allows 32 MiB/s.
+/// The minimum interval between two syncs, which limits incoming files to 32 MiB/s.
 const SYNC_INTERVAL: Duration = Duration::from_millis(125);

@@ -1,11 +1,12 @@
-//! Stored outputs: the streams of commands that do not fit into their results, in files of the node that ran them.
+//! Stored outputs: the stdout, stderr and returned files of commands, kept on the node that ran the command.
 //!
-//! The result names the node, the length and the hash of each file. It also has the end of the stream and a `cut`, so
-//! a client that knows no files sees an output that is cut.
+//! Suppose that a command prints more than fits into its result. The node then writes the whole stream to a file, and
+//! the result names the node, the file's length and its hash. The result also contains the end of the stream and a
+//! `cut` field, so an older client that knows nothing of files sees a truncated output.
 //!
 //! # Invariants
 //!
-//! * A result names a file only after the file is whole and durable.
+//! * A result names a file only after the file is complete and durable.
 //! * A copy gets its name only after its length and hash were checked.
 //! * No file is written into the space that the log and the history need.
 
@@ -74,7 +75,7 @@ impl OutputFiles {
         }
     }
 
-    /// Returns the valid files of this result of a task, each with the node that has written it.
+    /// Returns the valid files that this result of `task` names, each with the node that has written it.
     #[must_use]
     pub fn refs(&self, task: TaskId) -> Vec<(NodeId, FileRef)> {
         let named = [Stream::Stdout, Stream::Stderr, Stream::Returned].into_iter().filter_map(|stream| {

@@ -1,4 +1,6 @@
-//! The writer of one stored output. It writes on another thread, so a slow disk delays no signal to a command.
+//! The writer of one stored output.
+//!
+//! It writes on another thread, so that a slow disk never delays a signal to the command.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -15,14 +17,15 @@ use crate::client::ClientInternals as _;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
-/// A stream that may need a file. The first write creates the file, and an error removes it.
+/// The writer of a stream that may grow too large for the result. The first write creates the file, and an error
+/// removes it.
 pub(crate) enum OutputSpool {
     Idle(Box<PartialFile>),
     Writing(JoinHandle<Result<Box<PartialFile>, TaskError>>),
     Failed(TaskError),
 }
 
-/// A file that is not whole yet.
+/// An output file that is still being written.
 pub(crate) struct PartialFile {
     store: Arc<OutputStore>,
     node: NodeId,
@@ -67,7 +70,7 @@ impl OutputSpool {
         }
     }
 
-    /// Begins to append bytes. The spool must have settled.
+    /// Starts to append bytes in the background. The caller must have awaited [`Self::settle`] since the last write.
     pub(crate) fn write(self, bytes: Vec<u8>) -> Self {
         self.begin(bytes, false)
     }
@@ -149,10 +152,10 @@ impl io::Write for PartialFile {
     }
 }
 
-/// Number of bytes that are gathered for one write. Each write checks the free space.
+/// Number of bytes that are buffered for one write. Each write checks the free disk space.
 const FILL_BYTES: usize = 256 << 10;
 
-/// Number of bytes after which a file is synced. If much waited in memory, a commit of the log could wait for it.
+/// Number of bytes after which a file is synced. More unsynced data could delay a commit of the replicated log.
 const SYNC_EVERY: u64 = 8 << 20;
 
 #[cfg(test)]

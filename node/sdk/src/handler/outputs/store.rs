@@ -20,15 +20,17 @@ use super::incoming_transfers::{IncomingTransfers, invalid};
 use super::{FILE_MAX, OutputDir, Stream, temporary};
 use crate::handler::task_logs::Part;
 
-/// The files of a node. The methods wait for the disk. Any file may vanish at any time, because the disk may get short.
+/// The files on the disk of a node. The methods block on the disk. Any file may be evicted at any time if disk space
+/// runs short.
 #[derive(Debug)]
 pub struct OutputStore {
     inbox: Mutex<IncomingTransfers>,
     dirs: OutputDirs,
     copies: Mutex<CopyBound>,
     logs: Mutex<LogBound>,
+    /// Notified when a writer lacks disk space.
     shortage: Notify,
-    /// The last time at which the working directory of a command had no room.
+    /// The last time at which the working directory of a command ran out of disk space.
     scratch_shortage: Mutex<Option<Instant>>,
 }
 
@@ -46,12 +48,13 @@ impl OutputStore {
         temporary::remove_abandoned();
     }
 
-    /// On an ephemeral node, removes all its files. The process may end before the last thread drops the store.
+    /// Removes all files if the node is ephemeral. This is explicit because the process may end before the last thread
+    /// drops the store.
     pub fn remove_temporary(&self) {
         self.dirs.remove_temporary();
     }
 
-    /// Lists the files, as far as their directories can be read.
+    /// Lists the files, and skips the directories and entries that cannot be read.
     pub fn list(&self) -> impl Iterator<Item = LocalFile> + Send + use<> {
         self.remove_broken_transfers();
         OutputDir::ALL.map(|dir| self.dirs.list(dir)).into_iter().flatten()
@@ -64,7 +67,7 @@ impl OutputStore {
         Ok(listed.collect::<io::Result<Vec<_>>>()?.concat())
     }
 
-    /// Removes the remains of broken transfers, which no listing shows.
+    /// Removes the drafts of interrupted transfers, which listings do not show.
     fn remove_broken_transfers(&self) {
         self.dirs.clear_old_drafts();
         if let Some(mut inbox) = self.inbox.try_lock() {
@@ -77,7 +80,7 @@ impl OutputStore {
         self.dirs.find(id)
     }
 
-    /// Returns at most `max` bytes from this position on, and none at the end of the file.
+    /// Reads at most `max` bytes, starting at `offset`. The result is empty at the end of the file.
     pub fn read(&self, id: FileId, offset: u64, max: usize) -> io::Result<Bytes> {
         let (_, file) = self.dirs.open(id)?;
         let mut part = vec![0; file.metadata()?.len().saturating_sub(offset).min(max as u64) as usize];
@@ -141,13 +144,13 @@ impl OutputStore {
         Ok(file)
     }
 
-    /// Stores a part of another node's file. Returns true if the file is whole; it is not synced then.
-    /// A repeated part is ignored, and the offset zero starts over. No file is overwritten.
+    /// Stores a part of another node's file. Returns true if the file is complete, in which case the caller still has
+    /// to sync it. A duplicate part is ignored, and offset zero restarts the transfer. No file is overwritten.
     ///
     /// # Errors
     ///
-    /// `WouldBlock` if the sender shall repeat the part later, `StorageFull` if the file has no room, and `InvalidData`
-    /// if the parts are not those of `file`, or if this node has other content under its name.
+    /// `WouldBlock` if the sender should retry the part later, `StorageFull` if there is no disk space for the file,
+    /// and `InvalidData` if the parts do not match `file`, or if this node has other content under its name.
     pub fn receive(
         &self,
         from: NodeId,
@@ -161,17 +164,18 @@ impl OutputStore {
         Ok(self.has(file)? || self.write_part((from, dir), file, age, intent, offset, part)?)
     }
 
-    /// Returns true if the log lacks its reserve. Outputs never take that space, so the log or another program has.
+    /// Returns true if the free disk space is below the reserve for the replicated log. Outputs never use that reserve,
+    /// so the log itself or another program has used it.
     pub fn is_short(&self) -> bool {
         self.dirs.root().is_ok_and(|root| spare::DiskShortage::of(&root, 0).exists())
     }
 
-    /// Returns true if the working directory of a command has recently had no room. It does not wait for the disk.
+    /// Returns true if the working directory of a command has recently run out of disk space. Does not block.
     pub fn lacks_scratch_space(&self) -> bool {
         self.scratch_shortage.lock().is_some_and(|time| time.elapsed() < SCRATCH_SHORTAGE_SHOWN)
     }
 
-    /// Notes that the working directory of a command has no room.
+    /// Records that the working directory of a command has run out of disk space.
     pub(crate) fn note_scratch_shortage(&self) {
         *self.scratch_shortage.lock() = Some(Instant::now());
     }
@@ -182,23 +186,24 @@ impl OutputStore {
         self.write_part((me, OutputDir::Spare), file, Duration::ZERO, Intent::Pair, offset, part)
     }
 
-    /// Waits until a writer lacks room.
+    /// Waits until a writer lacks disk space.
     pub async fn shortage(&self) {
         self.shortage.notified().await;
     }
 
-    /// Creates an empty output. Removes those of the last attempts, because no result can name them any more.
+    /// Creates an empty output file. Removes the same stream of earlier attempts, because no result can name those
+    /// files any more.
     pub(super) fn create(&self, id: FileId) -> io::Result<File> {
         for number in (1..id.attempt.number).rev().take(EARLIER_MAX) {
-            // If this fails, the file goes with the record of its task.
+            // If this fails, the file is deleted when the record of its task is removed.
             let _ = self.delete(FileId { attempt: Attempt { number, ..id.attempt }, ..id });
         }
         let path = self.dirs.create(OutputDir::Own)?.join(id.to_string());
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
     }
 
-    /// Returns an error unless the disk has room for so many more bytes of an own output. Stdout, whose loss fails the
-    /// attempt, first waits for other outputs to become spare.
+    /// Frees disk space for `adding` more bytes of an output of this node, or returns `StorageFull`. Because the loss
+    /// of stdout fails the attempt, streams other than stderr first wait for other outputs to become evictable.
     pub(super) fn make_room(&self, stream: Stream, adding: u64) -> io::Result<()> {
         let (begin, root) = (Instant::now(), self.dirs.root()?);
         while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {
@@ -211,7 +216,7 @@ impl OutputStore {
         Ok(())
     }
 
-    /// Returns true if this node has the file, and an error if it has another one of that name.
+    /// Returns true if this node has the file, and an error if it has different content under that name.
     fn has(&self, file: FileRef) -> io::Result<bool> {
         match self.find(file.id) {
             None => Ok(false),
@@ -220,6 +225,8 @@ impl OutputStore {
         }
     }
 
+    /// Writes a part from the node `from` to its draft, and moves the draft into `dir` when it is complete. Returns
+    /// true if the file is complete.
     fn write_part(
         &self,
         (from, dir): (NodeId, OutputDir),
@@ -250,19 +257,20 @@ impl OutputStore {
         }
     }
 
-    /// Returns an error unless the disk has room for a copy or a failed log, from this position on.
+    /// Returns an error unless the disk has space for the rest of a copy or of a failed attempt's log, from `offset`
+    /// on. May evict less valuable files.
     fn check_room(&self, file: FileRef, offset: u64, intent: Intent) -> io::Result<()> {
         let root = self.dirs.root()?;
         let (headroom, up_to) = match (file.id.kind, intent) {
             (FileKind::Log, _) => (0, Worth::Log),
-            // The last copy of an output has the rights of an original.
+            // A leaving node may hold the last copy of an output, so it gets as much space as an original.
             (_, Intent::Leave) => (spare::headroom(&root), Worth::Log),
             _ => (2 * spare::headroom(&root), Worth::SpareOutput),
         };
         full_unless(spare::make_room_if_enough(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
     }
 
-    /// Counts a new copy or failed log for the bound of its directory. No bound refuses a node that leaves.
+    /// Counts a new copy or log against the limit of its directory. The limits never refuse a file from a leaving node.
     fn admit(&self, file: FileRef, age: Duration, intent: Intent) -> io::Result<()> {
         let size = spare::disk_size(&self.dirs.root()?).unwrap_or(u64::MAX);
         if file.id.kind == FileKind::Log {
@@ -293,17 +301,18 @@ fn full_unless(has_room: bool) -> io::Result<()> {
     if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
-/// Maximum space of the failed logs in bytes, but at most a tenth of the disk, because they are evicted late.
+/// Maximum disk space for the logs of failed attempts, in bytes. They also get at most a tenth of the disk, because
+/// they are among the last files to be evicted.
 const FAILED_LOGS_MAX: u64 = 1 << 30;
 
-/// Time for which a node reports that a working directory had no room.
+/// Time for which a node reports that a working directory ran out of disk space.
 const SCRATCH_SHORTAGE_SHOWN: Duration = Duration::from_mins(15);
 
-/// Time for which a writer waits for room.
+/// Time for which a writer waits for disk space.
 const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Pause between two of its checks.
+/// Interval at which a waiting writer checks the disk space.
 const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Number of earlier attempts whose files a new one removes.
+/// Number of earlier attempts whose files a new attempt removes.
 const EARLIER_MAX: usize = 16;

@@ -1,6 +1,7 @@
 //! A directory for the files of a node without a data directory, or for the working directories of commands.
 //!
-//! Machines may share the parent directory, and their locks may be local. So the name has the machine and the process.
+//! Several machines may share the parent directory, and their file locks may not be visible to each other. The name of
+//! the directory therefore identifies the machine and the process that own it.
 
 use std::fs::{self, DirEntry, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -15,8 +16,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::scratch::{self, ScratchDirectory};
 
-/// A directory that is removed when this is dropped. If its process is killed, the machine's next node removes
-/// it.
+/// A directory that is removed on drop. If its process is killed, the next node that starts on the machine removes it.
 #[derive(Debug)]
 pub(crate) struct TemporaryDirectory {
     folder: ScratchDirectory,
@@ -52,7 +52,8 @@ impl TemporaryDirectory {
         self.folder.path()
     }
 
-    /// Returns true if a cleaner has removed the directory. Another user may have taken its name since.
+    /// Returns true if the directory was removed, for example by a cleaner of temporary files. Another user may have
+    /// created a directory with the same name since.
     pub(crate) fn is_removed(&self) -> bool {
         match fs::symlink_metadata(self.path()) {
             Ok(about) => about.uid() != self.owner,
@@ -74,7 +75,7 @@ fn remove_abandoned_in(parent: &Path) {
     }
 }
 
-/// Returns the place for the directories, and its fallback. `/tmp` comes last, because it is often in memory.
+/// Returns the parent directory to use, and its fallback. `/tmp` comes last, because it is often in memory.
 fn parents() -> (PathBuf, Option<PathBuf>) {
     match env::var_os("TMPDIR").filter(|parent| !parent.is_empty()) {
         Some(parent) => (parent.into(), None),
@@ -82,7 +83,7 @@ fn parents() -> (PathBuf, Option<PathBuf>) {
     }
 }
 
-/// Returns the beginning of the names of this machine's directories.
+/// Returns the name prefix of this machine's directories.
 fn machine_prefix() -> String {
     let mut hash = Sha256::new_with_prefix(platform::host_name().unwrap_or_default());
     hash.update(fs::read("/etc/machine-id").unwrap_or_default());
@@ -94,7 +95,7 @@ fn machine_prefix() -> String {
 fn is_abandoned(entry: &DirEntry, prefix: &str) -> bool {
     let name = entry.file_name();
     let pid = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split_once('-')?.0.parse().ok());
-    // In a container, a restarted node gets the same id.
+    // In a container, a restarted node gets the same process id.
     pid.map(Pid::from_raw).is_some_and(|pid| pid == Pid::this() || kill(pid, None) == Err(Errno::ESRCH))
         && entry.metadata().is_ok_and(|about| about.is_dir() && about.uid() == rustix::process::geteuid().as_raw())
         && fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_some())

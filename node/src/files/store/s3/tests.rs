@@ -80,7 +80,7 @@ fn ok(body: impl Into<String>) -> Response {
     ([("etag", "\"1\"")], body.into()).into_response()
 }
 
-/// Answers a request for a range of an object.
+/// Responds to a request for a range of an object.
 fn range_of(content: &Bytes, request: &Parts) -> Response {
     let (first, last) = header(request, "range").trim_start_matches("bytes=").split_once('-').unwrap();
     let (first, last) = (first.parse::<usize>().unwrap(), last.parse::<usize>().unwrap());
