@@ -35,7 +35,7 @@ pub(crate) struct ClusterHistory {
     peers: Peers,
     mastership: watch::Receiver<KnownMaster>,
     /// True if this node has tried to fill its gaps since it began to store the log.
-    has_asked: Arc<AtomicBool>,
+    has_tried_filling: Arc<AtomicBool>,
 }
 
 /// The gaps of this node, and the nodes that may fill them.
@@ -47,29 +47,29 @@ struct GapsToFill {
 
 impl ClusterHistory {
     pub(crate) fn new(handle: Option<HistoryHandle>, peers: Peers, mastership: watch::Receiver<KnownMaster>) -> Self {
-        Self { handle, peers, mastership, has_asked: Arc::default() }
+        Self { handle, peers, mastership, has_tried_filling: Arc::default() }
     }
 
     /// Fills gaps while the node holds the log.
     pub(crate) async fn run(self) {
-        let Ok(handle) = self.kept() else { return };
+        let Ok(handle) = self.enabled_handle() else { return };
         loop {
-            self.until(|known| known.part != Part::Outside && known.leader.is_some()).await;
+            self.wait_until(|known| known.part != Part::Outside && known.leader.is_some()).await;
             tokio::select! {
                 () = self.keep_filled(handle) => {}
-                () = self.until(|known| known.part == Part::Outside) => {}
+                () = self.wait_until(|known| known.part == Part::Outside) => {}
             }
-            self.has_asked.store(false, Ordering::Relaxed);
+            self.has_tried_filling.store(false, Ordering::Relaxed);
         }
     }
 
     /// Responds to a request from the node `from`.
     pub(crate) async fn answer(&self, from: NodeId, request: HistoryRequest) -> HistoryReply {
-        let result = match (self.kept(), request) {
+        let result = match (self.enabled_handle(), request) {
             (Err(why), _) => Err(why),
             (Ok(handle), HistoryRequest::Fetch(wanted)) => handle.fetch(wanted).await,
             (Ok(handle), HistoryRequest::Search(search)) => handle.search(search, SEARCH_MAX).await,
-            (Ok(handle), HistoryRequest::Fill) => match timeout(FILL_TURN, self.fill_from(handle, from)).await {
+            (Ok(handle), HistoryRequest::Fill) => match timeout(FILL_SLICE, self.fill_from(handle, from)).await {
                 Ok(result) => result.map(|()| HistoryReply::Filled),
                 Err(_) => Ok(HistoryReply::Filling),
             },
@@ -79,7 +79,7 @@ impl ClusterHistory {
 
     /// Removes the erased tasks from the history, and returns when no file contains them. `erased` is the set of all
     /// erased tasks, and `now` is the cluster time.
-    pub(crate) async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
+    pub(crate) async fn erase(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
         let Some(handle) = &self.handle else { return Ok(()) };
         handle.obey(erased, now).await
     }
@@ -101,7 +101,7 @@ impl ClusterHistory {
 
     /// Returns when a voter has filled its gaps from this node.
     pub(crate) async fn hand_over(&self) -> Result<(), String> {
-        if !self.kept().is_ok_and(HistoryHandle::has_files) || !self.peers.exchanges_files().await {
+        if !self.enabled_handle().is_ok_and(HistoryHandle::has_files) || !self.peers.exchanges_files().await {
             return Ok(());
         }
         let mut offers = Vec::new();
@@ -117,7 +117,9 @@ impl ClusterHistory {
 
     /// Returns true if this node has fetched all that it can, or needs no history.
     pub(crate) fn is_filled(&self) -> bool {
-        self.kept().is_err() || self.mastership.borrow().part == Part::Outside || self.has_asked.load(Ordering::Relaxed)
+        self.enabled_handle().is_err()
+            || self.mastership.borrow().part == Part::Outside
+            || self.has_tried_filling.load(Ordering::Relaxed)
     }
 
     /// Fills the gaps once the replica has caught up. Afterwards, it tries again whenever the gaps or the sources
@@ -128,19 +130,23 @@ impl ClusterHistory {
         }
         // Gossip may not have reported the voters yet.
         let began = Instant::now();
-        while !self.fill(handle, &self.need(handle).await).await && began.elapsed() < START_MAX {
+        while !self.fill(handle, &self.gaps_to_fill(handle).await).await && began.elapsed() < START_MAX {
             sleep(START_PAUSE).await;
         }
-        self.has_asked.store(true, Ordering::Relaxed);
+        self.has_tried_filling.store(true, Ordering::Relaxed);
 
-        let (mut unmet, mut tried, mut pause) = (GapsToFill::default(), Instant::now(), CHECK);
+        let (mut last_missing, mut tried, mut pause) = (GapsToFill::default(), Instant::now(), CHECK_INTERVAL);
         loop {
-            sleep(CHECK).await;
-            let need = self.need(handle).await;
-            if need != unmet || tried.elapsed() >= pause {
-                self.fill(handle, &need).await;
-                pause = if need == unmet { Backoff::new(CHECK, RETRY_MAX).after(pause) } else { CHECK };
-                (unmet, tried) = (need, Instant::now());
+            sleep(CHECK_INTERVAL).await;
+            let missing = self.gaps_to_fill(handle).await;
+            if missing != last_missing || tried.elapsed() >= pause {
+                self.fill(handle, &missing).await;
+                pause = if missing == last_missing {
+                    Backoff::new(CHECK_INTERVAL, RETRY_MAX).after(pause)
+                } else {
+                    CHECK_INTERVAL
+                };
+                (last_missing, tried) = (missing, Instant::now());
             }
         }
     }
@@ -153,7 +159,7 @@ impl ClusterHistory {
         matches!(own, Ok(Answer::Summary(own)) if own.revision >= cluster.revision)
     }
 
-    async fn need(&self, handle: &HistoryHandle) -> GapsToFill {
+    async fn gaps_to_fill(&self, handle: &HistoryHandle) -> GapsToFill {
         let gaps = handle.wanted().await.unwrap_or_default();
         if gaps.is_empty() || !self.peers.exchanges_files().await {
             return GapsToFill::default();
@@ -167,9 +173,9 @@ impl ClusterHistory {
     }
 
     /// Fetches from each source in turn. Returns false if there are gaps, and no source has responded for all of them.
-    async fn fill(&self, handle: &HistoryHandle, need: &GapsToFill) -> bool {
-        let mut is_answered = need.gaps.is_empty();
-        for &source in &need.sources {
+    async fn fill(&self, handle: &HistoryHandle, missing: &GapsToFill) -> bool {
+        let mut is_answered = missing.gaps.is_empty();
+        for &source in &missing.sources {
             match self.fill_from(handle, source).await {
                 Ok(()) => is_answered = true,
                 Err(why) => tracing::debug!("a gap in the task history is not filled: {why}"),
@@ -215,7 +221,7 @@ impl ClusterHistory {
     }
 
     async fn hand_over_to(&self, voter: NodeId) -> Result<(), String> {
-        for _ in 0..TURNS_MAX {
+        for _ in 0..FILL_REQUESTS_MAX {
             if self.ask(voter, HistoryRequest::Fill).await? == HistoryReply::Filled {
                 return Ok(());
             }
@@ -224,7 +230,7 @@ impl ClusterHistory {
     }
 
     async fn ask(&self, node: NodeId, request: HistoryRequest) -> Result<HistoryReply, String> {
-        let why = match self.peers.ask_unnoted(node, &FileQuestion::History(request)).await? {
+        let why = match self.peers.ask_untracked(node, &FileQuestion::History(request)).await? {
             FileAnswer::History(HistoryReply::Failed(why)) | FileAnswer::Refused(why) => why,
             FileAnswer::History(reply) => return Ok(reply),
             _ => "it is busy".to_owned(),
@@ -234,12 +240,12 @@ impl ClusterHistory {
     }
 
     /// Returns the handle, unless the history is off.
-    fn kept(&self) -> Result<&HistoryHandle, String> {
+    fn enabled_handle(&self) -> Result<&HistoryHandle, String> {
         self.handle.as_ref().filter(|handle| handle.is_on()).ok_or_else(|| "it keeps no task history".to_owned())
     }
 
     /// Waits until this node's view of the master meets a condition. Never returns if the node has stopped.
-    async fn until(&self, condition: fn(&KnownMaster) -> bool) {
+    async fn wait_until(&self, condition: fn(&KnownMaster) -> bool) {
         let has_stopped = self.mastership.clone().wait_for(condition).await.is_err();
         if has_stopped {
             std::future::pending::<()>().await;
@@ -253,7 +259,7 @@ fn is_complete(page: &HistoryPage) -> bool {
 }
 
 /// The interval at which a node checks for new gaps and voters. The check sends no message.
-const CHECK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time after which the voters are asked again for a gap that they could not fill.
 const RETRY_MAX: Duration = Duration::from_secs(60);
@@ -269,7 +275,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// The time for which a voter fills its gaps before it responds to a leaving node. The request times out after five
 /// seconds.
-const FILL_TURN: Duration = Duration::from_secs(3);
+const FILL_SLICE: Duration = Duration::from_secs(3);
 
 /// The number of such requests after which a leaving node gives up: ten minutes in all.
-const TURNS_MAX: usize = 200;
+const FILL_REQUESTS_MAX: usize = 200;

@@ -94,7 +94,7 @@ impl Files {
         files.serve();
         files.runtime.spawn_blocking(OutputStore::remove_abandoned);
         thread.spawn("the replication of files", files.clone().drive(effects));
-        thread.spawn("the first files of a voter", files.clone().settle());
+        thread.spawn("the first files of a voter", files.clone().await_first_files());
         thread.spawn("the filling of the history", files.history.clone().run());
         if conditions::are_possible() {
             thread.spawn("the sweeps that a test orders", files.clone().sweep_on_order());

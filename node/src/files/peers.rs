@@ -51,7 +51,7 @@ pub(crate) struct Peer {
 
 struct KnownVoters {
     voters: Vec<NodeId>,
-    asked: Instant,
+    read_at: Instant,
 }
 
 impl Peers {
@@ -76,14 +76,14 @@ impl Peers {
     /// The list comes from the replicated state, because a worker can put any role into its gossip tags.
     pub(crate) async fn known_voters(&self) -> Option<Vec<NodeId>> {
         if let Some(known) = self.known.lock().as_mut() {
-            if known.asked.elapsed() < VOTERS_AGE_MAX {
+            if known.read_at.elapsed() < VOTERS_AGE_MAX {
                 return Some(known.voters.clone());
             }
             // Only this caller waits for the new list.
-            known.asked = Instant::now();
+            known.read_at = Instant::now();
         }
         if let Some(voters) = self.read_voters().await {
-            *self.known.lock() = Some(KnownVoters { voters, asked: Instant::now() });
+            *self.known.lock() = Some(KnownVoters { voters, read_at: Instant::now() });
         }
         self.known.lock().as_ref().map(|known| known.voters.clone())
     }
@@ -100,11 +100,11 @@ impl Peers {
     /// Sends a request to a node, and records a failure if it does not respond. The box keeps the callers' futures
     /// small.
     pub(super) async fn ask(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
-        Box::pin(self.ask_unnoted(node, question)).await.inspect_err(|_| self.note_failure(node))
+        Box::pin(self.ask_untracked(node, question)).await.inspect_err(|_| self.note_failure(node))
     }
 
     /// Sends a request to a node, unless it is known to be down. Records no failure. An error begins with `node NAME`.
-    pub(super) async fn ask_unnoted(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
+    pub(super) async fn ask_untracked(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
         let Some(Peer { name, link, is_up, has_left, .. }) = self.directory.peer(node) else {
             return Err(format!("node {} is not in the cluster", short(node)));
         };

@@ -23,15 +23,16 @@ impl Files {
     }
 
     /// Waits until this node is a voter, then until it has the history and the archive and all nodes have repaired
-    /// their copies, and marks it as ready. Only a missing archive delays that for longer than [`SETTLE_MAX`].
-    pub(super) async fn settle(self: Arc<Self>) {
+    /// their copies, and marks it as ready. Only a missing archive delays that for longer than
+    /// [`FIRST_FILES_TIMEOUT`].
+    pub(super) async fn await_first_files(self: Arc<Self>) {
         let mut mastership = self.mastership.clone();
         let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();
         if is_voter && self.peers.exchanges_files().await {
             // The history is filled only when the erasures are known.
             self.step(Input::JoinedLog);
-            let history = timeout(SETTLE_MAX, poll_until(|| self.history.is_filled()));
-            let _ = tokio::join!(history, self.run_pass_everywhere(MaintenancePass::Repair, SETTLE_MAX));
+            let history = timeout(FIRST_FILES_TIMEOUT, poll_until(|| self.history.is_filled()));
+            let _ = tokio::join!(history, self.run_pass_everywhere(MaintenancePass::Repair, FIRST_FILES_TIMEOUT));
             // This has no time limit, because a large archive takes long, and its results are guaranteed.
             poll_until(|| self.archive.has_caught_up()).await;
         }
@@ -47,7 +48,7 @@ async fn poll_until(condition: impl Fn() -> bool) {
 }
 
 /// Time after which a new voter is ready without all of its files.
-const SETTLE_MAX: Duration = Duration::from_secs(60);
+const FIRST_FILES_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Shortest interval between two checks of the history or the archive.
 const POLL_MIN: Duration = Duration::from_millis(10);

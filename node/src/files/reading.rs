@@ -38,7 +38,7 @@ pub(crate) enum Copies {
 }
 
 /// The result of a read at one location: a part, `None` if the file is not there, or the reason for a failure.
-type Found = Result<Option<Bytes>, String>;
+type ReadResult = Result<Option<Bytes>, String>;
 
 /// A location to read from. The variants are in the order in which they are tried.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -66,20 +66,20 @@ impl Files {
                 } else if named == self.peers.me {
                     stored_answer(own)
                 } else {
-                    self.pass_on(named, question).await
+                    self.forward(named, question).await
                 }
             }
             StoredQuestion::Count if named == self.peers.me => {
                 let count = self.on_disk(|disk| disk.list().filter(|local| local.id.kind != FileKind::Log).count());
                 Ok(StoredAnswer::Count(count.await as u64))
             }
-            StoredQuestion::Count => self.pass_on(named, question).await,
+            StoredQuestion::Count => self.forward(named, question).await,
         };
         answer.unwrap_or_else(StoredAnswer::Unavailable)
     }
 
     /// Forwards a request to the named node, in the encoding that all releases understand.
-    async fn pass_on(&self, named: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
+    async fn forward(&self, named: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
         let Peer { name, link, .. } = self.named_peer(named)?;
         let exchange = self.peers.exchange.as_ref().ok_or_else(|| format!("its node {name} does not answer"))?;
         let answer = exchange.ask_stored((named, link), named, question).await;
@@ -105,23 +105,29 @@ impl Files {
     }
 
     /// Reads a part for another node, from this node's disk or from its output store.
-    pub(super) async fn read_here(&self, id: FileId, offset: u64) -> Found {
+    pub(super) async fn read_here(&self, id: FileId, offset: u64) -> ReadResult {
         let own = self.read_disk(id, offset).await;
         if is_part(&own) { own } else { best_of(own, self.read_store(id, offset).await) }
     }
 
     /// Tries the other locations in turn, until one returns the part. If a location is slow, the next one is tried
     /// concurrently. `own` is the result from this node's disk.
-    pub(super) async fn read_elsewhere(&self, named: Option<NodeId>, id: FileId, offset: u64, own: Found) -> Found {
+    pub(super) async fn read_elsewhere(
+        &self,
+        named: Option<NodeId>,
+        id: FileId,
+        offset: u64,
+        own: ReadResult,
+    ) -> ReadResult {
         let deadline = Instant::now() + READ_TIMEOUT;
         let voters = self.peers.known_voters().await;
         let own = if voters.is_some() { own } else { best_of(own, Err("the voters are not known yet".into())) };
         let mut sources = self.sources(named, voters.unwrap_or_default()).into_iter();
-        let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<Source, Found>::new());
+        let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<Source, ReadResult>::new());
         loop {
             let next = sources.next();
             if let Some(source) = next {
-                answers.insert(source, Err(self.silence_of(source)));
+                answers.insert(source, Err(self.no_response_message(source)));
                 pending.push(async move { (source, self.read_from(source, id, offset).await) });
             }
             let until = if next.is_some() { deadline.min(Instant::now() + SLOW_AFTER) } else { deadline };
@@ -148,7 +154,7 @@ impl Files {
     }
 
     /// Returns the error message for a location that does not respond.
-    fn silence_of(&self, source: Source) -> String {
+    fn no_response_message(&self, source: Source) -> String {
         match source {
             Source::Named(node) => format!("its node {} does not answer", self.peers.name_of(node)),
             Source::Store => "the store does not answer".into(),
@@ -158,7 +164,7 @@ impl Files {
         }
     }
 
-    async fn read_from(&self, source: Source, id: FileId, offset: u64) -> Found {
+    async fn read_from(&self, source: Source, id: FileId, offset: u64) -> ReadResult {
         let node = match source {
             Source::Named(node) => self.named_peer(node)?.node,
             Source::Store => return self.read_store(id, offset).await,
@@ -168,13 +174,13 @@ impl Files {
             Ok(FileAnswer::Part(part)) => Ok(Some(part)),
             Ok(FileAnswer::NoFile) => Ok(None),
             Ok(FileAnswer::Refused(why)) => Err(why),
-            _ => Err(self.silence_of(source)),
+            _ => Err(self.no_response_message(source)),
         }
     }
 
     /// Reads a part from this disk. For the first part, it verifies the file's hash, unless the file is too large to
     /// have a copy.
-    async fn read_disk(&self, id: FileId, offset: u64) -> Found {
+    async fn read_disk(&self, id: FileId, offset: u64) -> ReadResult {
         let part = match self.on_disk(move |disk| disk.read(id, offset, PART_MAX)).await {
             Ok(part) => part,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -189,7 +195,7 @@ impl Files {
         Ok(Some(if self.machine().is_damaged(id) { Bytes::new() } else { part }))
     }
 
-    async fn read_store(&self, id: FileId, offset: u64) -> Found {
+    async fn read_store(&self, id: FileId, offset: u64) -> ReadResult {
         let Some(store) = self.store.as_ref().filter(|_| id.kind != FileKind::Log) else { return Ok(None) };
         let Some(file) = self.expected(id).await? else { return Ok(None) };
         let part = Box::pin(store.read(self.cluster(), file, offset)).await;
@@ -214,12 +220,12 @@ impl Files {
         let mut for_all = self.peers.voters().await;
         for_all.push(self.peers.me);
         let nodes = BTreeSet::from_iter(files.iter().map(|(named, _)| *named).chain(for_all.iter().copied()));
-        let looks = Vec::from_iter(nodes.into_iter().map(|node| {
+        let lookups = Vec::from_iter(nodes.into_iter().map(|node| {
             let asked = files.iter().filter(|(named, _)| *named == node || for_all.contains(&node));
-            self.look(node, asked.map(|(_, file)| *file).collect())
+            self.locate_at(node, asked.map(|(_, file)| *file).collect())
         }));
         let mut copies = BTreeMap::new();
-        for (id, held) in join_limited(CONCURRENT_NODES, looks).await.into_iter().flatten() {
+        for (id, held) in join_limited(CONCURRENT_NODES, lookups).await.into_iter().flatten() {
             let is_safe = held == FileLocation::Stored || copies.contains_key(&id);
             copies.insert(id, if is_safe { Copies::Safe } else { Copies::One });
         }
@@ -227,7 +233,7 @@ impl Files {
     }
 
     /// Returns the location of each of these files that a node has, on its disk or in its output store.
-    async fn look(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
+    async fn locate_at(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
         let mut found = BTreeMap::new();
         for batch in files.chunks(BATCH) {
             let Ok(places) = self.have(node, batch.to_vec(), Intent::Look).await else { break };
@@ -237,18 +243,18 @@ impl Files {
     }
 }
 
-fn is_part(found: &Found) -> bool {
+fn is_part(found: &ReadResult) -> bool {
     matches!(found, Ok(Some(part)) if !part.is_empty())
 }
 
 /// Returns the more useful of two results, or the first if they rank equally. A part ranks above an error (the file may
 /// still exist), an error above a damaged file, and a damaged file above a missing one.
-fn best_of(first: Found, second: Found) -> Found {
-    let rank = |found: &Found| (is_part(found), found.is_err(), matches!(found, Ok(Some(_))));
+fn best_of(first: ReadResult, second: ReadResult) -> ReadResult {
+    let rank = |found: &ReadResult| (is_part(found), found.is_err(), matches!(found, Ok(Some(_))));
     if rank(&second) > rank(&first) { second } else { first }
 }
 
-fn stored_answer(found: Found) -> Result<StoredAnswer, String> {
+fn stored_answer(found: ReadResult) -> Result<StoredAnswer, String> {
     Ok(found?.map_or(StoredAnswer::NoFile, StoredAnswer::Part))
 }
 
@@ -267,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_file_is_lost_or_damaged_only_if_all_places_have_answered() {
-        let rising: [Found; 4] = [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), Ok(Some("text".into()))];
+        let rising: [ReadResult; 4] = [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), Ok(Some("text".into()))];
         for pair in rising.windows(2) {
             assert_eq!(best_of(pair[0].clone(), pair[1].clone()), pair[1]);
             assert_eq!(best_of(pair[1].clone(), pair[0].clone()), pair[1]);

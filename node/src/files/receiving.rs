@@ -62,7 +62,7 @@ impl Files {
         if !self.foreign_attempts(caller, &[file]).await?.is_empty() {
             return Err(format!("the attempt {} has not run on the sender", file.id.attempt));
         }
-        let Ok(permit) = timeout(TURN_TIMEOUT, self.incoming_writes.acquire()).await else {
+        let Ok(permit) = timeout(DISK_WAIT, self.incoming_writes.acquire()).await else {
             return Ok(FileAnswer::Busy);
         };
         self.delete_if_damaged(file.id).await.map_err(|error| format!("cannot replace {}: {error}", file.id))?;
@@ -106,9 +106,11 @@ impl Files {
         }
         let unproved = files.iter().filter(|file| !self.machine().is_partner(file.id, caller.process()));
         let attempts = BTreeSet::from_iter(unproved.map(|file| file.id.attempt));
-        Box::pin(records::foreign(&self.peers.client, caller.node, attempts)).await.map_err(|error| error.to_string())
+        Box::pin(records::foreign_attempts(&self.peers.client, caller.node, attempts))
+            .await
+            .map_err(|error| error.to_string())
     }
 }
 
 /// Time for which a part waits for the disk before the node responds with `Busy`.
-const TURN_TIMEOUT: Duration = Duration::from_secs(1);
+const DISK_WAIT: Duration = Duration::from_secs(1);

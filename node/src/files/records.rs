@@ -118,7 +118,7 @@ pub(super) async fn file(client: &Client, id: FileId) -> Result<Option<FileRef>,
 }
 
 /// Returns the attempts for which neither the task's record nor the history shows that they ran on `node`.
-pub(super) async fn foreign(
+pub(super) async fn foreign_attempts(
     client: &Client,
     node: NodeId,
     mut attempts: BTreeSet<Attempt>,
@@ -129,7 +129,7 @@ pub(super) async fn foreign(
         attempts.retain(|it| records.get(&it.task).is_none_or(|record| !record.runs.contains(&(it.number, node))));
     }
     for attempt in attempts.clone() {
-        let task = past(client, attempt.task).await?;
+        let task = past_task(client, attempt.task).await?;
         if task.is_some_and(|task| task.node == Some(node) && task.attempts == attempt.number) {
             attempts.remove(&attempt);
         }
@@ -138,7 +138,7 @@ pub(super) async fn foreign(
 }
 
 /// Returns a task as the history lists it.
-pub(super) async fn past(client: &Client, task: TaskId) -> Result<Option<PastTask>, Error> {
+pub(super) async fn past_task(client: &Client, task: TaskId) -> Result<Option<PastTask>, Error> {
     let mut search = HistorySearch::new(1);
     search.task = Some(task);
     Ok(client.task_history(&search).await?.tasks.pop())

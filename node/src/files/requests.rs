@@ -88,7 +88,7 @@ impl Files {
                 page.map(|(tasks, next)| Response::Commands { tasks, next }).map_err(|it| it.to_string())?
             }
             Request::IsInHistory(task) => {
-                Response::Answer(records::past(client, task).await.map_err(|it| it.to_string())?.is_some())
+                Response::Answer(records::past_task(client, task).await.map_err(|it| it.to_string())?.is_some())
             }
         })
     }
@@ -129,7 +129,7 @@ impl Files {
     }
 
     async fn erase(&self, tasks: TaskSet, time: ClusterTime, includes_files: bool) -> Result<(), String> {
-        let history = self.history.obey(tasks.clone(), time).await;
+        let history = self.history.erase(tasks.clone(), time).await;
         if includes_files {
             let (logs, erased) = (self.logs.clone(), tasks.clone());
             let is_erased = move |task: &TaskId| erased.contains(*task);
@@ -156,7 +156,7 @@ impl Files {
         let (cluster, deadline) = (self.cluster(), Instant::now() + STORE_TIMEOUT);
         let look_up = |file| async move {
             let found = async {
-                if in_any_cluster { store.has(cluster, file).await } else { store.keeps(cluster, file).await }
+                if in_any_cluster { store.has(cluster, file).await } else { store.has_own_copy(cluster, file).await }
             };
             matches!(timeout_at(deadline, Box::pin(found)).await, Ok(Ok(true))).then_some(file)
         };

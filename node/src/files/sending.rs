@@ -54,7 +54,7 @@ impl Files {
         age: Duration,
         intent: Intent,
     ) -> Result<FileLocation, String> {
-        let (mut offset, mut advanced) = (0_u64, Instant::now());
+        let (mut offset, mut last_progress) = (0_u64, Instant::now());
         loop {
             let part = self.on_disk(move |disk| disk.read(file.id, offset, PUT_MAX)).await;
             let part = part.map_err(|error| format!("cannot read {}: {error}", file.id))?;
@@ -64,8 +64,8 @@ impl Files {
             self.step(Input::Progressed);
             match answer {
                 FileAnswer::Held(locations) if locations.len() == 1 => return Ok(locations[0]),
-                FileAnswer::Taken if !is_last => (offset, advanced) = (end, Instant::now()),
-                FileAnswer::Busy if advanced.elapsed() < BUSY_MAX => sleep(BUSY_PAUSE).await,
+                FileAnswer::Taken if !is_last => (offset, last_progress) = (end, Instant::now()),
+                FileAnswer::Busy if last_progress.elapsed() < BUSY_MAX => sleep(BUSY_PAUSE).await,
                 other => {
                     // The voter checks the hash with the last part, so the fault may be on this disk.
                     if is_last {
@@ -80,7 +80,7 @@ impl Files {
     /// Puts a file into the store, unless it is there.
     pub(super) async fn upload(&self, store: &Store, file: FileRef) -> Result<(), String> {
         let mut upload = Box::pin(async {
-            if store.keeps(self.cluster(), file).await == Ok(true) {
+            if store.has_own_copy(self.cluster(), file).await == Ok(true) {
                 return Ok(());
             }
             let local = self.on_disk(move |disk| disk.find(file.id)).await;

@@ -81,7 +81,7 @@ impl Files {
                 .on_disk(move |disk| disk.receive(sender, file, Duration::ZERO, Intent::Leave, offset, &part))
                 .await
             {
-                Err(error) if error.kind() == ErrorKind::WouldBlock && began.elapsed() < TURN_WAIT => {
+                Err(error) if error.kind() == ErrorKind::WouldBlock && began.elapsed() < DISK_WAIT => {
                     sleep(PAUSE).await;
                 }
                 Ok(true) => return self.on_disk(move |disk| disk.sync(&[file.id])).await.map(|()| true),
@@ -94,7 +94,7 @@ impl Files {
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);
         }
-        let file = self.upload_with(hash).await?;
+        let file = self.find_upload(hash).await?;
         let _claim = self.fetches.claim(file.id).await;
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);
@@ -104,7 +104,7 @@ impl Files {
             self.fetch(file).await?;
         }
         self.checked_uploads.insert(hash, file.id);
-        self.open_checked(hash).await.ok_or_else(|| unstored(ErrorKind::StorageFull.into()))
+        self.open_checked(hash).await.ok_or_else(|| write_error(ErrorKind::StorageFull.into()))
     }
 
     /// Returns true if the working directory of a command has recently run out of disk space.
@@ -119,7 +119,7 @@ impl Files {
     }
 
     /// Looks up the upload with this hash in the cluster.
-    async fn upload_with(&self, hash: UploadHash) -> Result<FileRef, TaskError> {
+    async fn find_upload(&self, hash: UploadHash) -> Result<FileRef, TaskError> {
         let found = records::uploads(&self.peers.client, &[UploadKey::Hash(hash)]).await;
         let found =
             found.map_err(|error| TaskError::retry(format!("cannot find the files of the command: {error}")))?;
@@ -129,8 +129,8 @@ impl Files {
     /// Copies an upload into the cache, from the store or from the voters.
     async fn fetch(&self, file: FileRef) -> Result<(), TaskError> {
         let unavailable = |why: &str| TaskError::retry(format!("cannot fetch the files of the command: {why}"));
-        self.delete_if_damaged(file.id).await.map_err(unstored)?;
-        let (me, mut offset, mut advanced) = (self.peers.me, 0, Instant::now());
+        self.delete_if_damaged(file.id).await.map_err(write_error)?;
+        let (me, mut offset, mut last_progress) = (self.peers.me, 0, Instant::now());
         loop {
             let obstacle = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
                 Ok(Some(part)) if !part.is_empty() => {
@@ -138,17 +138,17 @@ impl Files {
                     match self.on_disk(move |disk| disk.cache(me, file, offset, &part)).await {
                         Ok(true) => return Ok(()),
                         Ok(false) => {
-                            (offset, advanced) = (end, Instant::now());
+                            (offset, last_progress) = (end, Instant::now());
                             continue;
                         }
-                        Err(error) if error.kind() == ErrorKind::WouldBlock => unstored(error),
-                        Err(error) => return Err(unstored(error)),
+                        Err(error) if error.kind() == ErrorKind::WouldBlock => write_error(error),
+                        Err(error) => return Err(write_error(error)),
                     }
                 }
                 Ok(_) => return Err(unavailable(LOST)),
                 Err(why) => unavailable(&why),
             };
-            if advanced.elapsed() >= STALL_MAX {
+            if last_progress.elapsed() >= STALL_MAX {
                 return Err(obstacle);
             }
             sleep(PAUSE).await;
@@ -157,7 +157,7 @@ impl Files {
 }
 
 /// Returns the attempt's error for an upload that cannot be written to this node's disk.
-fn unstored(error: io::Error) -> TaskError {
+fn write_error(error: io::Error) -> TaskError {
     TaskError::unstored("cannot store the files of the command in the node's data directory", &error)
 }
 
@@ -179,7 +179,7 @@ const LOST: &str = "all their copies are lost or damaged; any command that sends
 const COPY_WAIT: Duration = Duration::from_secs(2);
 
 /// Time for which a client's part waits for the disk.
-const TURN_WAIT: Duration = Duration::from_secs(3);
+const DISK_WAIT: Duration = Duration::from_secs(3);
 
 /// Time without progress after which a fetch fails. A node that restarts returns within it.
 const STALL_MAX: Duration = Duration::from_secs(45);

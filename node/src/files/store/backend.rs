@@ -27,10 +27,10 @@ pub(super) trait Backend: Send + Sync {
     fn delete(&self, keys: Vec<String>) -> Pending<()>;
 
     /// Lists the names in a directory, at most [`PAGE`] at a time.
-    fn list(self: Arc<Self>, folder: String) -> Pages;
+    fn list(self: Arc<Self>, directory: String) -> Pages;
 
     /// Lists the top-level directories. Each cluster that uses the store has one.
-    fn folders(&self) -> Pending<Vec<String>>;
+    fn directories(&self) -> Pending<Vec<String>>;
 
     /// Reads the credentials again, if there are any. Waits for the disk.
     fn reload(&self) -> Result<(), String> {

@@ -29,7 +29,7 @@ impl StoreFault {
         [Self::Away, Self::Full, Self::Denied, Self::Unshared].into_iter().find(|fault| fault.as_str() == word)
     }
 
-    pub(super) fn of(error: &io::Error) -> Self {
+    pub(super) fn from_error(error: &io::Error) -> Self {
         match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge => Self::Full,
             ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => Self::Denied,

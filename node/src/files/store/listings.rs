@@ -8,7 +8,7 @@ use protocol::ClusterId;
 use protocol::files::StoredObject;
 
 use super::probes::PROBE;
-use super::{Store, TIMEOUT, object_name, parse_object_name, within};
+use super::{Store, TIMEOUT, object_name, parse_object_name, with_timeout};
 
 impl Store {
     /// Returns the next page of a listing, or `None` at its end. Deletes the probes that nodes have left behind.
@@ -21,7 +21,7 @@ impl Store {
         let open = self.listings.lock().remove(&listing);
         let begun = is_first.then(|| self.backend.clone().list(cluster.to_string()));
         let mut pages = begun.or(open).ok_or("the listing of the store has expired")?;
-        let page = within(TIMEOUT, pages.try_next()).await.map_err(|error| self.explain(&error))?;
+        let page = with_timeout(TIMEOUT, pages.try_next()).await.map_err(|error| self.explain(&error))?;
         let Some(names) = page else { return Ok(None) };
         self.delete_names(cluster, names.iter().filter(|name| name.starts_with(PROBE)).cloned().collect()).await?;
         let mut listings = self.listings.lock();
@@ -42,12 +42,12 @@ impl Store {
             return Ok(());
         }
         let keys = names.iter().map(|name| format!("{cluster}/{name}")).collect();
-        within(DELETE_TIMEOUT, self.backend.delete(keys)).await.map_err(|error| self.explain(&error))
+        with_timeout(DELETE_TIMEOUT, self.backend.delete(keys)).await.map_err(|error| self.explain(&error))
     }
 
     /// Records the fault behind an error, and returns a message for it.
     fn explain(&self, error: &io::Error) -> String {
-        self.fail(error);
+        self.record_fault(error);
         format!("the store cannot be used: {error}")
     }
 }

@@ -13,13 +13,13 @@
 mod backend;
 mod downloads;
 mod fault;
-mod folder;
 mod listings;
 mod probes;
 #[cfg(feature = "s3")]
 mod s3;
 #[cfg(any(feature = "s3", test))]
 mod settings;
+mod shared_directory;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -42,7 +42,7 @@ use tokio::sync::watch;
 use self::backend::{Backend, Pages, Pending};
 use self::downloads::{Download, Downloads};
 pub(crate) use self::fault::StoreFault;
-use self::folder::Folder;
+use self::shared_directory::SharedDirectory;
 use self::source::Source;
 
 /// The store of a node. Cheap to clone.
@@ -52,7 +52,7 @@ pub(crate) struct Store {
     downloads: Arc<Downloads>,
     fault: watch::Sender<Option<StoreFault>>,
     /// The directories of other clusters, if they were listed since the last probe.
-    siblings: Arc<Mutex<Option<Vec<String>>>>,
+    other_clusters: Arc<Mutex<Option<Vec<String>>>>,
     /// The listings that have further pages, by their numbers.
     listings: Arc<Mutex<BTreeMap<u64, Pages>>>,
 }
@@ -64,7 +64,7 @@ impl Store {
         let backend: Arc<dyn Backend> = match (place.split_once("://"), config) {
             (None, _) => {
                 let root = std::path::absolute(paths::expand_home(place).map_err(wrong)?);
-                Arc::new(Folder::new(root.map_err(|error| wrong(error.to_string()))?))
+                Arc::new(SharedDirectory::new(root.map_err(|error| wrong(error.to_string()))?))
             }
             #[cfg(feature = "s3")]
             (Some(("s3", path)), Some(config)) => {
@@ -83,15 +83,15 @@ impl Store {
                     .hint("name a directory, or a bucket as s3://BUCKET/PREFIX"));
             }
         };
-        Ok(Self::of(backend))
+        Ok(Self::with_backend(backend))
     }
 
-    fn of(backend: Arc<dyn Backend>) -> Self {
+    fn with_backend(backend: Arc<dyn Backend>) -> Self {
         Self {
             backend,
             downloads: Arc::new(Downloads::new()),
             fault: watch::Sender::new(None),
-            siblings: Arc::default(),
+            other_clusters: Arc::default(),
             listings: Arc::default(),
         }
     }
@@ -108,22 +108,22 @@ impl Store {
         self.fault().map_or(Ok(()), Err)?;
         let key = format!("{cluster}/{}", name_of(file));
         let upload = async { self.backend.put(key, Source::open(from, file).await?).await };
-        match within(TIMEOUT + Duration::from_secs(file.bytes / RATE_MIN), upload).await {
+        match with_timeout(TIMEOUT + Duration::from_secs(file.bytes / RATE_MIN), upload).await {
             Err(error) if error.kind() == source::UNUSABLE => {
                 tracing::debug!(file = %file.id, %error, "a local file cannot be stored");
                 Err(StoreFault::Away)
             }
-            stored => stored.map_err(|error| self.fail(&error)),
+            stored => stored.map_err(|error| self.record_fault(&error)),
         }
     }
 
     /// Returns true if the directory of this cluster has the file. Only that counts as a second copy: if another
     /// cluster has an object with the same bytes, it deletes that object together with its own task.
-    pub(crate) async fn keeps(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
-        match within(TIMEOUT, self.backend.length(format!("{cluster}/{}", name_of(file)))).await {
+    pub(crate) async fn has_own_copy(&self, cluster: ClusterId, file: FileRef) -> Result<bool, StoreFault> {
+        match with_timeout(TIMEOUT, self.backend.length(format!("{cluster}/{}", name_of(file)))).await {
             Ok(length) => Ok(length == file.bytes),
             Err(error) if is_absent(&error) => Ok(false),
-            Err(error) => Err(self.fail(&error)),
+            Err(error) => Err(self.record_fault(&error)),
         }
     }
 
@@ -154,7 +154,7 @@ impl Store {
     /// Reads the next part from an open download. A failure does not count as a fault of the store, which may have
     /// closed the idle connection.
     async fn resume(&self, file: FileRef, offset: u64) -> Option<(Bytes, Download)> {
-        within(TIMEOUT, self.downloads.take(file, offset)?.read_part()).await.ok()
+        with_timeout(TIMEOUT, self.downloads.take(file, offset)?.read_part()).await.ok()
     }
 
     /// Tries a request with the file's key in this cluster's directory, and then in the other clusters' directories.
@@ -170,8 +170,8 @@ impl Store {
                 Err(error) if is_absent(&error) => {}
                 found => return found.map(Some),
             }
-            for sibling in self.siblings_of(cluster).await? {
-                match request(format!("{sibling}/{name}")).await {
+            for other_cluster in self.other_cluster_directories(cluster).await? {
+                match request(format!("{other_cluster}/{name}")).await {
                     // The other cluster may belong to another user.
                     Err(error) if is_absent(&error) || error.kind() == ErrorKind::PermissionDenied => {}
                     found => return found.map(Some),
@@ -179,24 +179,24 @@ impl Store {
             }
             Ok(None)
         };
-        within(TIMEOUT, search).await.map_err(|error| self.fail(&error))
+        with_timeout(TIMEOUT, search).await.map_err(|error| self.record_fault(&error))
     }
 
     /// Returns the directories of the other clusters in the store.
-    async fn siblings_of(&self, cluster: ClusterId) -> io::Result<Vec<String>> {
-        if let Some(known) = self.siblings.lock().clone() {
+    async fn other_cluster_directories(&self, cluster: ClusterId) -> io::Result<Vec<String>> {
+        if let Some(known) = self.other_clusters.lock().clone() {
             return Ok(known);
         }
-        let (own, mut folders) = (cluster.to_string(), self.backend.folders().await?);
-        folders.retain(|name| *name != own && is_hex(name, size_of::<ClusterId>()));
-        folders.truncate(SIBLINGS_MAX);
-        *self.siblings.lock() = Some(folders.clone());
-        Ok(folders)
+        let (own, mut directories) = (cluster.to_string(), self.backend.directories().await?);
+        directories.retain(|name| *name != own && is_hex(name, size_of::<ClusterId>()));
+        directories.truncate(OTHER_CLUSTERS_MAX);
+        *self.other_clusters.lock() = Some(directories.clone());
+        Ok(directories)
     }
 
     /// Records the fault behind an error, and logs it if it is new.
-    fn fail(&self, error: &io::Error) -> StoreFault {
-        let fault = StoreFault::of(error);
+    fn record_fault(&self, error: &io::Error) -> StoreFault {
+        let fault = StoreFault::from_error(error);
         if self.fault.send_replace(Some(fault)) != Some(fault) {
             tracing::warn!(fault = fault.as_str(), %error, "the store cannot be used: outputs stay on the nodes");
         }
@@ -228,7 +228,7 @@ fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
-async fn within<T>(limit: Duration, request: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+async fn with_timeout<T>(limit: Duration, request: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     tokio::time::timeout(limit, request).await?
 }
 
@@ -239,4 +239,4 @@ const TIMEOUT: Duration = Duration::from_secs(15);
 const RATE_MIN: u64 = 256 << 10;
 
 /// Maximum number of other clusters in whose directories a reader looks.
-const SIBLINGS_MAX: usize = 16;
+const OTHER_CLUSTERS_MAX: usize = 16;

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
 use super::source::Source;
-use super::{Store, StoreFault, TIMEOUT, within};
+use super::{Store, StoreFault, TIMEOUT, with_timeout};
 
 impl Store {
     /// Probes the store for as long as the node runs.
@@ -34,14 +34,14 @@ impl Store {
                 tracing::warn!("the old keys of the store stay in use: {why}");
             }
         }
-        *self.siblings.lock() = None;
+        *self.other_clusters.lock() = None;
         let key = format!("{cluster}/{PROBE}{me}");
         let trial = async {
-            self.backend.put(key.clone(), Source::of(&[0; PROBE_BYTES])).await?;
+            self.backend.put(key.clone(), Source::from_bytes(&[0; PROBE_BYTES])).await?;
             self.backend.delete(vec![key]).await
         };
-        if let Err(error) = within(TIMEOUT, trial).await {
-            self.fail(&error);
+        if let Err(error) = with_timeout(TIMEOUT, trial).await {
+            self.record_fault(&error);
         } else if self.fault.send_replace(None).is_some() {
             tracing::info!("the store works again");
         }

@@ -106,12 +106,12 @@ impl Backend for Bucket {
         Box::pin(results.try_collect::<()>())
     }
 
-    fn list(self: Arc<Self>, folder: String) -> Pages {
-        let names = self.client().list(Some(&self.locate(&folder))).map_ok(|object| name_of(&object.location));
+    fn list(self: Arc<Self>, directory: String) -> Pages {
+        let names = self.client().list(Some(&self.locate(&directory))).map_ok(|object| name_of(&object.location));
         names.try_chunks(PAGE).map_err(|error| failure(error.1)).boxed()
     }
 
-    fn folders(&self) -> Pending<Vec<String>> {
+    fn directories(&self) -> Pending<Vec<String>> {
         let (client, prefix) = (self.client(), self.prefix.clone());
         Box::pin(async move {
             let listed = client.list_with_delimiter(Some(&prefix)).await.map_err(failure)?;
@@ -144,8 +144,8 @@ fn client_for(bucket: &str, config: &Path, variables: &Variables) -> Result<(Ama
 }
 
 async fn upload(client: AmazonS3, location: Location, source: Source) -> io::Result<()> {
-    if source.left() <= PART {
-        let (whole, _room, _) = next_part(source, PART).await?;
+    if source.remaining() <= PART {
+        let (whole, _permit, _) = next_part(source, PART).await?;
         return client.put(&location, whole).await.map(drop).map_err(failure);
     }
     let mut upload = client.put_multipart(&location).await.map_err(failure)?;
@@ -158,9 +158,9 @@ async fn upload(client: AmazonS3, location: Location, source: Source) -> io::Res
 }
 
 async fn send_parts(upload: &mut Box<dyn MultipartUpload>, mut source: Source) -> io::Result<()> {
-    let length = PART.max(source.left().div_ceil(PARTS_MAX));
-    while source.left() > 0 {
-        let (part, _room, rest) = next_part(source, length).await?;
+    let length = PART.max(source.remaining().div_ceil(PARTS_MAX));
+    while source.remaining() > 0 {
+        let (part, _permit, rest) = next_part(source, length).await?;
         upload.put_part(part).await.map_err(failure)?;
         source = rest;
     }
@@ -170,11 +170,11 @@ async fn send_parts(upload: &mut Box<dyn MultipartUpload>, mut source: Source) -
 /// Waits for memory, and returns at most `max` bytes, the permit for them, and the rest.
 async fn next_part(mut source: Source, max: u64) -> io::Result<(PutPayload, SemaphorePermit<'static>, Source)> {
     static BUFFERS: Semaphore = Semaphore::const_new(BUFFERS_MAX as usize);
-    let length = source.left().min(max);
-    let room = BUFFERS.acquire_many(length.min(BUFFERS_MAX) as u32).await.map_err(io::Error::other)?;
+    let length = source.remaining().min(max);
+    let permit = BUFFERS.acquire_many(length.min(BUFFERS_MAX) as u32).await.map_err(io::Error::other)?;
     // The allocator keeps freed memory for each thread, so the threads that read must not allocate the parts.
     let mut part = Vec::<u8>::with_capacity(length as usize);
-    spawn_blocking(move || source.read_part(&mut part, max).map(|()| (PutPayload::from(part), room, source))).await?
+    spawn_blocking(move || source.read_part(&mut part, max).map(|()| (PutPayload::from(part), permit, source))).await?
 }
 
 fn name_of(location: &Location) -> String {

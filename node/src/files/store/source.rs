@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 /// A reader for content with a known length and hash. If the content differs from them, reading the last part fails.
 pub(super) struct Source {
     reader: Box<dyn Read + Send>,
-    left: u64,
+    remaining: u64,
     hash: Sha256,
     expected: [u8; 32],
 }
@@ -19,27 +19,27 @@ pub(super) struct Source {
 impl Source {
     pub(super) async fn open(path: PathBuf, file: FileRef) -> io::Result<Self> {
         let reader = spawn_blocking(move || File::open(path)).await?.map_err(unusable)?;
-        Ok(Self { reader: Box::new(reader), left: file.bytes, hash: Sha256::new(), expected: file.sha256 })
+        Ok(Self { reader: Box::new(reader), remaining: file.bytes, hash: Sha256::new(), expected: file.sha256 })
     }
 
-    pub(super) fn of(content: &'static [u8]) -> Self {
+    pub(super) fn from_bytes(content: &'static [u8]) -> Self {
         let expected = Sha256::digest(content).into();
-        Self { reader: Box::new(content), left: content.len() as u64, hash: Sha256::new(), expected }
+        Self { reader: Box::new(content), remaining: content.len() as u64, hash: Sha256::new(), expected }
     }
 
     /// Returns the number of unread bytes.
-    pub(super) fn left(&self) -> u64 {
-        self.left
+    pub(super) fn remaining(&self) -> u64 {
+        self.remaining
     }
 
     /// Replaces the content of `part` with the next bytes, at most `max`. Waits for the disk.
     pub(super) fn read_part(&mut self, part: &mut Vec<u8>, max: u64) -> io::Result<()> {
-        let length = self.left.min(max);
+        let length = self.remaining.min(max);
         part.resize(length as usize, 0);
         self.reader.read_exact(part).map_err(unusable)?;
         self.hash.update(part.as_slice());
-        self.left -= length;
-        if self.left == 0 && self.hash.clone().finalize()[..] != self.expected[..] {
+        self.remaining -= length;
+        if self.remaining == 0 && self.hash.clone().finalize()[..] != self.expected[..] {
             return Err(io::Error::new(UNUSABLE, "its content has another hash"));
         }
         Ok(())

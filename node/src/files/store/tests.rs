@@ -20,15 +20,15 @@ struct Setup {
     root: PathBuf,
     local: PathBuf,
     file: FileRef,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 fn setup() -> Setup {
-    let folder = tempfile::tempdir().unwrap();
-    let (root, local) = (folder.path().join("store"), folder.path().join("local"));
+    let directory = tempfile::tempdir().unwrap();
+    let (root, local) = (directory.path().join("store"), directory.path().join("local"));
     fs::create_dir(&root).and_then(|()| fs::write(&local, "text")).unwrap();
     let file = file_of(b"text");
-    Setup { store: Store::new(root.to_str().unwrap(), None).unwrap(), root, local, file, _folder: folder }
+    Setup { store: Store::new(root.to_str().unwrap(), None).unwrap(), root, local, file, _directory: directory }
 }
 
 pub(super) fn file_of(content: &[u8]) -> FileRef {
@@ -54,7 +54,7 @@ pub(super) async fn read_from(store: &Store, file: FileRef, offset: u64) -> Vec<
 
 #[tokio::test]
 async fn readers_at_different_offsets_get_their_own_parts() {
-    let Setup { store, local, _folder, .. } = setup();
+    let Setup { store, local, _directory, .. } = setup();
     let content = pattern(3 * PART_MAX + 5);
     let file = file_of(&content);
     fs::write(&local, &content).unwrap();
@@ -68,30 +68,30 @@ async fn readers_at_different_offsets_get_their_own_parts() {
 }
 
 #[tokio::test]
-async fn a_file_gets_the_group_of_the_root_even_if_its_folder_lacks_the_setgid_bit() {
-    let Setup { store, root, local, file, _folder } = setup();
-    let folder = root.join(OWN.to_string());
-    fs::create_dir(&folder).unwrap();
+async fn a_file_gets_the_group_of_the_root_even_if_its_directory_lacks_the_setgid_bit() {
+    let Setup { store, root, local, file, _directory } = setup();
+    let directory = root.join(OWN.to_string());
+    fs::create_dir(&directory).unwrap();
     // Only root can choose any group. For other users, the test runs with their own.
     let _ = chown(&root, None, Some(61_000));
     fs::set_permissions(&root, fs::Permissions::from_mode(0o2770)).unwrap();
     store.put(OWN, file, local).await.unwrap();
-    assert_eq!(folder.join(name_of(file)).metadata().unwrap().gid(), root.metadata().unwrap().gid());
+    assert_eq!(directory.join(name_of(file)).metadata().unwrap().gid(), root.metadata().unwrap().gid());
 }
 
 #[test]
 fn a_sync_is_repeated_only_if_the_file_system_lacks_the_call() {
     let errors = [Errno::NOTSUP, Errno::NOTTY, Errno::IO, Errno::NOSPC];
-    assert_eq!(errors.map(|errno| folder::is_unsupported(&errno.into())), [true, true, false, false]);
+    assert_eq!(errors.map(|errno| shared_directory::is_unsupported(&errno.into())), [true, true, false, false]);
 }
 
 #[tokio::test]
 async fn a_cluster_and_its_successor_find_a_file_by_its_hash() {
-    let Setup { store, root, local, file, _folder } = setup();
+    let Setup { store, root, local, file, _directory } = setup();
     fs::set_permissions(&root, fs::Permissions::from_mode(0o770)).unwrap();
     store.put(OWN, file, local).await.unwrap();
     for cluster in [ClusterId(2), OWN] {
-        assert_eq!(store.keeps(cluster, file).await, Ok(cluster == OWN));
+        assert_eq!(store.has_own_copy(cluster, file).await, Ok(cluster == OWN));
         assert_eq!(store.read(cluster, file, 1).await, Ok(Some(Bytes::from("ext"))));
         assert_eq!(store.read(cluster, file, 4).await, Ok(Some(Bytes::new())));
         assert_eq!(store.has(cluster, FileRef { sha256: [0; 32], ..file }).await, Ok(false));
@@ -104,7 +104,7 @@ async fn a_cluster_and_its_successor_find_a_file_by_its_hash() {
 
 #[tokio::test]
 async fn a_damaged_file_is_not_stored_and_is_no_fault_of_the_store() {
-    let Setup { store, root, local, file, _folder } = setup();
+    let Setup { store, root, local, file, _directory } = setup();
     for content in ["test", "tex"] {
         fs::write(&local, content).unwrap();
         assert!(store.put(OWN, file, local.clone()).await.is_err());
@@ -115,7 +115,7 @@ async fn a_damaged_file_is_not_stored_and_is_no_fault_of_the_store() {
 
 #[tokio::test]
 async fn a_missing_root_is_a_fault_until_a_probe_finds_it() {
-    let Setup { store, root, local, file, _folder } = setup();
+    let Setup { store, root, local, file, _directory } = setup();
     fs::remove_dir(&root).unwrap();
     store.probe(OWN, NodeId(1)).await;
     assert_eq!(store.read(OWN, file, 0).await, Err(StoreFault::Away));
@@ -127,7 +127,7 @@ async fn a_missing_root_is_a_fault_until_a_probe_finds_it() {
 
 #[tokio::test]
 async fn a_listing_removes_only_leftovers() {
-    let Setup { store, root, local, file, _folder } = setup();
+    let Setup { store, root, local, file, _directory } = setup();
     assert_eq!(store.list_page(OWN, 1, true).await, Ok(None));
     store.probe(OWN, NodeId(1)).await;
     let paths =

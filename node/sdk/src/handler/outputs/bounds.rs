@@ -23,16 +23,16 @@ pub(super) struct CopyBound {
 impl CopyBound {
     /// Returns true if the directory stays within `max` bytes after a file of `bytes` is added.
     pub(super) fn admits(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) -> bool {
-        let (begin, fits) = (Instant::now(), |space: u64| space + space_of(bytes) <= max);
+        let (begin, fits) = (Instant::now(), |space: u64| space + disk_space(bytes) <= max);
         if self.next_count.is_none_or(|next| next <= begin && !fits(self.space)) {
-            self.space = dirs.list(OutputDir::Copies).map(|file| space_of(file.bytes)).sum();
-            self.next_count = Some(begin + begin.elapsed() * COUNT_INTERVAL);
+            self.space = dirs.list(OutputDir::Copies).map(|file| disk_space(file.bytes)).sum();
+            self.next_count = Some(begin + begin.elapsed() * COUNT_INTERVAL_FACTOR);
         }
         fits(self.space)
     }
 
     pub(super) fn add(&mut self, bytes: u64) {
-        self.space += space_of(bytes);
+        self.space += disk_space(bytes);
     }
 }
 
@@ -40,23 +40,23 @@ impl CopyBound {
 #[derive(Debug, Default)]
 pub(super) struct LogBound {
     /// The running totals of bytes and of files. `None` before the first count.
-    sum: Option<(u64, u64)>,
+    totals: Option<(u64, u64)>,
     /// The time of the last deletion, and the age that the youngest deleted log had at that time.
-    removed: Option<(Instant, Duration)>,
+    last_deletion: Option<(Instant, Duration)>,
 }
 
 impl LogBound {
     /// Returns true if a log of this age is at least as old as a log that was already deleted for lack of space. Such a
     /// log is refused, because otherwise two full nodes would send it back and forth forever.
     pub(super) fn is_too_old(&self, age: Duration) -> bool {
-        self.removed.is_some_and(|(when, youngest)| age >= youngest + when.elapsed())
+        self.last_deletion.is_some_and(|(when, youngest)| age >= youngest + when.elapsed())
     }
 
     /// Counts a new log, and deletes old logs if the directory would exceed `max` bytes or [`LOGS_MAX`] files.
     pub(super) fn add(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) {
-        let known = self.sum.filter(|&(space, files)| space + space_of(bytes) <= max && files < LOGS_MAX);
-        let (space, files) = known.unwrap_or_else(|| self.trim(dirs, max.saturating_sub(space_of(bytes))));
-        self.sum = Some((space + space_of(bytes), files + 1));
+        let known = self.totals.filter(|&(space, files)| space + disk_space(bytes) <= max && files < LOGS_MAX);
+        let (space, files) = known.unwrap_or_else(|| self.trim(dirs, max.saturating_sub(disk_space(bytes))));
+        self.totals = Some((space + disk_space(bytes), files + 1));
     }
 
     /// Deletes the oldest logs until a 16th of each limit is free, so that the next count is not needed soon. Returns
@@ -64,25 +64,25 @@ impl LogBound {
     fn trim(&mut self, dirs: &OutputDirs, max: u64) -> (u64, u64) {
         let (now, mut logs) = (Instant::now(), Vec::from_iter(dirs.list(OutputDir::FailedLogs)));
         logs.order_by_key(|log| log.age);
-        let mut space: u64 = logs.iter().map(|log| space_of(log.bytes)).sum();
+        let mut space: u64 = logs.iter().map(|log| disk_space(log.bytes)).sum();
         while (space > max - max / 16 || logs.len() as u64 > LOGS_MAX - LOGS_MAX / 16)
             && let Some(oldest) = logs.pop()
         {
             let _ = fs::remove_file(&oldest.path);
-            space -= space_of(oldest.bytes);
-            self.removed = Some((now, oldest.age));
+            space -= disk_space(oldest.bytes);
+            self.last_deletion = Some((now, oldest.age));
         }
         (space, logs.len() as u64)
     }
 }
 
 /// Returns the disk space of a file of this length, assuming blocks of 4 KiB.
-pub(super) fn space_of(bytes: u64) -> u64 {
+pub(super) fn disk_space(bytes: u64) -> u64 {
     bytes.next_multiple_of(4096)
 }
 
 /// The minimum interval between two counts of the copies, as a multiple of the time that the last count took.
-const COUNT_INTERVAL: u32 = 20;
+const COUNT_INTERVAL_FACTOR: u32 = 20;
 
 /// Maximum number of failed logs.
 const LOGS_MAX: u64 = 100_000;

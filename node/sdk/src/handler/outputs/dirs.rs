@@ -37,22 +37,22 @@ pub(super) struct OutputDirs {
     /// The output directories whose entries in the parent directory this process has synced.
     durable: Mutex<Vec<OutputDir>>,
     /// Ensures that the drafts of earlier processes are removed only once.
-    cleared: Once,
+    old_drafts_cleared: Once,
 }
 
 impl OutputDirs {
     pub(super) fn new(data: Option<PathBuf>) -> Self {
-        Self { data, temporary: Mutex::default(), durable: Mutex::default(), cleared: Once::new() }
+        Self { data, temporary: Mutex::default(), durable: Mutex::default(), old_drafts_cleared: Once::new() }
     }
 
     /// Returns the parent of the output directories.
     pub(super) fn root(&self) -> io::Result<PathBuf> {
-        let temporary = || self.temporary.lock().as_ref().map(|folder| folder.path().to_owned());
+        let temporary = || self.temporary.lock().as_ref().map(|directory| directory.path().to_owned());
         self.data.clone().or_else(temporary).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     pub(super) fn path(&self, dir: OutputDir, id: FileId) -> io::Result<PathBuf> {
-        Ok(self.folder(dir)?.join(id.to_string()))
+        Ok(self.dir_path(dir)?.join(id.to_string()))
     }
 
     /// Lists the files of a directory, and skips the entries that cannot be read.
@@ -62,7 +62,7 @@ impl OutputDirs {
 
     /// Lists all files of a directory, or fails. A missing directory has no files.
     pub(super) fn list_all(&self, dir: OutputDir) -> io::Result<Vec<LocalFile>> {
-        match self.folder(dir).and_then(fs::read_dir) {
+        match self.dir_path(dir).and_then(fs::read_dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
             entries => {
                 entries?.filter_map(|entry| entry.map(|it| LocalFile::from_entry(&it, dir)).transpose()).collect()
@@ -94,10 +94,10 @@ impl OutputDirs {
                 temporary.insert(TemporaryDirectory::new()?).warn_if_in_memory();
             }
         }
-        let folder = self.folder(dir)?;
-        match fs::create_dir(&folder) {
+        let directory = self.dir_path(dir)?;
+        match fs::create_dir(&directory) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-            _ => Ok(folder),
+            _ => Ok(directory),
         }
     }
 
@@ -109,7 +109,7 @@ impl OutputDirs {
 
     /// Removes the drafts of earlier processes.
     pub(super) fn clear_old_drafts(&self) {
-        self.cleared.call_once(|| {
+        self.old_drafts_cleared.call_once(|| {
             let entries = OutputDir::ALL.into_iter().flat_map(|dir| self.entries(dir));
             for draft in entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(DRAFT_PREFIX)) {
                 let _ = fs::remove_file(draft.path());
@@ -122,13 +122,13 @@ impl OutputDirs {
     }
 
     /// Returns true if the files outlive the process. Otherwise there is no need to sync them.
-    pub(super) fn is_lasting(&self) -> bool {
+    pub(super) fn is_persistent(&self) -> bool {
         self.data.is_some()
     }
 
     /// Syncs an output directory, so that the names of its files are durable.
     pub(super) fn sync(&self, dir: OutputDir) -> io::Result<()> {
-        File::open(self.folder(dir)?)?.sync_all()?;
+        File::open(self.dir_path(dir)?)?.sync_all()?;
         if !self.durable.lock().contains(&dir) {
             File::open(self.root()?)?.sync_all()?;
             self.durable.lock().push(dir);
@@ -137,16 +137,16 @@ impl OutputDirs {
     }
 
     fn entries(&self, dir: OutputDir) -> impl Iterator<Item = DirEntry> + Send + use<> {
-        self.folder(dir).and_then(fs::read_dir).into_iter().flatten().flatten()
+        self.dir_path(dir).and_then(fs::read_dir).into_iter().flatten().flatten()
     }
 
-    fn folder(&self, dir: OutputDir) -> io::Result<PathBuf> {
-        Ok(self.root()?.join(worth(dir).folder()))
+    fn dir_path(&self, dir: OutputDir) -> io::Result<PathBuf> {
+        Ok(self.root()?.join(eviction_class(dir).folder()))
     }
 }
 
 /// Returns the eviction class of a directory, which also determines the directory's name.
-fn worth(dir: OutputDir) -> Worth {
+fn eviction_class(dir: OutputDir) -> Worth {
     match dir {
         OutputDir::Own => Worth::Output,
         OutputDir::Copies => Worth::Copy,
@@ -162,7 +162,13 @@ impl LocalFile {
     }
 
     fn at(path: PathBuf, dir: OutputDir, id: FileId) -> Option<Self> {
-        let about = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
-        Some(Self { id, dir, bytes: about.len(), age: about.modified().ok()?.elapsed().unwrap_or_default(), path })
+        let metadata = fs::metadata(&path).ok().filter(fs::Metadata::is_file)?;
+        Some(Self {
+            id,
+            dir,
+            bytes: metadata.len(),
+            age: metadata.modified().ok()?.elapsed().unwrap_or_default(),
+            path,
+        })
     }
 }

@@ -14,7 +14,7 @@ use protocol::files::{FileId, FileRef};
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 
-use super::bounds::space_of;
+use super::bounds::disk_space;
 
 /// The unfinished transfers to this node. The mutex around this value admits one writer at a time.
 #[derive(Debug)]
@@ -23,7 +23,7 @@ pub(super) struct IncomingTransfers {
     /// The number of bytes written since the last sync.
     unsynced: u64,
     /// The end of the pause after that sync.
-    resumes: Instant,
+    paused_until: Instant,
 }
 
 /// A file of which only the first parts have arrived.
@@ -32,19 +32,19 @@ struct FileTransfer {
     draft: NamedTempFile,
     bytes: u64,
     hash: Sha256,
-    written: Instant,
+    last_write: Instant,
 }
 
 impl IncomingTransfers {
     pub(super) fn new() -> Self {
-        Self { transfers: HashMap::new(), unsynced: 0, resumes: Instant::now() }
+        Self { transfers: HashMap::new(), unsynced: 0, paused_until: Instant::now() }
     }
 
     /// Sleeps until the pause after the last sync has ended. Fails with `WouldBlock` if the request would then have
     /// waited for more than [`WAIT_MAX`].
-    pub(super) fn await_turn(&self, asked: Instant) -> io::Result<()> {
-        let pause = self.resumes.saturating_duration_since(Instant::now());
-        if asked.elapsed() + pause > WAIT_MAX {
+    pub(super) fn wait_for_throttle(&self, requested_at: Instant) -> io::Result<()> {
+        let pause = self.paused_until.saturating_duration_since(Instant::now());
+        if requested_at.elapsed() + pause > WAIT_MAX {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         std::thread::sleep(pause);
@@ -53,7 +53,7 @@ impl IncomingTransfers {
 
     /// Drops the transfers that have received no part for [`IDLE_MAX`].
     pub(super) fn expire(&mut self) {
-        self.transfers.retain(|_, transfer| transfer.written.elapsed() < IDLE_MAX);
+        self.transfers.retain(|_, transfer| transfer.last_write.elapsed() < IDLE_MAX);
     }
 
     /// Drops a transfer, if it exists.
@@ -68,7 +68,7 @@ impl IncomingTransfers {
             return Err(io::ErrorKind::WouldBlock.into());
         }
         self.transfers
-            .insert((from, id), FileTransfer { draft, bytes: 0, hash: Sha256::new(), written: Instant::now() });
+            .insert((from, id), FileTransfer { draft, bytes: 0, hash: Sha256::new(), last_write: Instant::now() });
         Ok(())
     }
 
@@ -85,8 +85,8 @@ impl IncomingTransfers {
         if offset == transfer.bytes {
             transfer.draft.write_all(part)?;
             transfer.hash.update(part);
-            (transfer.bytes, transfer.written) = (offset + part.len() as u64, Instant::now());
-            self.pace(transfer.draft.as_file(), part.len() as u64)?;
+            (transfer.bytes, transfer.last_write) = (offset + part.len() as u64, Instant::now());
+            self.throttle(transfer.draft.as_file(), part.len() as u64)?;
         }
         if transfer.bytes < file.bytes {
             self.transfers.insert((from, file.id), transfer);
@@ -100,14 +100,14 @@ impl IncomingTransfers {
 
     /// Starts to write new bytes to the disk, and syncs after every [`SYNC_EVERY`] bytes. One count covers all
     /// transfers, because the sync of one file also waits behind the bytes of the others.
-    fn pace(&mut self, file: &File, bytes: u64) -> io::Result<()> {
+    fn throttle(&mut self, file: &File, bytes: u64) -> io::Result<()> {
         platform::system().drop_cache(file);
-        self.unsynced += space_of(bytes);
+        self.unsynced += disk_space(bytes);
         if self.unsynced >= SYNC_EVERY {
             let begin = Instant::now();
             file.sync_data()?;
             self.unsynced = 0;
-            self.resumes = (begin + begin.elapsed() * 2).max(self.resumes + SYNC_INTERVAL);
+            self.paused_until = (begin + begin.elapsed() * 2).max(self.paused_until + SYNC_INTERVAL);
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ impl Drop for ScratchDirectory {
 /// Removes a directory with all its files, and logs a warning if any remain.
 pub(super) fn remove(directory: &Path) {
     let removed = fs::remove_dir_all(directory).or_else(|error| match error.kind() {
-        ErrorKind::PermissionDenied => open_up(directory).and_then(|()| fs::remove_dir_all(directory)),
+        ErrorKind::PermissionDenied => grant_owner_access(directory).and_then(|()| fs::remove_dir_all(directory)),
         _ => Err(error),
     });
     if let Err(error) = removed
@@ -43,7 +43,7 @@ pub(super) fn remove(directory: &Path) {
 }
 
 /// Gives the owner full access to a directory and to all directories in it. Follows no symbolic link.
-fn open_up(top: &Path) -> io::Result<()> {
+fn grant_owner_access(top: &Path) -> io::Result<()> {
     let mut directories = Vec::from_iter(fs::symlink_metadata(top)?.is_dir().then(|| top.to_owned()));
     while let Some(directory) = directories.pop() {
         // This fails for a directory of another user, which the second removal then reports.

@@ -72,13 +72,13 @@ impl OutputSpool {
 
     /// Starts to append bytes in the background. The caller must have awaited [`Self::settle`] since the last write.
     pub(crate) fn write(self, bytes: Vec<u8>) -> Self {
-        self.begin(bytes, false)
+        self.start_write(bytes, false)
     }
 
     /// Appends the last bytes, and waits until the file is durable.
     pub(crate) async fn finish(mut self, rest: Vec<u8>) -> Result<OutputFile, TaskError> {
         self.settle().await;
-        let PartialFile { node, attempt, bytes, hash, .. } = *match self.begin(rest, true) {
+        let PartialFile { node, attempt, bytes, hash, .. } = *match self.start_write(rest, true) {
             Self::Idle(draft) => draft,
             Self::Writing(write) => write.await??,
             Self::Failed(error) => return Err(error),
@@ -86,7 +86,7 @@ impl OutputSpool {
         Ok(OutputFile { node: node.to_string(), attempt: attempt.number, bytes, sha256: hex(&hash.finalize()) })
     }
 
-    fn begin(self, bytes: Vec<u8>, is_last: bool) -> Self {
+    fn start_write(self, bytes: Vec<u8>, is_last: bool) -> Self {
         assert!(!matches!(self, Self::Writing(_)), "one write is in progress at a time");
         let Self::Idle(mut draft) = self else { return self };
         Self::Writing(spawn_blocking(move || match draft.append(&bytes, is_last) {
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stream_beyond_the_limit_fails_for_good_and_leaves_no_file() {
+    async fn a_stream_beyond_the_limit_fails_permanently_and_leaves_no_file() {
         let store = Arc::new(OutputStore::new(None));
         let attempt = Attempt { task: TaskId(7), number: 1 };
         let mut spool = OutputSpool::new(store.clone(), NodeId(1), attempt, Stream::Stdout).write(vec![0]);

@@ -24,7 +24,7 @@ use crate::handler::task_logs::Part;
 /// runs short.
 #[derive(Debug)]
 pub struct OutputStore {
-    inbox: Mutex<IncomingTransfers>,
+    incoming: Mutex<IncomingTransfers>,
     dirs: OutputDirs,
     copies: Mutex<CopyBound>,
     logs: Mutex<LogBound>,
@@ -38,9 +38,9 @@ impl OutputStore {
     /// Returns the store of a node with this data directory, or of an ephemeral one. Touches no file.
     #[must_use]
     pub fn new(data: Option<PathBuf>) -> Self {
-        let (inbox, dirs) = (Mutex::new(IncomingTransfers::new()), OutputDirs::new(data));
+        let (incoming, dirs) = (Mutex::new(IncomingTransfers::new()), OutputDirs::new(data));
         let (copies, logs, scratch_shortage) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Self { inbox, dirs, copies, logs, shortage: Notify::new(), scratch_shortage }
+        Self { incoming, dirs, copies, logs, shortage: Notify::new(), scratch_shortage }
     }
 
     /// Removes the temporary files that killed nodes have left on this machine.
@@ -70,8 +70,8 @@ impl OutputStore {
     /// Removes the drafts of interrupted transfers, which listings do not show.
     fn remove_broken_transfers(&self) {
         self.dirs.clear_old_drafts();
-        if let Some(mut inbox) = self.inbox.try_lock() {
-            inbox.expire();
+        if let Some(mut incoming) = self.incoming.try_lock() {
+            incoming.expire();
         }
     }
 
@@ -123,7 +123,7 @@ impl OutputStore {
         let mut used = Vec::new();
         for &id in ids {
             let (dir, file) = self.dirs.open(id)?;
-            if self.dirs.is_lasting() {
+            if self.dirs.is_persistent() {
                 file.sync_data()?;
                 used.push(dir);
             }
@@ -137,7 +137,7 @@ impl OutputStore {
         let id = FileId { attempt, kind: FileKind::Log };
         let file = FileRef { id, bytes: content.len() as u64, sha256: Sha256::digest(&content).into() };
         let mut draft = self.dirs.draft(OutputDir::FailedLogs)?;
-        self.check_room(file, 0, Intent::Pair)?;
+        self.check_space(file, 0, Intent::Pair)?;
         self.admit(file, Duration::ZERO, Intent::Pair)?;
         draft.write_all(&content)?;
         draft.persist(self.dirs.path(OutputDir::FailedLogs, id)?)?;
@@ -194,7 +194,7 @@ impl OutputStore {
     /// Creates an empty output file. Removes the same stream of earlier attempts, because no result can name those
     /// files any more.
     pub(super) fn create(&self, id: FileId) -> io::Result<File> {
-        for number in (1..id.attempt.number).rev().take(EARLIER_MAX) {
+        for number in (1..id.attempt.number).rev().take(EARLIER_ATTEMPTS_MAX) {
             // If this fails, the file is deleted when the record of its task is removed.
             let _ = self.delete(FileId { attempt: Attempt { number, ..id.attempt }, ..id });
         }
@@ -208,10 +208,10 @@ impl OutputStore {
         let (begin, root) = (Instant::now(), self.dirs.root()?);
         while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {
             self.shortage.notify_one();
-            if stream == Stream::Stderr || begin.elapsed() >= ROOM_TIMEOUT {
+            if stream == Stream::Stderr || begin.elapsed() >= SPACE_TIMEOUT {
                 return Err(io::ErrorKind::StorageFull.into());
             }
-            std::thread::sleep(ROOM_INTERVAL);
+            std::thread::sleep(SPACE_CHECK_INTERVAL);
         }
         Ok(())
     }
@@ -239,17 +239,17 @@ impl OutputStore {
         if file.bytes > FILE_MAX {
             return Err(invalid(file.id, "is longer than any output"));
         }
-        let (asked, mut inbox) = (Instant::now(), self.inbox.lock());
-        inbox.await_turn(asked)?;
+        let (requested_at, mut incoming) = (Instant::now(), self.incoming.lock());
+        incoming.wait_for_throttle(requested_at)?;
         let draft = (offset == 0).then(|| self.dirs.draft(dir)).transpose()?;
-        self.check_room(file, offset, intent).inspect_err(|_| inbox.abort(from, file.id))?;
+        self.check_space(file, offset, intent).inspect_err(|_| incoming.abort(from, file.id))?;
         if let Some(draft) = draft {
             if dir != OutputDir::Spare {
                 self.admit(file, age, intent)?;
             }
-            inbox.begin(from, file.id, draft)?;
+            incoming.begin(from, file.id, draft)?;
         }
-        let Some(draft) = inbox.append(from, file, offset, part)? else { return Ok(false) };
+        let Some(draft) = incoming.append(from, file, offset, part)? else { return Ok(false) };
         draft.as_file().set_modified(SystemTime::now().checked_sub(age).unwrap_or(SystemTime::UNIX_EPOCH))?;
         match draft.persist_noclobber(self.dirs.path(dir, file.id)?).map_err(io::Error::from) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => self.has(file),
@@ -259,7 +259,7 @@ impl OutputStore {
 
     /// Returns an error unless the disk has space for the rest of a copy or of a failed attempt's log, from `offset`
     /// on. May evict less valuable files.
-    fn check_room(&self, file: FileRef, offset: u64, intent: Intent) -> io::Result<()> {
+    fn check_space(&self, file: FileRef, offset: u64, intent: Intent) -> io::Result<()> {
         let root = self.dirs.root()?;
         let (headroom, up_to) = match (file.id.kind, intent) {
             (FileKind::Log, _) => (0, Worth::Log),
@@ -297,8 +297,8 @@ pub fn log_part(file: Bytes, offset: u64) -> Option<Part> {
     Some(Part { offset, bytes: file.slice(file.len() - end.saturating_sub(offset) as usize..), is_last: true })
 }
 
-fn full_unless(has_room: bool) -> io::Result<()> {
-    if has_room { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
+fn full_unless(has_space: bool) -> io::Result<()> {
+    if has_space { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 
 /// Maximum disk space for the logs of failed attempts, in bytes. They also get at most a tenth of the disk, because
@@ -309,10 +309,10 @@ const FAILED_LOGS_MAX: u64 = 1 << 30;
 const SCRATCH_SHORTAGE_SHOWN: Duration = Duration::from_mins(15);
 
 /// Time for which a writer waits for disk space.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(5);
+const SPACE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval at which a waiting writer checks the disk space.
-const ROOM_INTERVAL: Duration = Duration::from_millis(100);
+const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Number of earlier attempts whose files a new attempt removes.
-const EARLIER_MAX: usize = 16;
+const EARLIER_ATTEMPTS_MAX: usize = 16;

@@ -19,7 +19,7 @@ use super::scratch::{self, ScratchDirectory};
 /// A directory that is removed on drop. If its process is killed, the next node that starts on the machine removes it.
 #[derive(Debug)]
 pub(crate) struct TemporaryDirectory {
-    folder: ScratchDirectory,
+    directory: ScratchDirectory,
     owner: u32,
     _lock: File,
 }
@@ -41,22 +41,22 @@ impl TemporaryDirectory {
     fn new_in(parent: &Path) -> io::Result<Self> {
         remove_abandoned_in(parent);
         let prefix = format!("{}{}-", machine_prefix(), Pid::this());
-        let folder =
+        let directory =
             tempfile::Builder::new().prefix(&prefix).permissions(Permissions::from_mode(0o700)).tempdir_in(parent)?;
-        let lock = File::open(folder.path())?;
+        let lock = File::open(directory.path())?;
         lock.lock()?;
-        Ok(Self { folder: folder.into(), owner: lock.metadata()?.uid(), _lock: lock })
+        Ok(Self { directory: directory.into(), owner: lock.metadata()?.uid(), _lock: lock })
     }
 
     pub(crate) fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// Returns true if the directory was removed, for example by a cleaner of temporary files. Another user may have
     /// created a directory with the same name since.
     pub(crate) fn is_removed(&self) -> bool {
         match fs::symlink_metadata(self.path()) {
-            Ok(about) => about.uid() != self.owner,
+            Ok(metadata) => metadata.uid() != self.owner,
             Err(error) => error.kind() == io::ErrorKind::NotFound,
         }
     }
@@ -97,9 +97,11 @@ fn is_abandoned(entry: &DirEntry, prefix: &str) -> bool {
     let pid = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split_once('-')?.0.parse().ok());
     // In a container, a restarted node gets the same process id.
     pid.map(Pid::from_raw).is_some_and(|pid| pid == Pid::this() || kill(pid, None) == Err(Errno::ESRCH))
-        && entry.metadata().is_ok_and(|about| about.is_dir() && about.uid() == rustix::process::geteuid().as_raw())
+        && entry
+            .metadata()
+            .is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == rustix::process::geteuid().as_raw())
         && fs::read_dir(entry.path()).is_ok_and(|mut entries| entries.next().is_some())
-        && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok())
+        && File::open(entry.path()).is_ok_and(|directory| directory.try_lock().is_ok())
 }
 
 #[cfg(test)]
@@ -107,20 +109,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_folder_of_an_ended_process_of_this_machine_is_replaced() {
+    fn only_the_directory_of_an_ended_process_of_this_machine_is_replaced() {
         let parent = tempfile::tempdir().unwrap();
         let locked = TemporaryDirectory::new_in(parent.path()).unwrap();
         let (own, ended) = (machine_prefix(), Pid::from_raw(i32::MAX));
         let named = |prefix: &str, pid: Pid| parent.path().join(format!("{prefix}{pid}-a"));
-        let folders = [
+        let directories = [
             locked.path().to_owned(),
             named("tenure-outputs-0123456789abcdef-", ended),
             named(&own, Pid::parent()),
             named(&own, ended),
             named(&own, Pid::this()),
         ];
-        folders.iter().for_each(|folder| fs::create_dir_all(folder.join("outputs")).unwrap());
+        directories.iter().for_each(|directory| fs::create_dir_all(directory.join("outputs")).unwrap());
         TemporaryDirectory::new_in(parent.path()).unwrap();
-        assert_eq!(folders.map(|folder| folder.exists()), [true, true, true, false, false]);
+        assert_eq!(directories.map(|directory| directory.exists()), [true, true, true, false, false]);
     }
 }

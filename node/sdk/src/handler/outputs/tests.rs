@@ -110,7 +110,7 @@ fn a_failed_log_is_read_from_any_position() {
 }
 
 #[test]
-fn a_removed_temporary_folder_is_created_again() {
+fn a_removed_temporary_directory_is_created_again() {
     let dirs = OutputDirs::new(None);
     dirs.create(OutputDir::Own).unwrap();
     fs::remove_dir_all(dirs.root().unwrap()).unwrap();

@@ -30,7 +30,7 @@ const EMPTY_LIST: &str = "<ListBucketResult></ListBucketResult>";
 struct Mock {
     url: String,
     requests: Arc<Mutex<Vec<Parts>>>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Mock {
@@ -46,18 +46,18 @@ impl Mock {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         tokio::spawn(async move { axum::serve(listener, Router::new().fallback(handle)).await });
-        Self { url, requests, folder: tempfile::tempdir().unwrap() }
+        Self { url, requests, directory: tempfile::tempdir().unwrap() }
     }
 
     fn store(&self, credentials: &str, variables: Variables) -> Store {
         let url = &self.url;
         let addresses = format!("endpoint = {url}\nmetadata_endpoint = {url}");
         let text = format!("{addresses}\nallow_http = true\ndisable_system_certificates = true\n{credentials}");
-        Store::of(Arc::new(Bucket::new("photos/night", &self.write("config", text), variables).unwrap()))
+        Store::with_backend(Arc::new(Bucket::new("photos/night", &self.write("config", text), variables).unwrap()))
     }
 
     fn write(&self, name: &str, content: impl AsRef<[u8]>) -> PathBuf {
-        let path = self.folder.path().join(name);
+        let path = self.directory.path().join(name);
         fs::write(&path, content).unwrap();
         path
     }
@@ -153,7 +153,7 @@ async fn a_403_means_a_missing_object_only_if_a_listing_lacks_it() {
         })
         .await;
         let (store, file) = (mock.store(KEYS, Variables::new()), file_of(b"text"));
-        assert_eq!(store.keeps(OWN, file).await, expected);
+        assert_eq!(store.has_own_copy(OWN, file).await, expected);
         assert_eq!(store.read(OWN, file, 0).await.map(|part| part.is_some()), expected);
         assert_eq!(store.fault(), expected.err());
     }
@@ -177,5 +177,5 @@ async fn a_container_gets_its_keys_from_the_address_in_its_environment() {
 #[tokio::test]
 async fn a_machine_without_a_role_does_not_take_its_objects_for_missing() {
     let mock = Mock::start(|_| StatusCode::NOT_FOUND.into_response()).await;
-    assert_eq!(mock.store(MACHINE, Variables::new()).keeps(OWN, file_of(b"text")).await, Err(StoreFault::Away));
+    assert_eq!(mock.store(MACHINE, Variables::new()).has_own_copy(OWN, file_of(b"text")).await, Err(StoreFault::Away));
 }

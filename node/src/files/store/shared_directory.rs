@@ -28,12 +28,12 @@ use super::source::Source;
 
 /// The backend for a shared directory. Each object is a file below `root`.
 #[derive(Clone)]
-pub(super) struct Folder {
+pub(super) struct SharedDirectory {
     root: PathBuf,
     threads: Arc<Semaphore>,
 }
 
-impl Folder {
+impl SharedDirectory {
     pub(super) fn new(root: PathBuf) -> Self {
         Self { root, threads: Arc::new(Semaphore::new(THREADS_MAX)) }
     }
@@ -55,7 +55,7 @@ impl Folder {
     }
 }
 
-impl Backend for Folder {
+impl Backend for SharedDirectory {
     fn put(&self, key: String, source: Source) -> Pending<()> {
         self.run(move |root| write(root, &root.join(key), source))
     }
@@ -67,10 +67,10 @@ impl Backend for Folder {
 
     fn read(&self, key: String, range: Range<u64>) -> Chunks {
         // Each chunk opens the file. Closing a file can block on a mount that hangs, so a stream must not own one.
-        let (folder, end) = (self.clone(), range.end);
+        let (directory, end) = (self.clone(), range.end);
         let chunks = stream::iter(range.step_by(PART_MAX as usize)).then(move |start| {
             let key = key.clone();
-            folder.run(move |root| {
+            directory.run(move |root| {
                 let mut chunk = vec![0_u8; PART_MAX.min(end - start) as usize];
                 File::open(root.join(key))?.read_exact_at(&mut chunk, start)?;
                 Ok(Bytes::from(chunk))
@@ -85,10 +85,10 @@ impl Backend for Folder {
         })
     }
 
-    fn list(self: Arc<Self>, folder: String) -> Pages {
+    fn list(self: Arc<Self>, directory: String) -> Pages {
         let next = move |rest: Option<ReadDir>| {
-            let folder = folder.clone();
-            self.run(move |root| match rest.map_or_else(|| fs::read_dir(root.join(folder)), Ok) {
+            let directory = directory.clone();
+            self.run(move |root| match rest.map_or_else(|| fs::read_dir(root.join(directory)), Ok) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
                 entries => {
                     let mut entries = entries?;
@@ -100,7 +100,7 @@ impl Backend for Folder {
         stream::try_unfold(None, next).boxed()
     }
 
-    fn folders(&self) -> Pending<Vec<String>> {
+    fn directories(&self) -> Pending<Vec<String>> {
         self.run(|root| {
             let entries = fs::read_dir(root)?.take(PAGE).collect::<io::Result<Vec<_>>>()?;
             Ok(entries.iter().filter(|entry| entry.path().is_dir()).map(name_of).collect())
@@ -111,33 +111,33 @@ impl Backend for Folder {
 /// Writes a temporary file, and renames it to `path`. Errors from setting permissions are ignored, because some file
 /// systems have none.
 fn write(root: &Path, path: &Path, mut source: Source) -> io::Result<()> {
-    let (folder, model) = (path.parent().unwrap_or(root), root.metadata()?);
-    if !folder.exists() {
-        tolerate(ErrorKind::AlreadyExists, fs::create_dir(folder))?;
+    let (directory, root_metadata) = (path.parent().unwrap_or(root), root.metadata()?);
+    if !directory.exists() {
+        tolerate(ErrorKind::AlreadyExists, fs::create_dir(directory))?;
         // With the sticky bit, the master could not delete the files of other users.
-        let set_mode = |mask: u32| fs::set_permissions(folder, Permissions::from_mode(model.mode() & mask));
+        let set_mode = |mask: u32| fs::set_permissions(directory, Permissions::from_mode(root_metadata.mode() & mask));
         // A sandbox may refuse every mode with the setgid bit, as systemd's `RestrictSUIDSGID` does.
         let _ = set_mode(SETGID | 0o777).or_else(|_| set_mode(0o777));
-        sync_folder(root)?;
+        sync_directory(root)?;
     }
-    let mut draft = tempfile::Builder::new().prefix(DRAFT).tempfile_in(folder)?;
-    if model.mode() & SETGID != 0 && draft.as_file().metadata()?.gid() != model.gid() {
-        let _ = fchown(draft.as_file(), None, Some(model.gid()));
+    let mut draft = tempfile::Builder::new().prefix(DRAFT).tempfile_in(directory)?;
+    if root_metadata.mode() & SETGID != 0 && draft.as_file().metadata()?.gid() != root_metadata.gid() {
+        let _ = fchown(draft.as_file(), None, Some(root_metadata.gid()));
     }
-    let _ = draft.as_file().set_permissions(Permissions::from_mode(model.mode() & 0o666));
+    let _ = draft.as_file().set_permissions(Permissions::from_mode(root_metadata.mode() & 0o666));
     let mut part = Vec::new();
-    while source.left() > 0 {
+    while source.remaining() > 0 {
         source.read_part(&mut part, WRITE_MAX)?;
         draft.write_all(&part)?;
     }
     sync(draft.as_file())?;
     draft.persist(path)?;
-    sync_folder(folder)
+    sync_directory(directory)
 }
 
 /// Makes the names in a directory durable. Some network file systems refuse the call, because their server does that.
-fn sync_folder(folder: &Path) -> io::Result<()> {
-    let synced = sync(&File::open(folder)?);
+fn sync_directory(directory: &Path) -> io::Result<()> {
+    let synced = sync(&File::open(directory)?);
     if synced.as_ref().is_err_and(is_unsupported) { Ok(()) } else { synced }
 }
 
