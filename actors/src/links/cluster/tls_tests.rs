@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use protocol::files::{FileId, FileRef, Intent};
 use protocol::state::WorkerList;
 use protocol::{NodeId, wire};
 use security::{CertificateName, KeyPair, KeyringFiles, Secret, token_hash, worker_id};

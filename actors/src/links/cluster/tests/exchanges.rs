@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use protocol::files::{FileId, FileKind};
 use protocol::{Attempt, TaskId};
 
 use super::*;
