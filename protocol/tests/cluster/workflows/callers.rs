@@ -41,7 +41,7 @@ impl World {
         if self.dice.happens(150) {
             task.plan.deadline = Some(When::In(Duration::from_millis(self.dice.between(50, 3_000))));
         }
-        // Some records outlast those of their replays.
+        // Some records outlast the records of their replays.
         task.spec.keep *= self.dice.pick(&[1, 3]);
         task.spec.once_key = self.dice.happens(300).then(|| format!("order-{}", self.dice.between(1, 4)));
         Operation::submit(vec![task])
@@ -54,7 +54,7 @@ impl World {
         Operation::SignalWithStart(Box::new(SignalWithStart::new(task, name, id.clone(), id.into())))
     }
 
-    /// Draws either form of the replay of a workflow without a result. That of a child must be refused.
+    /// Draws either form of the replay of a workflow without a result. The replay of a child must be refused.
     fn draw_replay(&mut self) -> Option<Operation> {
         let state = &self.check.oracle.state;
         let recent = (1..=self.check.oracle.tasks.len() as u64).rev().take(40).map(TaskId);

@@ -1,7 +1,7 @@
 //! The handlers of workflows. Each runs its program from the top, and passes the finished steps.
 //! It parks a step that waits, begins those beside it, and then suspends with the names of all parked ones.
 //!
-//! A handler that was told to stop goes on until it returns, so the log also gets the requests of replaced attempts.
+//! A handler that was told to stop continues until it returns, so the log also gets the requests of replaced attempts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -159,7 +159,7 @@ impl World {
         self.judge(verdict);
     }
 
-    /// Plays new code that takes the name of a step for that of a sleep.
+    /// Simulates new code that uses the name of a step for a sleep.
     fn mistake_kind(&mut self, fence: Fence, name: &str) {
         let Handler { at, task, .. } = self.workflows.handlers[&fence];
         let action = StepAction::Sleep { fence, until: When::In(Duration::ZERO) };

@@ -258,7 +258,7 @@ impl Laws {
         Ok(task.replay(dead, (&records(state, dead), &records(state, id)), from_step.as_deref(), &kept))
     }
 
-    /// Returns a new child. It is done at once exactly if it continues a child that is done (W9).
+    /// Returns a new child. It is done immediately if, and only if, it continues a child that is done (W9).
     fn child(&mut self, id: TaskId, command: &Command, state: &State) -> Result<Task, String> {
         let Command::Client { operation: Operation::Step { task: parent, name, .. }, .. } = command else {
             return Err(format!("W6 no step has submitted the child {id}"));
@@ -580,7 +580,7 @@ impl Laws {
         require(taken <= holders, || format!("W4 {taken} permits are taken, and {holders} tasks may have one"))
     }
 
-    /// Checks that only undo tasks and their descendants start with the key of a closing task (W11), or with that of
+    /// Checks that only undo tasks and their descendants start with the key of a closing task (W11), or with the key of
     /// another run that has begun (W13).
     fn key_is_not_reserved(&self, id: TaskId) -> Verdict {
         let Some(key) = self.tasks.get(&id).and_then(|task| task.limits.one_per.as_ref()) else { return Ok(()) };
@@ -604,7 +604,7 @@ impl Laws {
         task.has_stopped() && task.undos.is_empty() && self.is_quiet(task)
     }
 
-    /// Returns true if the work of all children of a task is over, and that of its last undo task.
+    /// Returns true if the work of all children of a task is over, and so is the work of its last undo task.
     fn is_quiet(&self, task: &Task) -> bool {
         task.children()
             .chain(task.former_children.iter().copied())

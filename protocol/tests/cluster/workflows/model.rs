@@ -61,7 +61,7 @@ pub struct Task {
     /// The child without a result that this child continues.
     pub continues: Option<TaskId>,
     pub limits: TaskLimits,
-    /// The source of the keys of its steps, if it is a child or if its line has a once key.
+    /// The source of the keys of its steps, if it is a child or if its line has an idempotency key.
     pub key: Option<String>,
     /// The key for which a signal has started it or its original.
     pub entity: Option<String>,
@@ -88,7 +88,7 @@ pub struct Step {
     ended: ClusterTime,
     /// The end of its wait or its rest.
     pub until: Option<ClusterTime>,
-    /// The fence of the first attempt that went on from its outcome.
+    /// The fencing token of the first attempt that continued from its outcome.
     passed_under: Option<Fence>,
     tries: u32,
     /// Its sources, if it is a race.
@@ -100,7 +100,7 @@ pub struct Step {
     /// The number of all its children, unless a replay has taken them over.
     pub total: Option<u64>,
     pub children: Vec<TaskId>,
-    /// The children that those of a replay continue, until it has all of them.
+    /// In a replay: the former children that the new ones continue, until all of the new ones are submitted.
     pub former: Option<Vec<TaskId>>,
     /// True if a replay has borrowed its children. It may have given them back.
     has_lent: bool,
@@ -244,7 +244,7 @@ impl Task {
         }
         let step = self.step(name, kind);
         if !step.has_begun && step.kind != kind {
-            // A skip also ends the wait for a signal. Otherwise the record of a client gives way.
+            // A skip also ends the wait for a signal. Otherwise the record that a client has created is discarded.
             let is_skipped = (step.kind, kind) == (StepKind::Sleep, StepKind::Signal);
             (step.kind, step.outcome, step.until) = (kind, is_skipped.then_some(StepOutcome::Elapsed), None);
         }
@@ -313,7 +313,7 @@ impl Task {
         if !step.has_begun {
             let was_withdrawn = step.until.is_some();
             (step.has_begun, step.until, step.of) = (true, step.until.or(Some(now + span)), of.to_vec());
-            // A signal with the name of a race gives way, and so does the skip of a withdrawn race.
+            // A signal with the name of a race is discarded, and so is the skip of a withdrawn race.
             step.outcome.take_if(|_| !of.is_empty() && !is_skipped);
             self.decide(name, now);
             let step = self.step(name, kind);

@@ -21,7 +21,7 @@ use crate::jobs::laws::definition;
 #[derive(Default)]
 pub struct Program {
     pub steps: VecDeque<Instruction>,
-    /// True if the task fails for good after its last step.
+    /// True if the task fails permanently after its last step.
     fails: bool,
     /// The number of restarts that come before its end.
     restarts_left: u32,
@@ -34,7 +34,7 @@ pub struct Instruction {
     pub action: Action,
     /// True if its code or its children have an undo task.
     pub has_undo: bool,
-    /// True if the program goes on after a stored error, or after a child without a result.
+    /// True if the program continues after a stored error, or after a child without a result.
     pub is_caught: bool,
     /// True if it begins although earlier steps still wait.
     pub is_beside: bool,
@@ -193,7 +193,7 @@ pub fn failure(retry: bool) -> Outcome {
     Outcome::Failed { message: "it went wrong".into(), retry, output: Bytes::new() }
 }
 
-/// Returns the operation that lets so many tasks under [`LIMIT`] run at once.
+/// Returns the operation that lets so many tasks under [`LIMIT`] run concurrently.
 pub fn set_limit(at_once: u32) -> Operation {
     let limit = Limit { at_once: Some(at_once), rate: None };
     Operation::Limit(LimitOperation::Set { name: LIMIT.to_owned(), limit })

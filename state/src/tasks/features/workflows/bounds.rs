@@ -10,13 +10,13 @@ pub const MAX_STEP_NAME: usize = 128;
 pub const MAX_STEP_VALUE: usize = 256 * 1024;
 /// The greatest size of all values of one task, in bytes. A worker that has not seen the task reads them all.
 pub const MAX_STEP_VALUES: usize = 4 * 1024 * 1024;
-/// The greatest number of signals and steps for the first of which one wait waits.
+/// The greatest number of signals and steps that can compete in one race.
 pub const MAX_SOURCES: usize = 64;
 /// The greatest number of queued signals of one task that no wait has taken.
 pub const MAX_QUEUED_SIGNALS: usize = 1_000;
-/// The number of taken signals of one task whose repetitions are recognised.
+/// The number of consumed signals of one task whose ids are kept, so that duplicates are recognised.
 pub const KEPT_SIGNAL_IDS: usize = 1_000;
-/// The greatest size of the children that an answer shows within their step, in bytes.
+/// The greatest size of the children that a response includes in the record of their step, in bytes.
 pub const MAX_INLINE_CHILD: usize = 64 * 1024;
 /// The greatest number of children of one step.
 pub const MAX_CHILDREN: u64 = 100_000;

@@ -1,21 +1,28 @@
-//! The once keys of children, which stay the same in a replay of their parent and after a restore (W12).
+//! The idempotency keys of children, which stay the same in a replay of their parent and after a restore (W12 in
+//! `docs/internals/rules.md`).
 //!
-//! The **place** of a child is a hash of its parent's key, its step, its number, its kind and its input. Its key is its
-//! place and its **round**: the number of earlier children at that place whose steps were undone. The keys of its own
-//! children follow from both, so a new round renews them, too. So does a restart of the parent.
+//! Suppose that an order calls a child that charges a card, and that the order fails and is replayed. If the charge
+//! still stands, the new child must have the same key, so that the payment service ignores it. If the charge was
+//! refunded, the new child needs a new key. A child's key therefore has two parts:
 //!
-//! A replay may fail before it comes to the children, and the earlier records may be removed by then. So the rounds
-//! belong to a **line**: the root of a tree, and all replays that have its keys.
+//! * Its **place** is a hash of the parent's key, and of the child's step, number, task type and input.
+//! * Its **round** is the number of earlier children at that place whose steps were undone.
 //!
-//! A child that a replay [continues](super::former_children) has the key of its predecessor, unless that key was undone.
-//! This key may be of an earlier line, whose rounds do not last. So the new children of such a child take their places
-//! in the line of the root.
+//! The keys of the child's own children are derived from both parts, so a new round renews them, too. So does a restart
+//! of the parent.
+//!
+//! A replay may fail before it reaches the children, and the earlier records may be removed by then. So the rounds are
+//! not stored with a task, but with its **line**: the root of a tree, and all replays that share its keys.
+//!
+//! A child that a replay [continues](super::former_children) has the key of its predecessor, unless work under that key
+//! was undone. This key may come from an earlier line, whose rounds will be removed. So the new children of such a
+//! child get their places in the line of the current root.
 //!
 //! # Invariants
 //!
 //! * The hash of a place never changes between releases, because other systems remember the keys.
-//! * The rounds of a line stay while one of its tasks has a record, or its once key is retired. Then they are removed
-//!   in portions.
+//! * The rounds of a line stay while one of its tasks has a record, or its idempotency key is retired. Then they are
+//!   removed in batches.
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
@@ -29,12 +36,13 @@ use crate::table::{Row, Table};
 use crate::tasks::{Record, Tasks};
 use crate::types::{ClusterTime, JobId, TaskId};
 
-/// The facts from which a worker makes the once key of a child.
+/// The facts from which a worker derives the idempotency key of a child.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ChildKey {
     /// The first task of the line.
     line: TaskId,
-    /// True if that task has no once key. Its id is unique only in its cluster.
+    /// True if that task has no idempotency key. The key then depends on the task's id, which is unique only in its
+    /// cluster.
     is_local: bool,
     place: ChildKeyHash,
     round: u32,
@@ -51,9 +59,9 @@ pub(super) struct Round(pub(super) u32);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct LineageRounds {
     pub(super) rounds: Table<Round>,
-    /// The later tasks that have a record, by their lines.
+    /// The later tasks of each line that still have a record, as pairs of line and task.
     pub(super) replays: OrdSet<(TaskId, TaskId)>,
-    /// The lines that have rounds and no record.
+    /// The lines whose rounds are being removed, because none of their tasks has a record.
     pub(super) discarded: OrdSet<TaskId>,
     pub(super) retired: RetiredKeys,
 }
@@ -62,7 +70,7 @@ impl ChildKey {
     /// An upper bound of its encoded size as an option, in bytes.
     pub(in crate::tasks) const BYTES: u64 = 40;
 
-    /// Returns the once key in the cluster with this name.
+    /// Returns the idempotency key in the cluster with this name.
     #[must_use]
     pub fn text(&self, cluster: &str) -> String {
         let key = format!("{:016x}{:016x}-{}", self.place.0, self.place.1, self.round);
@@ -105,7 +113,8 @@ impl Tasks {
         }
         let key = self.records[&id].record().options.child_key();
         if let Some(ChildKey { line, place, round, .. }) = key {
-            // A new task with the once key of the root may run beside its replay, and be rounds ahead.
+            // A new task with the root's idempotency key may run concurrently with the root's replay, and may already
+            // have reached a later round.
             let known = self.workflows.lines.next_round(line, place);
             self.put_round(line, place, known.max(round.saturating_add(1)));
         }
@@ -187,7 +196,8 @@ impl Row for Round {
     }
 }
 
-/// Returns the key of a task with children. That of a root has the same source as the keys of its steps.
+/// Returns the key from which the keys of a task's children are derived. For a root, it has the same source as the keys
+/// of the root's steps.
 fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
         let own = (record.id(), &record.spec().once_key);

@@ -1,4 +1,7 @@
-//! Children: the members of a job that a step owns (W6).
+//! Children: the tasks that a step submits and waits for (W6 in `docs/internals/rules.md`).
+//!
+//! For example, a step `pack` may submit one child for each item of an order. These children are the members of a job
+//! that the step owns, and the step ends when all of them have finished.
 //!
 //! A task waits only for its own children, so there are no cycles. The job keeps their outcomes until the steps of the
 //! parent are removed.
@@ -16,7 +19,7 @@ use crate::version::Version;
 use crate::{JobTask, Options, Parent, RefusalCode, Refused, Step};
 
 impl Tasks {
-    /// Submits those of these children that their step lacks.
+    /// Submits the children in `part` that their step does not have yet.
     pub(super) fn add_children(
         &mut self,
         target: TargetStep<'_>,
@@ -33,7 +36,8 @@ impl Tasks {
         let parent = self.records[&target.task].record();
         let alike = format!("{}/{}", parent.spec().kind, target.name);
         let name = format!("{alike}/{}", target.task);
-        // Tenants take turns, so many children block no other work (J11). Like steps share one, and so end in order.
+        // Tenants take turns, so a tenant for these children keeps them from blocking other work (J11). Steps with the
+        // same name and task type share that tenant, so they finish in order.
         let tenant = parent.tenant().or((part.total > 1).then(|| cut(&alike, MAX_KIND))).map(str::to_owned);
         let inherited =
             Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
@@ -61,7 +65,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Stores a step with an empty job, which has room for all its children.
+    /// Stores a step with an empty job, which has capacity for all its children.
     fn begin_children(
         &mut self,
         target: TargetStep<'_>,
@@ -83,7 +87,8 @@ impl Tasks {
         Ok(job)
     }
 
-    /// Refuses invalid children. An undo task waits for the stop of each child, which no session proves of a survivor.
+    /// Refuses invalid children. That includes a child that survives outages if an undo task would have to wait for it,
+    /// because the end of its session does not prove that it has stopped.
     fn check_children(&self, parent: TaskId, tasks: &[JobTask], has_undo: bool) -> Result<(), Refused> {
         tasks.iter().try_for_each(|task| task.definition.check())?;
         let has_survivors = tasks.iter().any(|task| !task.definition.options.survive_outage.is_zero());
@@ -106,12 +111,12 @@ impl Tasks {
 
     /// Returns true if the undo task of a step would wait for the stop of this task.
     pub(in crate::tasks) fn precedes_undo(&self, id: TaskId) -> bool {
-        // Each stop asks this, so it decodes no record.
+        // This is called whenever an attempt stops, so it avoids decoding any record.
         let path = std::iter::successors(Some(id), |task| self.jobs.parent_of(*task));
         path.take(MAX_TREE_LEVELS).any(|task| self.workflows.has_undos(task))
     }
 
-    /// Returns an unfinished child of each step for whose end a task sleeps.
+    /// Returns one unfinished child of each step that a sleeping task waits for.
     pub(in crate::tasks) fn awaited_children(&self, id: TaskId) -> impl Iterator<Item = TaskId> {
         self.workflows.awaited_by(id).filter_map(|stored| self.jobs.first_unfinished((stored.open_job()?, 1)))
     }
@@ -131,7 +136,8 @@ impl Tasks {
     }
 }
 
-/// Returns a task with the parent in these options, and with their tenant and trace unless it has its own.
+/// Returns a task as a child: it gets the parent in `inherited`, and also the tenant and the trace unless it has its
+/// own.
 fn child(task: &JobTask, inherited: &Options) -> JobTask {
     let mut child = JobTask::new(task.definition.clone().lifted(), task.summary.clone());
     let options = &mut child.definition.options;

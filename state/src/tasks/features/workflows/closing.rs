@@ -1,7 +1,11 @@
-//! The end of a workflow: its children are cancelled, its steps are undone, and at last its rows are removed (W7, W8).
+//! The end of a workflow: its children are cancelled, its steps are undone, and finally its rows are removed (W7 and W8
+//! in `docs/internals/rules.md`).
 //!
-//! A child that is closing counts as stopping in its job. So the undo tasks of a tree run from its leaves to its root.
-//! The followers of a closing task wait, and so do other tasks with its key (W11).
+//! Suppose that an order is cancelled after it has charged a card, while a child is packing the parcel. The order is
+//! now **closing**: it waits until the child has stopped, and then runs its undo tasks in reverse order.
+//!
+//! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
+//! Tasks that depend on a closing task wait, and so do other tasks with its key (W11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,14 +48,15 @@ impl Tasks {
         }
     }
 
-    /// Submits the next undo task of a closing task, or lets its closing end. Does nothing while it waits for something.
+    /// Submits the next undo task of a closing task, or ends the closing if none is left. Does nothing while an
+    /// attempt, a child or an undo task of the task is still running.
     pub(in crate::tasks) fn go_on_closing(&mut self, id: TaskId, step: &mut Step<'_>) {
         if !self.workflows.is_closing(id) || self.stopping.has(id) || self.undo.task_of(id).is_some() {
             return;
         }
         let has_jobs = self.workflows.open_jobs_of(id).next().is_some() || self.jobs.has_leftovers(id);
         let has_children = has_jobs && !is_on(Bug::UndoesBesideChildren);
-        // The undo records of the last attempt are younger than all steps.
+        // The undo records of the last attempt are newer than all steps, so they are undone first.
         if has_children || self.undo_next(id, ClusterTime::NEVER, Duration::ZERO, step) || self.undo_step(id, step) {
             return;
         }
@@ -75,7 +80,7 @@ impl Tasks {
         self.path_to_root(id).any(|task| self.undo.undone_by(task).is_some())
     }
 
-    /// Returns the longest `keep` time of a closing task and its ancestors, or zero for another task.
+    /// Returns the longest retention period of a closing task and its ancestors, or zero if the task is not closing.
     pub(in crate::tasks) fn keep_of_closing(&self, id: TaskId) -> Duration {
         let path = self.path_to_root(id).take_while(|_| self.workflows.is_closing(id));
         path.filter_map(|task| Some(self.records.get(&task)?.record().spec().keep)).max().unwrap_or_default()
@@ -85,7 +90,8 @@ impl Tasks {
     fn undo_step(&mut self, id: TaskId, step: &mut Step<'_>) -> bool {
         let Some(StepUndo { step: name, by }) = self.workflows.pop_undo(id) else { return false };
         let mut undo = Arc::unwrap_or_clone(by);
-        // Its worker then pauses it at an unreadable input. A failure would leave the work of the step in place (W10).
+        // With these options, the worker pauses the undo task if it cannot read the input. A failure would leave the
+        // work of the step in place (W10).
         undo.options.undoes_step = true;
         undo.options.is_patient = self.version >= Version::V9;
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });

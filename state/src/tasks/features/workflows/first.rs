@@ -1,7 +1,11 @@
-//! Races: a wait ends with the first of its **sources**, which are signals, sleeps and steps with children (W17).
+//! Races: a wait ends with the first of its **sources**, which are signals, sleeps and steps with children (W17 in
+//! `docs/internals/rules.md`).
 //!
-//! The log decides when the wait begins, and in the entry that gives a source a **candidate**. A plain wait for a
-//! signal has one source: the queue with its own name.
+//! Suppose that a task waits for the signal `approve` or the timer `end`. A signal that has arrived, or a step that has
+//! ended, is a **candidate** of its source, and the earliest candidate wins. The state machine looks for a winner when
+//! the wait begins, and again in each log entry that creates a candidate. So every attempt sees the same winner.
+//!
+//! A plain wait for a signal has one source: the signal queue with the wait's own name.
 //!
 //! # Invariants
 //!
@@ -24,7 +28,7 @@ use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 use crate::{RefusalCode, Refused, Step, TaskStage};
 
-/// An event that can end a wait.
+/// A candidate: an event that can end a wait.
 struct WakeEvent {
     source: String,
     time: ClusterTime,
@@ -53,7 +57,7 @@ impl Tasks {
         }
     }
 
-    /// Replaces the sources of an open race by those of newer code, and decides the race again. Its timeout stays.
+    /// Gives an open race the sources that newer code lists, and decides the race again. Its timeout stays.
     pub(super) fn change_sources(
         &mut self,
         target: TargetStep<'_>,
@@ -73,7 +77,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Wakes a task that has got a new signal while it waits for another. Newer code may wait for the new one there.
+    /// Wakes a task that has received a new signal while it waits for another one, because newly deployed code may
+    /// accept the new signal in that wait.
     pub(super) fn wake_for_signal(&mut self, task: TaskId, step: &mut Step<'_>) {
         let since = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
         let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= since(wait);
@@ -90,7 +95,8 @@ impl Tasks {
 }
 
 impl Workflows {
-    /// Ends a wait that begins, if it has a candidate that is not later than `deadline`. The caller stores the wait.
+    /// Looks for the winner of a wait that is beginning, and ends the wait if there is one. Candidates that are later
+    /// than `deadline` do not count. The caller stores the wait.
     pub(super) fn decide(
         &mut self,
         task: TaskId,

@@ -1,13 +1,17 @@
-//! The children of a step that a replay continues (W9).
+//! The children of a step that a replay continues (W9 in `docs/internals/rules.md`).
 //!
-//! A replay may run corrected code, which gives other children. So it does not restart the old ones. It borrows their
-//! job, and its attempt submits the step as a new one. Each new child with the number, the kind and the input of a
-//! **former child** takes over from it: the result if it has one, and otherwise all that the replay of a root inherits.
+//! Suppose that a step has submitted 100 children, one of them has failed, and the parent is replayed. The 99 others
+//! should not run again. But the replay may run corrected code that submits different children, so it cannot simply
+//! restart the old ones, its **former children**.
+//!
+//! Instead, the replay borrows their job, and its attempt submits the step as a new one. A new child that has the
+//! number, the task type and the input of a former child inherits that child's result. If there is no result, it
+//! inherits everything that the replay of a root task would inherit.
 //!
 //! # Invariants
 //!
 //! * A borrowed job belongs to the replay, so it outlasts the record of the original.
-//! * The job is given back when the step has all its children or is removed, and goes with the original then.
+//! * The job is returned when the step has all its children or is removed. It is then removed with the original.
 
 use bytes::Bytes;
 
@@ -37,7 +41,7 @@ impl Tasks {
         former.map(|old| self.result_of(old).map_or_else(|| self.workflows.bytes_of(old), |it| it.len())).sum()
     }
 
-    /// Returns the job whose members the members of this one take over from.
+    /// Returns the job with the former children from which the members of this job inherit.
     pub(in crate::tasks) fn former_job(&self, job: JobId) -> Option<JobId> {
         let owner = self.jobs.owner(job)?;
         let step = self.workflows.step(owner, self.workflows.open_jobs.get(&(owner, job))?)?;
@@ -67,7 +71,7 @@ impl Tasks {
         (task, None)
     }
 
-    /// Gives the former children of a step back to their parent, or removes them if that has no record.
+    /// Returns the former children of a step to their original parent, or removes them if that parent has no record.
     pub(super) fn release_former(&mut self, task: TaskId, former: Option<Former>) {
         match former.filter(|(job, _)| self.jobs.owner(*job) == Some(task)) {
             Some((job, original)) if self.stage(original).is_some() => self.jobs.pass_on(job, original),
@@ -125,7 +129,7 @@ impl Tasks {
     }
 }
 
-/// Adds the path of a step to a list that is not cut off yet. The path that exceeds the limit cuts it off.
+/// Adds the path of a step to a list. If the list is full, it gets a last path that ends with `*`, and no further ones.
 fn add_path(paths: &mut Vec<String>, parent: &str, name: &str) {
     let path = format!("{parent}/{name}");
     if !paths.contains(&path) && paths.last().is_none_or(|last| !last.ends_with("/*")) {
@@ -136,7 +140,8 @@ fn add_path(paths: &mut Vec<String>, parent: &str, name: &str) {
 /// The number of children and steps that one query visits to find repeated and kept work.
 pub(super) const BUDGET: usize = 20_000;
 
-/// The number of children among which one step is searched for progress. More children count as progress.
+/// The greatest number of children of one step that are searched for progress. A step with more children is assumed to
+/// have made progress.
 const VISITED_MAX: usize = 64;
 
 /// The number of paths in [`StepRecord::repeated_in_children`], and in [`StepRecord::kept_in_children`].

@@ -1,21 +1,22 @@
 //! Workflows: ordinary tasks that store named steps.
 //!
-//! Each attempt runs its handler from the top, and finished steps return their stored values. A wait ends the attempt,
-//! and the task **sleeps** until the log has decided the wait. A task that has ended is **closing** until its children
-//! have stopped and its steps are undone.
+//! Suppose that an order charges a card, waits for an approval, and then ships. Each attempt runs the handler from the
+//! top, but a finished step such as the charge returns its stored value instead of running again. The wait ends the
+//! attempt, and the task **sleeps** until a log entry ends the wait. A task that has finished is **closing** until its
+//! children have stopped and its steps are undone.
 //!
 //! This file has the tables and their indexes.
 //!
 //! | module | subject |
 //! |---|---|
-//! | `records`, `requests`, `queries` | the rows, what clients send, and the answers |
+//! | `records`, `requests`, `queries` | the rows, what clients send, and the responses |
 //! | `steps`, `tries` | the values and errors of code, and its retries |
 //! | `waits`, `signal_queues`, `first` | sleeps and signals, queued signals, and races |
 //! | `starters`, `undelivered` | signals that start a task, and signals that a task has not received |
 //! | `withdrawals` | waits that give their signals back |
 //! | `order` | the order in which steps end, and the steps that a worker lacks |
-//! | `children`, `former_children` | the jobs of steps, and those that a replay continues |
-//! | `suspensions`, `restarts` | the end of an attempt whose task goes on |
+//! | `children`, `former_children` | the jobs of steps, and the children that a replay continues |
+//! | `suspensions`, `restarts` | the end of an attempt whose task continues |
 //! | `unread`, `remedies` | the ways out of a pause |
 //! | `closing`, `replays` | the end of a task, and the steps that a new task takes over |
 //! | `child_keys`, `retired_keys`, `serial_runs` | the keys of children, of undone work and of schedules |
@@ -25,7 +26,7 @@
 //! * The outcome of a step never changes, and only the live attempt stores one (W1 in `docs/internals/rules.md`).
 //!   The exceptions are `restarts`, `unread`, `remedies` and `withdrawals`.
 //! * A sleeping task is in no queue of the master, and has no permits (W4).
-//! * The record of a closing task stays. The rows of a removed task are removed in portions.
+//! * The record of a closing task stays. The rows of a removed task are removed in batches.
 //! * Sizes and indexes follow from the rows and the tasks, so a snapshot does not store them.
 
 pub(crate) mod bounds;
@@ -94,7 +95,7 @@ pub(in crate::tasks) struct Workflows {
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
-    /// The names of the open races, by each of their sources.
+    /// The names of the open races, indexed by each of their sources.
     listeners: OrdSet<(StepKey, Arc<str>)>,
     /// The names of the steps whose jobs have not ended.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
@@ -105,7 +106,7 @@ pub(in crate::tasks) struct Workflows {
     asleep: u64,
     /// The number of attempts that were suspended since the cluster was created.
     suspensions: u64,
-    /// The tasks that have steps or queued signals, and no record.
+    /// The removed tasks whose steps or queued signals have yet to be removed.
     discarded: OrdSet<TaskId>,
     lines: LineageRounds,
 }
@@ -177,7 +178,7 @@ impl Workflows {
         self.standings.get(&task) == Some(&SuspensionState::Closing)
     }
 
-    /// Returns true if only this task or its replay can make up for the failed undo of a step.
+    /// Returns true if a task is the failed undo task of a step, or the newest replay of that undo task.
     pub(in crate::tasks) fn is_failed_undo(&self, task: TaskId) -> bool {
         self.failed_undos.contains_key(&task)
     }
@@ -197,12 +198,12 @@ impl Workflows {
         self.undelivered.contains(&task)
     }
 
-    /// Returns true if a task recognises the repetition of a queued signal.
+    /// Returns true if a task has the ids of queued signals, by which it recognises duplicates.
     pub(in crate::tasks) fn has_signal_ids(&self, task: TaskId) -> bool {
         self.inbox.has(task)
     }
 
-    /// Returns true if a task sleeps, pauses or is closing.
+    /// Returns true if a task has a [`SuspensionState`]: it sleeps, is paused or is closing.
     pub(in crate::tasks) fn has_standing(&self, task: TaskId) -> bool {
         self.standings.contains_key(&task)
     }
@@ -211,7 +212,7 @@ impl Workflows {
         self.has_steps(task) && self.undos_of(task).next().is_some()
     }
 
-    /// Returns the task of each undo task with this guarantee.
+    /// Returns the task that owns each recorded undo task with this delivery guarantee.
     pub(in crate::tasks) fn owners_of(&self, delivery: Delivery) -> impl Iterator<Item = TaskId> {
         self.undos.iter().filter(move |(_, undo)| undo.by.spec.delivery == delivery).map(|((task, _), _)| *task)
     }
@@ -230,7 +231,7 @@ impl Workflows {
         self.forget_inputs(task);
     }
 
-    /// Removes the inputs that a task has beside that of its record.
+    /// Removes the inputs that are stored outside of a task's record: its starter and the input of its round.
     fn forget_inputs(&mut self, task: TaskId) {
         // A removal copies a path of the map even if the key is missing.
         if self.starters.contains_key(&task) {
@@ -247,7 +248,7 @@ impl Workflows {
         steps as usize * STEP_BYTES + bytes + self.inbox.bytes_of(task)
     }
 
-    /// Returns that size together with the undo tasks of the steps, and the inputs beside the record.
+    /// Returns [`Self::bytes_of`] plus the size of the task's undo tasks, its starter and the input of its round.
     pub(in crate::tasks) fn attached_bytes(&self, task: TaskId) -> u64 {
         let undos = self.undos.range((task, 0)..=(task, u32::MAX)).map(|(key, undo)| undo.weight(key));
         let starter = self.starters.get(&task).map(|starter| starter.weight(&task));
@@ -290,7 +291,7 @@ impl Workflows {
         self.standings.get(&task).map_or(&[], SuspensionState::awaited)
     }
 
-    /// Returns those steps.
+    /// Returns the steps that end the sleep of a task.
     fn awaited_by(&self, task: TaskId) -> impl Iterator<Item = &Arc<StoredStep>> {
         self.awaited_names(task).iter().filter_map(move |name| self.step(task, name))
     }
@@ -299,7 +300,7 @@ impl Workflows {
         self.standings.get(&task)?.pause().map(|(_, pause)| pause)
     }
 
-    /// Returns the steps of a task whose names follow this one.
+    /// Returns the steps of a task whose names sort after this one. The empty name selects all steps.
     fn steps_after(&self, task: TaskId, name: &str) -> impl Iterator<Item = &Arc<StoredStep>> + use<'_> {
         let later = self.steps.range::<_, StepKey>((Bound::Excluded((task, Arc::from(name))), Bound::Unbounded));
         later.take_while(move |(key, _)| key.0 == task).map(|(_, step)| step)

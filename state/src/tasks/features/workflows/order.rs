@@ -1,13 +1,16 @@
-//! The order in which the steps of a task end (W23), and the query for the steps that a worker lacks.
+//! The order in which the steps of a task end (W23 in `docs/internals/rules.md`), and the query for the steps that a
+//! worker lacks.
 //!
-//! Workers hand outcomes to a handler in this order, so every attempt sees parallel branches finish in the same way.
-//! The order also divides the steps into those that a worker has read and those that are new to it.
+//! Suppose that a handler runs the steps `north` and `south` concurrently, and `south` ends first. Then `south` gets
+//! the number 1 and `north` the number 2. Workers pass outcomes to a handler in this order, so every attempt sees
+//! parallel branches finish in the same way. A worker that has cached the steps up to some number also needs to read
+//! only the later ones.
 //!
 //! # Invariants
 //!
-//! * A step gets its number in the entry after which an attempt has reached it and it has an outcome. The number is
-//!   greater than all others of the task.
-//! * A step is left out of an answer only if the worker has read exactly its present record.
+//! * A step gets its number in the first log entry after which it has both been reached by an attempt and has an
+//!   outcome. The number is greater than all others of the task.
+//! * A step is left out of a response only if the worker has read exactly its current record.
 
 use serde::{Deserialize, Serialize};
 
@@ -29,7 +32,7 @@ pub struct StepCursor {
     digest: u64,
 }
 
-/// The answer to [`Query::NewSteps`](crate::Query::NewSteps).
+/// The response to [`Query::NewSteps`](crate::Query::NewSteps).
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct NewSteps {
@@ -37,7 +40,7 @@ pub struct NewSteps {
     pub page: StepPage,
     /// True if the steps of the query's cursor are unchanged, and are left out.
     pub is_partial: bool,
-    /// The cursor for the next read. If there are several pages, that of the first one counts.
+    /// The cursor for the next read. If there are several pages, use the cursor of the first page.
     pub cursor: StepCursor,
 }
 

@@ -1,4 +1,4 @@
-//! Answers to queries about steps, and about the tasks that pause.
+//! Responses to queries about steps, and about paused tasks.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -27,22 +27,22 @@ pub struct StepPage {
     pub has_more: bool,
 }
 
-/// The tasks of one kind that [pause](super::Suspension::Pause).
+/// The [paused](super::Suspension::Pause) tasks of one task type.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct PausedTasks {
-    /// The kind.
+    /// The task type.
     pub kind: String,
     /// The number of tasks.
     pub tasks: u64,
     /// The oldest of them.
     pub example: TaskId,
-    /// Its obstacle.
+    /// The reason why that task is paused.
     pub pause: StepPause,
 }
 
 impl State {
-    /// Returns the size of all steps, and the room that the other data of tasks leaves them.
+    /// Returns the size of all steps, and the part of the quota that the other data of tasks leaves for them.
     #[doc(hidden)]
     pub fn capacity_for_steps(&self) -> Capacity {
         let steps = self.tasks.workflows.bytes();
@@ -56,7 +56,8 @@ impl Tasks {
         self.page_of_steps(query, |_| true, std::convert::identity)
     }
 
-    /// Returns those of the steps of a query that are wanted, as far as their completed views fit into one answer.
+    /// Returns as many of a query's steps as fit into one response. `is_wanted` selects the steps, and `complete` adds
+    /// further fields to each one before it is measured.
     pub(super) fn page_of_steps(
         &self,
         query: &StepQuery,
@@ -112,7 +113,8 @@ impl Tasks {
         record
     }
 
-    /// Returns the steps of a finished task for the archive. They have the counts of their children, whose jobs go.
+    /// Returns the steps of a finished task for the archive. They include the counts of their children, because the
+    /// children's jobs are not kept.
     pub(in crate::tasks) fn final_steps(&self, task: TaskId) -> impl Iterator<Item = WorkflowItem> {
         self.workflows.steps_after(task, "").map(move |stored| {
             let counts = stored.record.children.as_ref().and_then(|children| self.jobs.counts(children.job));
@@ -155,7 +157,7 @@ impl Tasks {
         self.workflows.suspensions
     }
 
-    /// Returns the tasks that pause, for the kinds that begin with the prefix. Also returns true if some were left out.
+    /// Returns the paused tasks of the task types that begin with the prefix. Also returns true if some were left out.
     pub(crate) fn paused_tasks(&self, prefix: &str) -> (Vec<PausedTasks>, bool) {
         let mut by_kind = BTreeMap::new();
         for &example in self.workflows.paused.iter().take(VISITED_MAX) {
@@ -174,5 +176,5 @@ impl Tasks {
 /// The number of names in [`TaskDetails::also_awaited`].
 const ALSO_AWAITED_MAX: usize = 16;
 
-/// The number of kinds with pauses in one answer. Each can take 5 KiB.
+/// The number of task types with paused tasks in one response. Each can take 5 KiB.
 const KINDS_MAX: usize = MAX_PAGE / 16;

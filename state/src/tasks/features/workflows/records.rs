@@ -33,7 +33,8 @@ numbered! {
     } and {
         /// Its outcome, if it has ended.
         1, V8 => pub outcome: Option<StepOutcome>,
-        /// The time at which it began. `None` if a client has sent its signal or skipped it, and no attempt has come to it.
+        /// The time at which it began. `None` if a client has sent its signal or skipped it, and no attempt has reached
+        /// it.
         2, V8 => pub began: Option<ClusterTime>,
         /// The time at which it ended.
         3, V8 => pub ended: Option<ClusterTime>,
@@ -45,29 +46,30 @@ numbered! {
         6, V8 => pub has_undo: bool,
         /// That undo task, once it is submitted.
         7, V8 => pub undone_by: Option<TaskId>,
-        /// The time at which its wait ends at the latest. Only in answers. It moves if a date is corrected.
+        /// The time at which its wait ends at the latest. Only in responses. It moves if a date is corrected.
         8, V8 => pub until: Option<ClusterTime>,
-        /// The size of its value in bytes, also if the answer leaves the value out. Only in answers.
+        /// The size of its value in bytes, also if the response leaves the value out. Only in responses.
         9, V8 => pub value_bytes: u64,
-        /// The numbers of its children. Only in answers.
+        /// The counts of its children. Only in responses.
         10, V8 => pub counts: Option<JobCounts>,
         /// True if its undo task has ended without a result, until a replay of it is done.
         11, V8 => pub has_failed_undo: bool,
         /// The newest replay of its undo task.
         12, V8 => pub undo_replay: Option<TaskId>,
-        /// The text from which a worker makes the same error again. Only in answers with values.
+        /// The string from which a worker rebuilds the same error. Only in responses with values.
         13, V9 => pub error_detail: Option<String>,
         /// The last attempt that has [blamed](super::StepAction::Blame) it for its failure.
         14, V9 => pub blamed_by: Option<u32>,
-        /// If a client named it first: the number of all steps when an attempt came to it, and its turn among such steps.
+        /// Set if a client has signalled or skipped it before an attempt reached it: the number of steps that the task
+        /// had when the attempt did, and its rank among such steps.
         15, V9 => pub reached_after: Option<(u32, u32)>,
-        /// The signals and steps for the [first](super::StepAction::First) of which it waits.
+        /// The signals and steps that compete in its [race](super::StepAction::First).
         16, V9 => pub of: Vec<String>,
-        /// The one of them that has ended it.
+        /// The signal or step that has won its race.
         17, V9 => pub winner: Option<String>,
         /// The wait that this signal has won.
         18, V9 => pub taken_by: Option<String>,
-        /// The last attempt that could not read its signal, while no step was built on that.
+        /// The last attempt that could not read its signal, provided that no later step depended on that signal.
         19, V9 => pub unread_by: Option<u32>,
         /// The number of the tries of its code that have failed and were [retried](super::StepAction::Retry).
         20, V9 => pub tries: u32,
@@ -75,11 +77,11 @@ numbered! {
         21, V9 => pub last_error: Option<String>,
         /// The [`key_hash`] of each key that its effects have set or removed.
         22, V9 => pub written: Vec<u64>,
-        /// True if its next try must wait. Only in answers.
+        /// True if its next try must wait. Only in responses.
         23, V9 => pub is_resting: bool,
-        /// Its child, if it has ended and has one small child. Only in answers with values.
+        /// Its child, if it has ended and has one small child. Only in responses with values.
         24, V9 => pub only_child: Option<Box<MemberView>>,
-        /// True if an operator has drained the worker. Only in answers to the operations of an attempt.
+        /// True if an operator has drained the worker. Only in responses to the operations of an attempt.
         25, V9 => pub is_draining: bool,
         /// The number that its signal had in the queue, if it has taken one from there.
         26, V9 => pub queued_as: Option<u64>,
@@ -89,7 +91,7 @@ numbered! {
         /// All its children with their inputs, if it has ended and they are small. Only in [`NewSteps`](super::NewSteps).
         28, V10 => pub small_children: Vec<MemberView>,
         /// True if it has finished and was not undone, but a replay runs it again because an earlier step was undone.
-        /// Only in the answer to a query about a task that has ended.
+        /// Only in the response to a query about a task that has ended.
         29, V10 => pub is_repeated_by_replay: bool,
         /// True if its value only decides which version of the code the task runs. A replay that keeps any later step
         /// keeps it, too.
@@ -99,15 +101,15 @@ numbered! {
         31, V11 => pub unreceived_at: Option<StepPosition>,
         /// The [`Self::end_order`] that it had when it was last [withdrawn](super::StepAction::Withdraw).
         32, V11 => pub withdrawn_end: u32,
-        /// True if it is a wait for a signal that is open, or whose signal can return. Only in answers.
+        /// True if it is a wait for a signal that is open, or whose signal can return. Only in responses.
         33, V11 => pub can_withdraw: bool,
-        /// True if an attempt that does not come to it should withdraw it. Only in the answer to a query.
+        /// True if an attempt that does not reach it should withdraw it. Only in the response to a query.
         34, V11 => pub is_unreceived: bool,
-        /// In a replay, until all its children are submitted: the job of the children that these continue, and the
-        /// parent of those.
+        /// In a replay, until all its children are submitted: the job with the former children that they continue, and
+        /// the parent of those former children.
         35, V11 => pub former_children: Option<(JobId, TaskId)>,
         /// The paths of finished steps of its descendants that a replay runs again although it continues this step, such
-        /// as `seller/payout`. A path that ends with `*` stands for further ones. Only in the answer to a query.
+        /// as `seller/payout`. A path that ends with `*` stands for further ones. Only in the response to a query.
         36, V11 => pub repeated_in_children: Vec<String>,
         /// The paths of the finished steps that a replay keeps in the descendants that it continues, in the same form.
         37, V11 => pub kept_in_children: Vec<String>,
@@ -136,7 +138,7 @@ pub enum StepKind {
 pub enum StepOutcome {
     /// Its code has returned this value, or a client has sent it.
     Value(Bytes),
-    /// Its code has failed for good, with this message.
+    /// Its code has failed permanently, with this message.
     Error(String),
     /// Its time has come.
     Elapsed,
@@ -159,8 +161,8 @@ pub struct StepChildren {
     pub total: u64,
 }
 
-/// The place of a step in the order in which attempts came to the steps: its number, or that of the step before it and
-/// a turn.
+/// The position of a step in the order in which attempts reached the steps. Usually this is the step's number. For a
+/// step that a client named first, it is the pair in [`StepRecord::reached_after`].
 pub(super) type StepPosition = (u32, Option<u32>);
 
 /// A task, and the name of one of its steps.
@@ -170,7 +172,7 @@ pub(super) type StepKey = (TaskId, Arc<str>);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct StoredStep {
     pub(super) record: StepRecord,
-    /// The end of its wait, or of its rest after a failed try.
+    /// The end of its wait, or of its retry delay after a failed try.
     pub(super) until: Option<Moment>,
 }
 
@@ -191,12 +193,13 @@ pub struct UndoneStep {
     pub name: String,
 }
 
-/// The condition of a task that has no live attempt because of its steps.
+/// The state of a task that has no live attempt because of its steps. Fields and methods call this its standing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum SuspensionState {
     /// It is pending until the step with this name is ready.
     Asleep(Arc<str>),
-    /// It is pending, because its last attempt could not go on. Its kind spares a survey the decoding of its record.
+    /// It is pending, because its last attempt could not continue. The task type is repeated here, so that a list of
+    /// paused tasks needs to decode no record.
     Paused { kind: Arc<str>, pause: Arc<StepPause> },
     /// It has ended, but its children or its undo tasks have not.
     Closing,
@@ -237,7 +240,7 @@ impl StepRecord {
         }
     }
 
-    /// Returns an upper bound of its size in memory and in an answer, in bytes.
+    /// Returns an upper bound of its size in memory and in a response, in bytes.
     #[doc(hidden)]
     pub fn size(&self) -> usize {
         let job = self.children.as_ref().map_or(0, |children| children.name.len());
@@ -250,7 +253,7 @@ impl StepRecord {
         STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + paths
     }
 
-    /// Returns its value, if it is a signal to which no attempt has come, and which no wait has taken.
+    /// Returns its value, if it is a signal that no attempt has reached and no wait has taken.
     pub(super) fn untaken_signal(&self) -> Option<&Bytes> {
         let Some(StepOutcome::Value(value)) = &self.outcome else { return None };
         (self.began.is_none() && self.taken_by.is_none()).then_some(value)
@@ -261,7 +264,7 @@ impl StepRecord {
         matches!(self.kind, StepKind::Sleep | StepKind::Children) && self.began.is_some() && self.outcome.is_some()
     }
 
-    /// Returns an open step of this kind in its place, with its undo task.
+    /// Returns an open step of this kind that replaces this one, and keeps its position and its undo task.
     pub(super) fn blank(&self, kind: StepKind) -> Self {
         let Self { has_undo, attempt, reached_after, withdrawn_end, former_children, .. } = *self;
         Self {
@@ -274,7 +277,8 @@ impl StepRecord {
         }
     }
 
-    /// Returns its place in the order in which attempts came to the steps. An early signal has a lower number than that.
+    /// Returns its position in the order in which attempts reached the steps. For a signal that arrived early, this is
+    /// later than its number suggests.
     #[doc(hidden)]
     pub fn position(&self) -> StepPosition {
         self.reached_after.map_or((self.number, None), |(all, turn)| (all, Some(turn)))
@@ -290,7 +294,7 @@ impl StoredStep {
         self.record.children.as_ref().is_some_and(|children| children.total > 0)
     }
 
-    /// Returns true if an attempt can go on at this step: it has ended, or its next try may begin.
+    /// Returns true if an attempt can continue at this step: it has ended, or its next try may begin.
     pub(super) fn is_ready(&self) -> bool {
         self.record.outcome.is_some() || (self.record.tries > 0 && self.until.is_none())
     }
@@ -329,7 +333,7 @@ impl SuspensionState {
         !self.awaited().is_empty()
     }
 
-    /// Returns the kind of the task and its obstacle, if it pauses.
+    /// Returns the task type and the reason for the pause, if the task is paused.
     pub(super) fn pause(&self) -> Option<(&str, &StepPause)> {
         match self {
             Self::Paused { kind, pause } | Self::Halted { kind, pause } => Some((kind, pause)),
@@ -379,8 +383,8 @@ pub fn key_hash(key: &str) -> u64 {
     key.bytes().fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 
-/// Memory of an awaited name in addition to its text, in bytes.
+/// Memory of an awaited name in addition to the string itself, in bytes.
 const SOURCE_BYTES: usize = 96;
 
-/// Memory of a step and its indexes in addition to its texts, in bytes.
+/// Memory of a step and its indexes in addition to its strings, in bytes.
 pub(super) const STEP_BYTES: usize = 576;

@@ -1,4 +1,7 @@
-//! Remedies: the ways in which a client ends the pause of a task (W22).
+//! Remedies: the ways in which a client ends the pause of a task (W22 in `docs/internals/rules.md`).
+//!
+//! Suppose that a task is paused because new code cannot read the stored value of a step. With `tenure task resume`, an
+//! operator can replace that value, run the step again, change the input, restart the task or give it a result.
 //!
 //! A paused task has no attempt, so no handler sees its steps or its input change. A refused remedy changes nothing.
 
@@ -57,7 +60,7 @@ impl State {
 }
 
 impl Tasks {
-    /// Lets a paused task run at once, or as soon as its last attempt is undone.
+    /// Lets a paused task run immediately, or as soon as its last attempt is undone.
     pub(super) fn end_pause(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.workflows.take_standing(id);
         let not_before = self.records[&id].record().not_before();

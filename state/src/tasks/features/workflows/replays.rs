@@ -1,9 +1,13 @@
-//! The steps that a replay, or the retry of a job's member, takes over from the task that it repeats (W9).
+//! The steps that a replay, or the retry of a job's member, inherits from the task that it repeats (W9 in
+//! `docs/internals/rules.md`).
 //!
-//! A replay must take the branches that its original has taken. So it keeps an error or a timeout if the task went on
-//! from it to another step, unless the last attempt has blamed that step for its failure.
+//! Suppose that an order has charged a card and then failed to ship. Its replay keeps the step `charge`, and runs only
+//! `ship` again.
 //!
-//! Later steps may rest on the value of a step that was undone. So a replay repeats the first undone step and all
+//! A replay must take the branches that its original has taken. So it also keeps an error or a timeout if the task
+//! continued from there to another step, unless the last attempt has blamed that step for its failure.
+//!
+//! Later steps may depend on the value of a step that was undone. So a replay repeats the first undone step and all
 //! later ones, except for the finished steps that the operator keeps, and the patches that led to them.
 //!
 //! A step whose children lack a result is continued: see [`super::former_children`].
@@ -28,7 +32,7 @@ use crate::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
 pub struct Resumed {
     /// Its id.
     pub task: TaskId,
-    /// Its once key.
+    /// Its idempotency key.
     pub once_key: Option<String>,
 }
 
@@ -63,7 +67,7 @@ impl Tasks {
         self.stage(task).is_some_and(|stage| stage.is_final() && stage != TaskStage::Done)
     }
 
-    /// Returns the jobs with which the replay of a task continues its steps, as far as it comes to keep them.
+    /// Returns the jobs with the former children that the replay of a task would continue, by the names of their steps.
     pub(super) fn continued_by_replay(&self, task: TaskId) -> BTreeMap<String, JobId> {
         if self.version < Version::V11 || !self.workflows.has_steps(task) || !self.has_failed(task) {
             return BTreeMap::new();
@@ -72,7 +76,7 @@ impl Tasks {
         steps.filter_map(|StoredStep { record, .. }| Some((record.name, record.former_children?.0))).collect()
     }
 
-    /// Returns a test for the steps of a task whose work stands, but which its replay runs again.
+    /// Returns a predicate for the steps of a task whose work was not undone, but which its replay runs again.
     pub(super) fn repeated_by_replay(&self, task: TaskId) -> impl Fn(&StepRecord) -> bool {
         let has_failed = self.has_failed(task);
         let steps = self.workflows.steps_after(task, "").take_while(|_| has_failed);
@@ -85,7 +89,8 @@ impl Tasks {
         }
     }
 
-    /// Lets a replay take over the steps and the schedule of its original. The replay of an undo task is one, too.
+    /// Lets a replay inherit the steps and the schedule of its original. The replay of an undo task is an undo task,
+    /// too.
     pub(in crate::tasks) fn inherit_steps(&mut self, dead: TaskId, id: TaskId, options: Options) -> Options {
         self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
         let original = self.records[&dead].record().options();
@@ -150,8 +155,11 @@ impl Tasks {
         self.workflows.inbox.copy(from, to, returned);
     }
 
-    /// Returns the steps that the replay of a task takes over, in their order. Except for those that are `also_kept`,
-    /// they come before the first step that must run again.
+    /// Returns the steps that the replay of a task inherits, in their order.
+    ///
+    /// This first drops the step that matches `is_first` and the later ones, except for those that are `also_kept`. Of
+    /// the remaining steps, it keeps the values and the failures that decided a branch, and reopens the steps whose
+    /// children can be continued. Finally, it drops the signals whose waits were dropped.
     fn kept_steps(
         &self,
         dead: &Record,
@@ -166,13 +174,13 @@ impl Tasks {
             let later = steps.split_off(first);
             let last_chosen = later.iter().map(|it| &it.record).rfind(|step| is_chosen(step)).map(StepRecord::position);
             let leads_there = |step: &StepRecord| step.is_patch && Some(step.position()) < last_chosen;
-            // A signal stays if no attempt has come to it.
+            // A signal stays if no attempt has reached it.
             let stays = |step: &StepRecord| !step.is_on_path() || is_chosen(step) || leads_there(step);
             steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
         let is_decision = |step: &StepRecord| {
-            // A step without an attempt was taken over, so an earlier task went on from it.
+            // A step without an attempt was inherited, so an earlier task continued after it.
             let is_built_on = built_on.contains(&step.number) || step.attempt == 0;
             keeps_decisions && is_built_on && step.blamed_by != Some(dead.attempts)
         };
@@ -200,11 +208,13 @@ impl Tasks {
         steps
     }
 
-    /// Returns the numbers of those of these ordered steps from whose end the task may have gone on to another step.
+    /// Returns the numbers of the steps after whose end the task may have continued with another step. `steps` is
+    /// sorted by position.
     fn built_on(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
         let (mut numbers, mut last_begin, mut last_value) = (BTreeSet::new(), None, 0);
         for StoredStep { record: step, .. } in steps.iter().rev() {
-            // The beginning of code that has no earlier record is only an estimate, so a later value counts, too.
+            // The start time of a step that was first stored at its end is only an estimate. So a step also counts as
+            // followed if a later step has returned a value after it.
             let is_followed = step.ended <= last_begin || step.end_order < last_value;
             if step.began.is_none() || (last_begin.is_some() && (is_followed || self.version < Version::V10)) {
                 numbers.insert(step.number);
@@ -219,7 +229,7 @@ impl Tasks {
 }
 
 impl StepRecord {
-    /// Returns true if an attempt of its task, or of a task that this one replays, has come to it.
+    /// Returns true if an attempt of its task, or of a task that this one replays, has reached it.
     fn is_on_path(&self) -> bool {
         self.began.is_some() || self.former_children.is_some()
     }

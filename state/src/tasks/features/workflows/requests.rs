@@ -1,4 +1,4 @@
-//! Operations on steps, queries about them, and the outcome of an attempt that cannot go on yet.
+//! Operations on steps, queries about them, and the outcome of an attempt that cannot continue yet.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,24 +17,24 @@ use crate::wire::MAX_VALUE;
 use crate::{Answer, RefusalCode, StepRecord, bounds::STEP_PAUSE};
 use crate::{JobTask, Refused, TaskDefinition, TaskEffect, When, check_result};
 
-/// A change of one step. Answered with [`Answer::Step`], which has the stored [`StepRecord`].
+/// A change of one step. The response is [`Answer::Step`], which has the stored [`StepRecord`].
 ///
-/// Each can be repeated: it leaves a step as it is that has this fact already. One with a fence is refused with
-/// [`Refused::NotHeld`] unless that is the fence of the live attempt. One that meets a step of another kind is refused
-/// with [`RefusalCode::STEP_KIND`], and one without room with [`Refused::Quota`].
+/// Every action is safe to repeat: it does not change a step that already reflects it. An action with a fencing token
+/// is refused with [`Refused::NotHeld`] unless the token belongs to the live attempt. An action on a step of another
+/// kind is refused with [`RefusalCode::STEP_KIND`], and one that exceeds the quota with [`Refused::Quota`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum StepAction {
     /// Records the task that undoes the step, before its code runs.
     Undo {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The undo task.
         by: Box<TaskDefinition>,
     },
     /// Stores the value that the code of the step has returned, and applies its effects.
     Store {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The value.
         value: Bytes,
@@ -43,9 +43,9 @@ pub enum StepAction {
         /// The time for which the code has run.
         took: Duration,
     },
-    /// Stores that the code of the step has failed for good.
+    /// Stores that the code of the step has failed permanently.
     Fail {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The error. It is cut to 4 KiB.
         message: String,
@@ -54,21 +54,21 @@ pub enum StepAction {
     },
     /// Begins a sleep.
     Sleep {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// Its end.
         until: When,
     },
     /// Begins the wait for a signal.
     AwaitSignal {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The time at which it ends without one.
         until: When,
     },
     /// Submits children. With the last one, the wait for all of them begins.
     Children {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The children.
         part: Box<NewChildren>,
@@ -79,7 +79,7 @@ pub enum StepAction {
     Skip,
     /// Does the same as [`Self::Fail`], and stores [`StepRecord::error_detail`].
     FailWithDetail {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The error. It is cut to 4 KiB.
         message: String,
@@ -91,39 +91,39 @@ pub enum StepAction {
     /// Records that the step is to blame if the attempt fails: its code is about to run, or the handler has returned its
     /// stored error. A replay runs it again, and keeps the outcomes before it. A new outcome ends the blame.
     Blame {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
     },
     /// Begins the wait for the first of several signals, sleeps and steps with children. It has the kind of a signal.
     First {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// Their names.
         of: Vec<String>,
         /// The time at which it ends without a winner.
         until: When,
     },
-    /// Queues one of many signals with this name. Answered with [`Answer::Ok`].
+    /// Queues one of many signals with this name. The response is [`Answer::Ok`].
     Send {
-        /// The text by which a repetition is recognised, of 1 to 128 bytes.
+        /// The id by which a duplicate is recognised, of 1 to 128 bytes.
         id: String,
         /// The value.
         value: Bytes,
     },
-    /// Stores that the code of the step has failed, and runs again after a rest.
+    /// Stores that the code of the step has failed, and runs again after a delay.
     Retry {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The number of the failed try, counted from 1. Only the next one counts.
         tries: u32,
         /// The error. It is cut to one line of a history.
         message: String,
-        /// The duration of the rest.
+        /// The delay before the next try.
         pause: Duration,
     },
     /// Stores the decision whether the task runs the code of a deployment. See [`StepRecord::is_patch`].
     Patch {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
         /// The decision, in the worker's encoding.
         value: Bytes,
@@ -131,9 +131,9 @@ pub enum StepAction {
     /// Withdraws a wait for a signal that the code does not await. It takes no signal until it begins again, and
     /// returns one that no code has received.
     Withdraw {
-        /// The fence of the attempt.
+        /// The fencing token of the attempt.
         fence: Fence,
-        /// True if the code has cancelled the wait, and false if the attempt has not come to it.
+        /// True if the code has cancelled the wait, and false if the attempt has not reached it.
         is_cancelled: bool,
         /// The id under which a worker of release 0.10.0 has queued the signal of the cancelled wait again, if it has.
         requeued_as: Option<String>,
@@ -150,11 +150,11 @@ pub struct NewChildren {
     pub first: u64,
     /// Their tasks, with the rules of the members of a job. Those that exist are compared by kind and input.
     pub tasks: Vec<JobTask>,
-    /// The task that undoes the step. Only that of the first request counts.
+    /// The task that undoes the step. It counts only in the first request.
     pub undo: Option<TaskDefinition>,
 }
 
-/// A query about the steps of one task, in the order of their names. Answered with [`Answer::Steps`].
+/// A query about the steps of one task, in the order of their names. The response is [`Answer::Steps`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct StepQuery {
@@ -168,10 +168,10 @@ pub struct StepQuery {
     pub with_values: bool,
 }
 
-/// The reason why an attempt has ended although its task goes on. It uses no retry, and undoes no step.
+/// The reason why an attempt has ended although its task continues. It uses no retry, and undoes no step.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Suspension {
-    /// The next attempt begins when the step with this name has ended, or has rested after a failed try.
+    /// The next attempt begins when the step with this name has ended, or when its retry delay is over.
     Wait(String),
     /// The next attempt begins within [`STEP_PAUSE`]. Until then, the task is shown as a problem.
     Pause(StepPause),
@@ -320,7 +320,7 @@ impl Suspension {
         <[String; 1]>::try_from(names).map_or_else(Self::Any, |[name]| Self::Wait(name))
     }
 
-    /// Returns a pause with as much of these texts as the state keeps.
+    /// Returns a pause, with both strings cut to the length that the state stores.
     #[must_use]
     pub fn pause(step: &str, why: &str) -> Self {
         Self::Pause(StepPause::new(step, why))
@@ -352,7 +352,8 @@ impl Suspension {
         }
     }
 
-    /// Returns the same with texts that the state keeps. A restart that can never be recorded becomes a pause.
+    /// Returns this suspension with its strings cut to the length that the state stores. A restart that can never be
+    /// recorded becomes a pause.
     #[must_use]
     pub fn bounded(&self) -> Self {
         match self {
@@ -437,7 +438,7 @@ impl Remedy {
     }
 }
 
-/// Returns an upper bound of the encoded size of these texts, in bytes.
+/// Returns an upper bound of the encoded size of these strings, in bytes.
 fn size_of_texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> usize {
     texts.into_iter().map(|text| 5 + text.len()).sum()
 }

@@ -1,4 +1,7 @@
-//! Restarts: a task begins a new round under its id and key, without its steps (W19).
+//! Restarts: a task begins a new **round** under its id and key, without its steps (W19 in `docs/internals/rules.md`).
+//!
+//! For example, a subscription may restart after each month's payment, with the next month as its input. So its steps
+//! do not accumulate, however long it runs. Other systems call this continue-as-new.
 //!
 //! # Invariants
 //!
@@ -65,7 +68,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Begins the next round of a task. If it `has_begun` as the run of a schedule, it keeps the key of that (W13).
+    /// Begins the next round of a task. If it is the run of a schedule and `has_begun`, it keeps the schedule's key
+    /// reserved (W13).
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
         self.clear_steps(id);
         if !self.has_undo_records(id) {
@@ -129,7 +133,7 @@ impl Tasks {
         task
     }
 
-    /// Lets the task that repeats a member go on with the input of its last round.
+    /// Lets the task that repeats a job's member continue with the input of that member's last round.
     pub(super) fn pass_round_input(&mut self, from: TaskId, to: TaskId) {
         if let Some(input) = self.workflows.round_inputs.get(&from).cloned() {
             self.workflows.round_inputs.insert(&to, input);

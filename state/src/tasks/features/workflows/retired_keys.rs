@@ -1,9 +1,12 @@
-//! The once keys under which work was undone (W14).
+//! The idempotency keys under which work was undone (W14 in `docs/internals/rules.md`).
 //!
-//! A once key is free when its record has expired, but other systems remember the keys of the steps for much longer.
-//! They would ignore a new charge with the key of a refunded one. So the state remembers the
-//! [line](super::child_keys) of such a key, and the next task with the key joins that line. It gets the keys of all work
-//! that stands, and new keys for all work that was undone.
+//! Suppose that the task with the key `order-7` has charged a card, failed, and refunded the charge. When its record
+//! has expired, a client may submit `order-7` again. But the payment service remembers the keys of the steps for much
+//! longer, and would ignore a new charge with the key of the refunded one.
+//!
+//! So the state **retires** such a key: it remembers the key's [line](super::child_keys), and the next task with the
+//! key joins that line. This task gets the old keys for all work that still stands, and new keys for all work that was
+//! undone.
 //!
 //! # Invariants
 //!
@@ -35,7 +38,7 @@ pub(super) struct RetiredKeys {
     lines: OrdSet<TaskId>,
 }
 
-/// A once key whose task, or a descendant of it, had its steps undone.
+/// An idempotency key whose task, or a descendant of that task, had its steps undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RetiredKey {
     line: TaskId,
@@ -71,7 +74,7 @@ impl RetiredKeys {
 }
 
 impl Tasks {
-    /// Lets a new task join the line of its once key, if that key is retired.
+    /// Lets a new task join the line of its idempotency key, if that key is retired.
     pub(in crate::tasks) fn renew_keys(&self, spec: &TaskSpec, options: &mut PackedOptions) {
         let lines = &self.workflows.lines;
         let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
@@ -81,7 +84,7 @@ impl Tasks {
         }
     }
 
-    /// Retires the once key of a root from this time on, if work in its line is undone. It can be repeated.
+    /// Retires the idempotency key of a root from this time on, if work in its line is undone. It is safe to repeat.
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
         let has_line = root.options.has_steps() || root.options.resumes().is_some();
         if !has_line || self.version < Version::V9 {
@@ -90,7 +93,7 @@ impl Tasks {
         let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
             return;
         };
-        // These keys never come again.
+        // Tenure has generated these keys, and they are never used again.
         let kind = &root.spec().kind;
         if replayed_task(kind, Some(&key)).is_some() || schedule_of(&key).is_some() || is_drawn_key(&key, kind) {
             return;

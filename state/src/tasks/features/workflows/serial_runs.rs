@@ -1,8 +1,13 @@
-//! The runs of a schedule without overlaps, which keep its key between their attempts once they have a step (W13).
+//! The runs of a schedule that forbids overlaps (W13 in `docs/internals/rules.md`).
+//!
+//! Such runs exclude each other with a key, which a task normally holds only during an attempt. Suppose that an hourly
+//! run sleeps for two hours. It has no attempt meanwhile, but the next run must not start. So once a run has stored a
+//! step, it keeps the key reserved between its attempts.
 //!
 //! # Invariants
 //!
-//! * A run reserves the key while it has it. So a step that a client has sent or a replay has taken over does not count.
+//! * A run reserves the key only while it holds the key. So a step that a client has sent or a replay has inherited
+//!   does not count.
 //! * The reservation follows from the record and the steps of the run. A change of the schedule does not affect it.
 
 use crate::mutants::{Bug, is_on};
@@ -12,7 +17,7 @@ use crate::types::TaskId;
 use crate::{Delivery, Options};
 
 impl Tasks {
-    /// Reserves the key of a task whose attempt has changed a step, if it is such a run.
+    /// Reserves the key of a task whose attempt has changed a step, if the task belongs to such a run.
     pub(super) fn keep_key_of_schedule(&mut self, id: TaskId) {
         if self.permits.plain_key(id).is_some_and(|key| self.belongs_to_begun_run(id, key)) {
             self.permits.keep_key(id);
@@ -34,7 +39,7 @@ impl Tasks {
     fn is_begun_run(&self, id: TaskId, schedule: &str) -> bool {
         let has_begun = self.has_begun(id);
         let Some(run) = self.records.get(&id).filter(|_| has_begun).map(|stored| stored.record()) else { return false };
-        // Other runs never sleep, and must not stop their schedule while a restore holds them.
+        // An at-most-once run never sleeps, and must not block its schedule while it is held after a restore.
         let may_wait = run.spec().delivery != Delivery::AtMostOnce;
         may_wait && schedule_of_run(&run.options()) == Some(schedule)
     }

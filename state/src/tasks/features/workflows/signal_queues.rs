@@ -1,10 +1,13 @@
-//! Queued signals: many with one name, which waits take in order, each once (W18).
+//! Queued signals: many signals with one name, which waits consume in order, each exactly once (W18 in
+//! `docs/internals/rules.md`).
 //!
-//! They are no steps, so no attempt reads a backlog, and a restart leaves them alone.
+//! For example, a client may send the signal `item` to a shopping cart three times. The cart's next three waits for
+//! `item` then get one value each. Queued signals are not steps, so an attempt never has to read the queue, and a
+//! restart leaves it unchanged.
 //!
 //! # Invariants
 //!
-//! * A taken signal stays without its value, so that its repetition is recognised.
+//! * A taken signal stays without its value, so that a duplicate of it is recognised.
 //! * A row gets the next number of its task when it arrives, and again when it is taken. Its first number stays free.
 
 use std::collections::BTreeMap;
@@ -48,7 +51,7 @@ pub(crate) struct QueuedSignal {
     queued_as: Option<u64>,
 }
 
-/// The numbers of the signals of one task, and the size of their values in bytes.
+/// The counts of the signals of one task, and the size of their values in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SignalUsage {
     queued: usize,
@@ -57,8 +60,8 @@ struct SignalUsage {
 }
 
 impl Tasks {
-    /// Queues a signal, unless it is a repetition. An open wait takes it at once. A signal for a task that has failed
-    /// goes to its replay.
+    /// Queues a signal, unless it is a duplicate. An open wait takes it immediately. A signal for a task that has
+    /// failed goes to its replay.
     pub(super) fn send(
         &mut self,
         target: TargetStep<'_>,
@@ -86,7 +89,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns the last task that has taken up the work of this one, if that has a record.
+    /// Returns the last task that has taken over the work of this one, such as its replay, if that has a record.
+    /// Otherwise returns this task.
     pub(super) fn receiver_for(&self, task: TaskId) -> TaskId {
         let last = self.lineages.on_from(task).last().filter(|last| self.stage(*last).is_some());
         last.filter(|_| self.version >= Version::V10).unwrap_or(task)
@@ -128,7 +132,7 @@ impl SignalQueues {
 
     /// Returns a taken signal to the position with this number.
     pub(super) fn put_back(&mut self, task: TaskId, first: u64, value: &Bytes) {
-        // A round has no more waits than the queue remembers ids, so the row exists.
+        // A round has no more waits than the number of ids that the queue remembers, so the row exists.
         let found = self.numbers(task).rfind(|number| self.rows[&(task, *number)].queued_as == Some(first));
         if let Some(number) = found {
             let signal = self.remove(task, number);
@@ -157,7 +161,7 @@ impl SignalQueues {
         }
     }
 
-    /// Lets a new task recognise the repetitions of the last signals that another task has accepted.
+    /// Lets a new task recognise duplicates of the last signals that another task has accepted.
     pub(super) fn copy_ids(&mut self, from: TaskId, to: TaskId) {
         for number in Vec::from_iter(self.numbers(from).rev().take(KEPT_SIGNAL_IDS)) {
             self.insert(
@@ -276,5 +280,5 @@ impl Row for QueuedSignal {
     }
 }
 
-/// Memory of a signal and its indexes in addition to its texts, in bytes.
+/// Memory of a signal and its indexes in addition to its strings and its value, in bytes.
 const SIGNAL_BYTES: usize = 320;

@@ -1,16 +1,19 @@
-//! Signal-with-start: one request queues a signal in the unfinished task of a key, or starts that task (W24).
+//! Signal-with-start: one request queues a signal in the unfinished task of a key, or starts that task (W24 in
+//! `docs/internals/rules.md`).
 //!
-//! A task that such a request has reached has a **starter**: the definition from the last request. If the task returns
-//! its result while signals are queued, the state starts the next task from the starter, and moves the signals there.
+//! Suppose that a task with the key `digest-ada` collects events and mails them, and that an event arrives while it
+//! sends the mail. That event must not be lost. So the task has a **starter**: the task definition from the last
+//! request. If the task returns its result while signals are queued, the state starts the next task from the starter,
+//! and moves the signals there.
 //!
 //! A started task is found by its key, like a replay, but does not hold that key. So its steps have keys of their own,
-//! and other systems do not take its work for a repetition of an earlier task's.
+//! and the mail service does not mistake the second digest for a repetition of the first.
 //!
 //! # Invariants
 //!
 //! * A request starts a task only if the newest task of its key has finished.
 //! * A queued signal belongs to one task that can still receive it, or to one that an operator is told about: a dead
-//!   task keeps its signals for its replay, and those of a done task are [reported](super::undelivered).
+//!   task keeps its signals for its replay, and a done task's signals are [reported](super::undelivered).
 //! * A task is followed by another one only if it has taken a signal or got a new one, so a chain of tasks ends.
 
 use std::sync::Arc;
@@ -42,17 +45,17 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SignalWithStart {
-    /// The task. It has a once key, and waits for no other task.
+    /// The task. It has an idempotency key, and waits for no other task.
     pub task: TaskDefinition,
     /// The name of the signal.
     pub name: String,
-    /// The text by which a repetition is recognised, of 1 to 128 bytes.
+    /// The id by which a duplicate is recognised, of 1 to 128 bytes.
     pub id: String,
     /// The value.
     pub value: Bytes,
 }
 
-/// The task that follows one that finishes with queued signals.
+/// The definition of the task to start if the owner of this starter finishes with queued signals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Starter {
     next: Arc<TaskDefinition>,
@@ -85,7 +88,7 @@ impl State {
         let starter = Starter::new(request.task.clone().lifted());
         let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
         let is_of_kind = |task| self.tasks.is_of_kind(task, &request.task.spec.kind);
-        // A misspelt kind must not block the key for as long as the record is kept.
+        // A misspelt task type must not block the key for as long as the record is kept.
         let newest = newest.filter(|&(task, stage)| stage != TaskStage::Cancelled || is_of_kind(task));
         if let Some((task, stage)) = newest {
             require(is_of_kind(task), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
@@ -130,7 +133,8 @@ impl Tasks {
         self.review_undelivered(done);
     }
 
-    /// Returns the unfinished task that has the key of an ended one and is not its replay, if signals start either.
+    /// Returns the unfinished task that has the key of an ended task without being its replay, provided that one of the
+    /// two has a starter.
     pub(in crate::tasks) fn rival_of(&self, ended: TaskId) -> Option<TaskId> {
         let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
         let newest = self.newest_with_key(self.records.get(&ended)?.record().key_of_work()?)?;
@@ -178,7 +182,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Refuses a task that a submission could not record, or for whose signals there is no room.
+    /// Refuses a task that a submission could not record, or whose signals would exceed a limit or the quota.
     fn check_start(
         &self,
         starter: &Starter,
@@ -223,7 +227,8 @@ impl Tasks {
 }
 
 impl Starter {
-    /// Keeps the options of the work and the trace. The task outlives the session and the attempt that have sent it.
+    /// Keeps only the options that describe the work, and the trace, because the task outlives the session and the
+    /// attempt that have sent the request.
     fn new(mut next: TaskDefinition) -> Self {
         let (trace, trace_state) = (next.options.trace.take(), next.options.trace_state.take());
         next.options = Options { trace, trace_state, ..next.options.up_to(OptionOwner::Work) };
@@ -243,7 +248,7 @@ impl Row for Starter {
     type Key = TaskId;
     const TAG: Tag = Tag::Starter;
 
-    /// It counts for as much as its task, so the state can start that without asking the quota.
+    /// A starter uses as much quota as its task, so the state can start that task without checking the quota.
     fn weight(&self, _: &TaskId) -> u64 {
         undo::weight(&self.next)
     }

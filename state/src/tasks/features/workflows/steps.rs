@@ -1,8 +1,9 @@
-//! The rules that all operations on steps share, and the steps whose code a handler runs (W1, W2, W7).
+//! The rules that all operations on steps share, and the steps whose code a handler runs (W1, W2 and W7 in
+//! `docs/internals/rules.md`).
 //!
-//! The steps of accepted work may exceed the quota, like its results. Otherwise parents could fill the cluster, and leave
-//! no room for the children that let them end. The children of a root get only half of that margin, and leave the rest
-//! to the trees that have begun.
+//! The steps of accepted tasks may exceed the quota by a margin, as their results may. Otherwise parents could fill the
+//! cluster, and leave no capacity for the children that they need in order to finish. The children of a root task may
+//! use only half of that margin, so that the rest remains for the trees that have already begun.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use crate::types::{ClusterTime, Fence, TaskId};
 use crate::version::Version;
 use crate::{Answer, ClusterChange, Options, Pauses, RefusalCode, Refused, State, Step, TaskDefinition, TaskEffect};
 
-/// The step that an operation is about, and the room that it may take.
+/// The step that an operation changes, and the quota that it may use.
 #[derive(Clone, Copy)]
 pub(super) struct TargetStep<'a> {
     pub(super) task: TaskId,
@@ -47,7 +48,7 @@ impl From<StepOutcome> for ReportedEnd {
 }
 
 impl TargetStep<'_> {
-    /// Refuses a growth by so many bytes, unless it has room.
+    /// Refuses a growth by this number of bytes if it exceeds the allowance.
     pub(super) fn check_room(&self, bytes: usize) -> Result<(), Refused> {
         if self.allowance.share.has_room(bytes as u64) { Ok(()) } else { Err(full()) }
     }
@@ -66,11 +67,11 @@ impl State {
             if let StepAction::Signal(value) = action { self.tasks.receiver_of_plain(task, name, value) } else { task };
         let begins_tree = matches!(action, StepAction::Children { .. }) && self.tasks.jobs.parent_of(task).is_none();
         let growth = if begins_tree { Growth::NewTree } else { Growth::Accepted };
-        // A kind that drains waits for its parents, so it accepts their children.
+        // A draining task type waits for its parents to finish, so it accepts their children.
         let pauses = &Pauses::default();
         let target = TargetStep { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
         let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
-        // A queued signal has no step. The wait that has taken it answers for its replacement.
+        // A queued signal has no step. If the action replaces an unread one, the response has the wait that took it.
         let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
@@ -207,8 +208,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns a copy of the step to which an attempt has come, or a new one. A client's signal or skip gives way if it
-    /// has the name of a step of another kind.
+    /// Returns a copy of the step that an attempt has now reached, or a new step. A signal or skip that a client has
+    /// sent earlier is discarded if the step with its name turns out to be of another kind.
     pub(super) fn reach(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
         let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
         let mut record = match early.map(|stored| &stored.record) {
@@ -225,13 +226,13 @@ impl Tasks {
         Ok(StoredStep { record, until: early.and_then(|stored| stored.until).filter(|_| kind == StepKind::Signal) })
     }
 
-    /// Returns the number of the attempt with this fence, if it may change steps.
+    /// Returns the number of the attempt with this fencing token, if it may change steps.
     pub(super) fn attempt_for_steps(&self, id: TaskId, fence: Fence) -> Result<u32, Refused> {
         let grant = self.records.get(&id).and_then(|stored| stored.record().grant());
         let Some(grant) = grant.filter(|grant| grant.fence == fence || is_on(Bug::StepsWithoutFence)) else {
             return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
         };
-        // The end of the attempt would undo a side effect whose step stays stored.
+        // If the attempt has undo records, its end could undo a side effect whose step stays stored.
         require(!self.undo.has_records(id), RefusalCode::STEP_AFTER_UNDO, 0)?;
         Ok(grant.number)
     }
@@ -247,7 +248,7 @@ impl Tasks {
 
     /// Records that the live attempt has changed a step. Progress gives the task all its retries again (W2).
     ///
-    /// The task also ceases to end with the session of its submitter, which it may outlast by a year.
+    /// The task is also detached from the session of its submitter, because it may wait for a year.
     pub(super) fn note_steps(&mut self, id: TaskId, is_progress: bool) {
         self.keep_key_of_schedule(id);
         let record = self.records[&id].record();
@@ -281,7 +282,7 @@ impl Workflows {
         require(stored.record.kind == kind, RefusalCode::STEP_KIND, 0).map(|()| StoredStep::clone(stored))
     }
 
-    /// Refuses a new or changed step that exceeds a limit, or has no room.
+    /// Refuses a new or changed step that exceeds a limit or the quota.
     pub(super) fn admit(&self, target: TargetStep<'_>, record: &StepRecord) -> Result<(), Refused> {
         self.check_step(target.task, record)?;
         let known = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
@@ -299,7 +300,7 @@ impl Workflows {
         self.check_values(task, bytes.saturating_sub(known.unwrap_or(0)))
     }
 
-    /// Refuses so many further bytes of values, if the steps of a task would have too many.
+    /// Refuses `added` further bytes of values, if the values of a task's steps would then exceed their limit.
     pub(super) fn check_values(&self, task: TaskId, added: usize) -> Result<(), Refused> {
         let all = self.size(task).bytes + added;
         require(all <= MAX_STEP_VALUES, RefusalCode::LARGE_STEPS, all as u64)

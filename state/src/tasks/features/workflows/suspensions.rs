@@ -1,7 +1,9 @@
-//! Suspensions: an attempt ends, and its task sleeps, pauses or restarts (W4, W10, W16).
+//! Suspensions: an attempt ends, and its task sleeps, pauses or restarts (W4, W10 and W16 in
+//! `docs/internals/rules.md`).
 //!
-//! An attempt first stores its waits, then stops its handler, and then reports their names. A wait may end at any time
-//! in between. So the report looks at the steps: the task sleeps only if none of them is ready.
+//! Suppose that a handler waits for a signal. The attempt first stores the wait, then stops the handler, and then
+//! reports the names of its waits. The signal may arrive at any time in between. So the state checks the steps again
+//! when it gets the report: the task sleeps only if none of them is ready.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +20,7 @@ use crate::version::Version;
 use crate::{Assigned, Step};
 
 impl Tasks {
-    /// Ends an attempt whose task goes on.
+    /// Ends an attempt whose task continues.
     pub(in crate::tasks) fn suspend(
         &mut self,
         id: TaskId,
@@ -80,7 +82,8 @@ impl Tasks {
         now
     }
 
-    /// Lets a task pause, unless a timeout removes its obstacle (W21). Returns the earliest time of its next attempt.
+    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out (W21). Returns the earliest
+    /// time of the next attempt.
     fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, needs_remedy: bool, now: ClusterTime) -> ClusterTime {
         let id = attempt.task;
         let timeout = self.note_unread(id, &pause.step, attempt.number).unwrap_or(ClusterTime::NEVER);
@@ -108,8 +111,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the time until the next attempt. For a task outside of workflows, it doubles from a second, because such
-    /// a task mostly waits for the next worker of a rolling deployment (W10).
+    /// Returns the time until the next attempt. For a task outside of workflows, it starts at one second and doubles,
+    /// because such a task usually only waits for the next worker of a rolling deployment (W10).
     fn duration_of_pause(&self, attempt: Attempt, pause: &StepPause) -> Duration {
         let record = self.records[&attempt.task].record();
         let is_in_workflow = record.options.has_steps() || record.options.is_child() || record.options.undoes_step();

@@ -1,5 +1,7 @@
-//! Signals that a task has not received when it returns its result (W25). Their senders were told that the task has
-//! them, so operators are told that it never will.
+//! Signals that a task has not received when it returns its result (W25 in `docs/internals/rules.md`).
+//!
+//! For example, a client may add an item to a cart that is already checking out. The client was told that the signal
+//! was accepted, but the task will never read it. So the cluster reports such tasks to operators as a problem.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,11 +13,11 @@ use crate::bounds::MAX_PAGE;
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
 
-/// The tasks of one kind that have finished with signals that they had not received.
+/// The tasks of one task type that have finished with signals that they had not received.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UndeliveredSignals {
-    /// The kind.
+    /// The task type.
     pub kind: String,
     /// The number of tasks, among the newest 4,096 with such signals.
     pub tasks: u64,
@@ -36,7 +38,7 @@ impl Tasks {
         }
     }
 
-    /// Returns the tasks of the last day with such signals, for the kinds that begin with the prefix.
+    /// Returns the tasks of the last day with such signals, for the task types that begin with the prefix.
     pub(crate) fn undelivered_signals(&self, prefix: &str, now: ClusterTime) -> Vec<UndeliveredSignals> {
         let mut by_kind = BTreeMap::new();
         for &example in self.workflows.undelivered.iter().rev().take(VISITED_MAX) {

@@ -1,11 +1,12 @@
-//! Signals that a handler cannot read (W21).
+//! Signals that a handler cannot read (W21 in `docs/internals/rules.md`).
 //!
-//! While a task pauses at such a signal, its wait is as good as open: a client can send another value or skip it, and
-//! its timeout holds. Until then the value stays, because the next deployment may read it.
+//! Suppose that a handler expects a number, and a client sends a string. The task pauses, and the signal is **unread**.
+//! During the pause, its wait behaves as if it were open: a client can send another value or skip the wait, and the
+//! timeout still applies. Until then the value stays, because the next deployment may be able to read it.
 //!
 //! # Invariants
 //!
-//! * A signal on which an earlier attempt has built a step never counts as unread.
+//! * A signal never counts as unread if an earlier attempt has continued from it to another step.
 
 use bytes::Bytes;
 
@@ -18,7 +19,8 @@ use crate::version::Version;
 use crate::{Refused, Step};
 
 impl Tasks {
-    /// Marks the signal of the step at which an attempt pauses as unread, if it is. Returns the end of its wait then.
+    /// Marks the signal of the step at which an attempt pauses as unread, and returns the timeout of its wait. Does
+    /// nothing if the step has no signal, or if a later step depends on it.
     pub(super) fn note_unread(&mut self, task: TaskId, name: &str, attempt: u32) -> Option<ClusterTime> {
         let wait = self.workflows.step(task, name).filter(|_| self.version >= Version::V9)?.clone();
         if !self.workflows.has_signal(task, &wait.record) || self.workflows.is_built_on(task, &wait.record, attempt) {
@@ -61,7 +63,7 @@ impl Workflows {
         });
     }
 
-    /// Returns true if an attempt before this one may have gone on from the value of a wait.
+    /// Returns true if an earlier attempt may have used the value of a wait to continue with another step.
     fn is_built_on(&self, task: TaskId, wait: &StepRecord, attempt: u32) -> bool {
         let read = (wait.began.max(wait.ended), wait.position());
         let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > read;

@@ -1,4 +1,4 @@
-//! Sleeps and signals, and the timers that end them (W3, W5).
+//! Sleeps and signals, and the timers that end them (W3 and W5 in `docs/internals/rules.md`).
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ impl Tasks {
         let until = withdrawn.unwrap_or_else(|| Moment::of(until, step.time));
         let end = self.plans.cluster_time(until);
         require(end.is_none_or(|end| end <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
-        // A race has no signal of its own.
+        // A race has no signal of its own, so it discards an early signal with its name.
         if (!of.is_empty() && !is_skipped) || is_on(Bug::MissesEarlySignals) {
             (stored.record.outcome, stored.record.ended, stored.record.taken_by) = (None, None, None);
         }
@@ -114,7 +114,7 @@ impl Tasks {
                 self.end_rest(target.task, target.name, step);
                 return Ok(());
             }
-            // The rest is over, so this may be a repetition.
+            // The retry delay is already over, so this may be a repeated request.
             Some(stored) if stored.record.tries > 0 => return Ok(()),
             Some(stored) if stored.record.kind == StepKind::Signal => StoredStep::clone(stored),
             _ => self.workflows.open(target, StepKind::Sleep)?,

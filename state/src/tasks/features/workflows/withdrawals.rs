@@ -1,18 +1,21 @@
-//! Withdrawals: a wait that the code has cancelled or has lost in a deployment gives its signal back (W26).
+//! Withdrawals: a wait that the code has cancelled, or that a deployment has removed, returns its signal (W26 in
+//! `docs/internals/rules.md`).
 //!
-//! A wait takes a signal in the entry in which that arrives, but only the worker knows whether any code still awaits
-//! it. A withdrawn wait is a step that no attempt has reached, so code that comes to it later begins it again.
+//! Suppose that a handler waits for the signal `item` in one branch, and then cancels that branch. A wait takes a
+//! signal as soon as it arrives, and only the worker knows that no code awaits it any more. So the worker **withdraws**
+//! the wait, and the signal becomes available to other waits. A withdrawn wait counts as a step that no attempt has
+//! reached, so code that reaches it later begins it again.
 //!
-//! A signal counts as **received** once an attempt has come to a further step, which may rest on its value. So it does
-//! once an attempt that could see it has ended, because that may have acted on it without storing anything. The exception
-//! is an attempt that was suspended at the wait.
+//! A signal counts as **received** once an attempt has reached a further step, which may depend on its value. It also
+//! counts as received once an attempt that could see it has ended, because that attempt may have acted on it without
+//! storing anything. The exception is an attempt that was suspended at the wait.
 //!
 //! # Invariants
 //!
 //! * A signal returns to the position that it had in the queue, with its id and its time of arrival.
 //! * A received signal returns only if the attempt has cancelled its wait, so that the code has never seen it.
-//! * A withdrawn wait keeps its timeout, but has no timer. It never takes what has arrived after that timeout.
-//! * The number of a withdrawn wait in the order of ends is not used again.
+//! * A withdrawn wait keeps its timeout, but has no timer. It never takes a signal that arrived after that timeout.
+//! * The [end number](super::order) of a withdrawn wait is not used again.
 
 use super::records::{StepPosition, StoredStep};
 use super::steps::TargetStep;
@@ -91,7 +94,7 @@ impl Workflows {
         wait.kind == StepKind::Signal && wait.began.is_some() && (wait.outcome.is_none() || has_signal())
     }
 
-    /// Returns the position of the last step to which an attempt has come, even if that was withdrawn.
+    /// Returns the position of the last step that an attempt has reached, even if that step was withdrawn.
     pub(super) fn last_reached(&self, task: TaskId) -> Option<StepPosition> {
         let steps = self.steps_after(task, "").map(|stored| &stored.record);
         steps.filter(|step| step.began.is_some() || step.attempt > 0).map(StepRecord::position).max()

@@ -1,4 +1,4 @@
-//! The once keys of children (W12), and those of undone work (W14).
+//! The idempotency keys of children (W12), and the keys of undone work (W14).
 
 use super::*;
 use state::bounds::{MIN_KEEP, RETIRED_KEY_KEEP};
