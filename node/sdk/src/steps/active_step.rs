@@ -1,4 +1,13 @@
-//! The rules that all kinds of step share: their beginning, their requests, and the ways in which they end an attempt.
+//! The life cycle that all kinds of step share: how a step begins, sends its requests, returns, or ends the attempt.
+//!
+//! Suppose that a handler awaits a step `charge`. The step opens an [`ActiveStep`], and looks for the record that an
+//! earlier attempt has stored. If the record has no outcome, the step does its work and sends the outcome to the
+//! cluster. It then waits for its **turn**: the [driver](super::driver) lets steps return one at a time, in the order
+//! in which the cluster saw them end.
+//!
+//! A step that is waiting for the cluster, such as a sleep, is **parked**. A step that cannot continue at all, for
+//! example because its stored value is unreadable, **halts** the handler: it records the error with which the attempt
+//! ends, and never returns. The driver then drops the handler's future, so the handler cannot catch that error.
 
 use std::fmt::Display;
 use std::future::{Pending, pending, poll_fn};
@@ -45,7 +54,7 @@ pub(super) struct ActiveStep<'a> {
     may_take_signal: OnceLock<()>,
     /// Set if it is a wait whose outcome an operator has discarded.
     reopened: OnceLock<()>,
-    /// Set when the step has an outcome that is a setback.
+    /// Set when the step has ended with an error, a timeout or failed children.
     setback: OnceLock<Setback>,
 }
 
@@ -55,14 +64,16 @@ tokio::task_local! {
 }
 
 impl<'a> ActiveStep<'a> {
-    /// Opens a step, whose work belongs into [`Self::run`].
+    /// Opens a step. The caller must pass the step's work to [`Self::run`].
     ///
-    /// A spawned task gets an error and no halt, because the executor cannot drop it. It would wait for ever.
+    /// In a spawned task, this returns an error instead of halting. The driver cannot drop such a task, so it would
+    /// wait for ever.
     pub(super) fn open(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
         Self::enter(cx, name, kind, false)
     }
 
-    /// Opens a step that returns without its outcome. The time of that is not stored, so no other step returns before.
+    /// Opens a step that only starts a child or a timer, and returns without its outcome. The cluster does not store
+    /// when that happens, so such a step returns before all others.
     pub(super) fn open_start(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
         Self::enter(cx, name, kind, true)
     }
@@ -90,8 +101,8 @@ impl<'a> ActiveStep<'a> {
         Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, reopened: OnceLock::new(), setback })
     }
 
-    /// Does the work of the step, and returns in its turn. After a halt, work that has begun is finished, but does not
-    /// return.
+    /// Does the work of the step, and returns when it is the step's turn. After a halt, work that has begun is
+    /// finished, but does not return.
     pub(super) async fn run<T: Send>(&self, work: BoxFuture<'_, T>) -> T {
         let journal = self.cx.journal();
         self.obey_halt().await;
@@ -112,7 +123,7 @@ impl<'a> ActiveStep<'a> {
         returned
     }
 
-    /// Waits until the driver lets the step go on. Returns only if the attempt has no halt.
+    /// Enters this phase, and waits until the driver lets the step continue. Never returns if the attempt is halted.
     pub(super) async fn queue_in(&self, phase: StepPhase) {
         self.obey_halt().await;
         self.cx.journal().open().set_phase(self.ticket, phase);
@@ -121,8 +132,8 @@ impl<'a> ActiveStep<'a> {
         self.obey_halt().await;
     }
 
-    /// Takes the name of the step, and returns its stored record if an earlier attempt has come to it. Without
-    /// a stored outcome, it returns only when new work may begin.
+    /// Claims the name of the step, and returns its stored record if an earlier attempt has reached it. If no outcome
+    /// is stored, this first waits until the driver allows new work to begin.
     pub(super) async fn reach(&self) -> Option<StepRecord> {
         let known = self.find().await;
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
@@ -150,7 +161,8 @@ impl<'a> ActiveStep<'a> {
         if stored.as_ref().is_some_and(is_reopened) {
             self.reopened.get_or_init(|| ());
         }
-        // Only the cluster can tell what becomes of an early signal or skip.
+        // A signal or skip that a client has sent early is ignored here, because the cluster decides whether it
+        // applies.
         match stored.filter(|record| record.began.is_some()) {
             Some(known) if known.kind == self.kind => Some(known),
             Some(known) => {
@@ -172,7 +184,8 @@ impl<'a> ActiveStep<'a> {
 
     /// Changes the step, and returns its record. Repeats the request for as long as the attempt runs.
     ///
-    /// The outcome of a step's code also waits for room in a full cluster. After a pause, the code would run again.
+    /// If the cluster is full, the outcome of a step's code waits for free space, because a pause would run the code
+    /// again.
     pub(super) async fn send(&self, action: StepAction) -> StepRecord {
         // Code that has begun a step inside this one stores nothing.
         if self.phase() == Some(StepPhase::Halted) {
@@ -202,7 +215,7 @@ impl<'a> ActiveStep<'a> {
         }
     }
 
-    /// Returns the record of the step when it has an outcome.
+    /// Waits until the step has an outcome, and returns its record.
     pub(super) async fn ended(&self, record: StepRecord) -> StepRecord {
         let record = if is_finished(&record) { record } else { self.park(StepPhase::Parked).await };
         self.cx.journal().open().note_end(&record);
@@ -220,7 +233,8 @@ impl<'a> ActiveStep<'a> {
         poll_fn(|_| journal.open().take_ready(self.ticket).map_or(Poll::Pending, Poll::Ready)).await
     }
 
-    /// Sets the names for which the step is about to wait. Later waits for one of them begin when the list is empty again.
+    /// Sets the signals that the step is about to wait for. A later wait for one of them is held back until this list
+    /// is empty again.
     pub(super) fn set_unsent_sources(&self, sources: Vec<String>) {
         self.cx.journal().open().set_unsent_sources(self.ticket, sources);
     }
@@ -235,7 +249,7 @@ impl<'a> ActiveStep<'a> {
         self.cx.journal().open().sibling_of(self.ticket)
     }
 
-    /// Returns the value of a request that has succeeded.
+    /// Returns the value of a request that has succeeded, and halts the handler if it has failed.
     pub(super) async fn accept<T: Send>(&self, result: Result<T, Error>) -> T {
         match result {
             Ok(value) => value,
@@ -277,7 +291,7 @@ impl<'a> ActiveStep<'a> {
         pending()
     }
 
-    /// Returns only if the attempt has no halt.
+    /// Never returns if the attempt is halted.
     async fn obey_halt(&self) {
         if let Some(error) = self.cx.journal().halted_by() {
             self.halt::<()>(error.clone()).await;
@@ -297,7 +311,7 @@ impl<'a> ActiveStep<'a> {
         if has_room { Ok(()) } else { Err(Error::Step(StepRefusal::ManySteps)) }
     }
 
-    /// Returns the end of an attempt whose step was refused.
+    /// Returns the error that ends an attempt whose step was refused.
     fn ending_for(&self, error: Error, fault: ErrorCause) -> TaskError {
         let pause = |why: String| self.pause_as(self.kind, &why);
         match error {
@@ -320,12 +334,14 @@ impl<'a> ActiveStep<'a> {
         TaskError::suspended(Suspension::pause(self.name_in_pause(kind), why))
     }
 
-    /// Returns no name for a signal, because the cluster would take its value for unreadable (W21).
+    /// Returns the step name for a pause. It is empty for a signal, because the cluster would otherwise consider the
+    /// signal's value unreadable (W21 in `docs/internals/rules.md`).
     fn name_in_pause(&self, kind: StepKind) -> &str {
         if kind == StepKind::Signal { "" } else { &self.name }
     }
 
-    /// Halts a handler that has given up this step, unless each attempt does so at the same point.
+    /// Handles a step that the handler has dropped before its end. That is allowed if the step has lost a race that
+    /// every attempt decides in the same way. Otherwise the attempt cannot end normally.
     fn abandon(&self, phase: StepPhase) {
         let (journal, name) = (self.cx.journal(), quoted(&self.name));
         let (has_lost_race, is_order_stored, is_addition) = {
@@ -372,7 +388,8 @@ impl Drop for ActiveStep<'_> {
     }
 }
 
-/// Returns a mistake that has cut off the code of a step. A plain pause would run that code again each minute.
+/// Returns the error for a mistake that has interrupted the code of a step. The task then waits for an operator,
+/// because a plain pause would run that code again each minute.
 fn interrupted(step: &str, why: String) -> TaskError {
     TaskError::fatal(why).caused_by(ErrorCause::Outcome).at(step)
 }
@@ -437,5 +454,6 @@ fn record_in(answer: Answer) -> Result<StepRecord, Error> {
     Ok(StepRecord::try_from(answer)?)
 }
 
-/// The first and the longest pause before an outcome is sent again. A full cluster writes each refused one to its log.
+/// The delays before an outcome is sent again. They are long, because a full cluster writes each refused request to its
+/// log.
 const NO_SPACE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(5));

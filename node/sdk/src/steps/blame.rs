@@ -1,6 +1,9 @@
 //! The requests from which a replay learns whether the handler has caught an error (W9 in `docs/internals/rules.md`).
 //!
-//! Without them, the cluster takes the last stored step for the one that ended the task.
+//! Suppose that a step has failed. If the handler has caught the error and continued, a replay must keep the error to
+//! take the same branch. If the error has ended the task, a replay must run the step again. So the attempt **blames**
+//! the steps that a replay should repeat. Without these requests, the cluster assumes that the last stored step ended
+//! the task.
 
 use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction};
@@ -9,8 +12,8 @@ use crate::client::{ClientInternals as _, until_answered};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
-/// Blames the step whose stored error a handler has returned, if it is one, and those that have failed beside it. Also
-/// blames the failures and timeouts on which the handler has built nothing.
+/// Blames the step whose stored error the handler has returned, if any, and the steps that have failed concurrently
+/// with it. Also blames the failures and timeouts after which the handler has begun no further step.
 pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
     let Some(journal) = cx.begun_journal() else { return };
     let mut steps = error.step().map(|step| journal.failed_with(step)).unwrap_or_default();
@@ -20,7 +23,8 @@ pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
     }
 }
 
-/// Tells the cluster of a new step before its code runs, if the handler has continued after a setback.
+/// Announces a new step to the cluster before its code runs, if the handler has continued after an error, a timeout or
+/// failed children.
 pub(super) async fn announce(cx: &TaskCx, step: &str) {
     if let Some(setbacks) = cx.journal().unannounced() {
         blame(cx, step).await;

@@ -295,8 +295,8 @@ impl<'a, T: Send + 'a> IntoFuture for Child<'a, T> {
     }
 }
 
-/// Returns the key of a detached task. It begins with the kind, so that a token with a prefix may use it. A key that
-/// would be too long is hashed, because it grows with each task that detaches its own next run.
+/// Returns the key of a detached task. It begins with the task type, so that a token with a prefix may use it. A key
+/// that would be too long is hashed, because it grows with each task that detaches its own next run.
 fn key_of_detached(kind: &str, step_key: &str) -> String {
     let key = format!("{kind}/{step_key}");
     if key.len() <= MAX_KEY {

@@ -310,7 +310,8 @@ where
     Box::new(move |step: &'a StepCx| -> BoxFuture<'a, Result<T, TaskError>> { code(step).boxed() })
 }
 
-/// Lets another worker continue with the task. Each attempt stores an outcome first, so the task always makes progress.
+/// Suspends the attempt if its worker is draining, so that another worker continues with the task. Each attempt stores
+/// at least one outcome first, so the task always makes progress.
 async fn hand_over_if_draining(turn: &ActiveStep<'_>) {
     let (cx, journal) = (turn.cx, turn.cx.journal());
     let is_draining = journal.is_draining() || cx.lease().is_some_and(|lease| lease.is_leaving);
@@ -322,7 +323,8 @@ async fn hand_over_if_draining(turn: &ActiveStep<'_>) {
     }
 }
 
-/// Returns when the worker has its lease, by the clock. During a freeze, another attempt may have stored the step.
+/// Waits until the clock shows that the worker's lease is valid. If the process was frozen, another attempt may have
+/// stored the step meanwhile.
 async fn await_lease(turn: &ActiveStep<'_>) {
     let cx = turn.cx;
     while !cx.is_cancelled() && cx.lease().is_some_and(|lease| lease.is_expired_for(cx.survive_outage())) {
@@ -354,7 +356,7 @@ async fn fail(
     if error.suspension().is_some() || (error.is_retryable() && tries.is_none()) {
         return turn.halt(error).await;
     }
-    // The cancellation may be the cause, and the next attempt must not take that for the outcome.
+    // The cancellation may have caused the error, so it must not be stored as the step's outcome.
     if turn.cx.is_cancelled() {
         return turn.halt(lost_right()).await;
     }
@@ -366,7 +368,7 @@ async fn fail(
         return turn.send(StepAction::Fail { fence, message, took }).await;
     };
     turn.send(StepAction::Retry { fence, tries: number, message, pause }).await;
-    // The code can be called only once.
+    // The code is an `FnOnce`, so the next try needs a new attempt.
     turn.park(StepPhase::Deferred).await
 }
 
@@ -382,5 +384,5 @@ fn encode<T: Serialize + DeserializeOwned>(value: T) -> Result<Vec<u8>, Error> {
 /// The length of an error that is sent, in characters. The cluster stores as many bytes.
 const MESSAGE_MAX: usize = 4 * 1024;
 
-/// The time between two looks at a lease that has expired.
+/// The time between two checks of a lease that has expired.
 const LEASE_PAUSE: Duration = Duration::from_millis(20);

@@ -1,7 +1,11 @@
 //! The driver of a handler: it polls the handler until it returns, a step halts it, or all its steps wait.
 //!
-//! The driver cannot look into a handler. So each poll gets a new waker, whose clones show what the handler awaits. The
-//! handler is **at rest** if a poll has not woken it again, and **busy** if it awaits anything but steps.
+//! Suppose that a handler joins a sleep of one day with an HTTP request outside of any step. The attempt should be
+//! suspended for the sleep, but that would drop the request. So the driver must know what the handler awaits, although
+//! it cannot look into a future. Each poll therefore gets a new waker, and the driver counts the clones of that waker
+//! which no step holds.
+//!
+//! The handler is **at rest** if a poll has not woken it again, and **busy** if it awaits anything other than steps.
 //!
 //! # Invariants
 //!
@@ -41,7 +45,7 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     });
     let returned = match before_steps.await {
         Poll::Ready(returned) => returned,
-        // All attempts have this future, and few have steps.
+        // Boxed, because every attempt pays for the size of this future, and few have steps.
         Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
@@ -59,23 +63,23 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     ending
 }
 
-/// The driver of a handler that has come to a step.
+/// The driver of a handler that has reached a step.
 struct WorkflowDriver<'a> {
     cx: &'a TaskCx,
     handler: BoxFuture<'a, Result<Bytes, TaskError>>,
     /// The number of polls since the handler was last at rest.
     restless_polls: u32,
-    /// The time until the next roll call, and the next read for parked steps.
+    /// The timer for the periodic check of the open steps, and for the next read of parked steps.
     tick: WorkflowTimer,
     reading: Option<BoxFuture<'a, ()>>,
-    /// The time that is left for a busy handler to come to the steps that have ended before an open one.
+    /// The time that is left for a busy handler to reach the stored steps that ended before an open one.
     catching_up: Option<WorkflowTimer>,
     standstill: Option<Standstill>,
 }
 
 type WorkflowTimer = Pin<Box<Sleep>>;
 
-/// A time in which all steps wait, but the handler may be busy.
+/// A period in which all steps wait, but the handler may be busy.
 struct Standstill {
     /// The number of changes of the steps at its beginning.
     changes: u64,
@@ -89,9 +93,10 @@ struct Standstill {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum OtherWork {
     None,
-    /// A set of futures with wakers of its own, such as a large `join_all`, may hold nothing but steps.
+    /// Unknown, because a set of futures with its own wakers, such as a large `join_all`, hides what it awaits. It may
+    /// contain only steps.
     Hidden,
-    /// It may be only [`TaskCx::cancelled`].
+    /// One other future, which may be only [`TaskCx::cancelled`].
     Doubtful,
     Certain,
 }
@@ -137,6 +142,8 @@ impl<'a> WorkflowDriver<'a> {
         self.reading.get_or_insert_with(|| read.boxed());
     }
 
+    /// Polls the handler once. If it is then at rest, lets the next step proceed, or suspends the attempt if all steps
+    /// wait.
     fn poll_handler(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, TaskError>> {
         let probe = Arc::new(PollWaker { task: context.waker().clone(), is_woken: AtomicBool::new(false) });
         let waker = Waker::from(Arc::clone(&probe));
@@ -163,6 +170,7 @@ impl<'a> WorkflowDriver<'a> {
         Poll::Ready(Err(ending))
     }
 
+    /// Tells what the handler awaits beside its steps, from the number of clones of the last poll's waker.
     fn other_work(&self, waker: &Waker, clones: usize) -> OtherWork {
         let (direct, indirect) = self.cx.journal().open().holders_of(waker);
         match clones.saturating_sub(direct) {
@@ -184,7 +192,7 @@ impl<'a> WorkflowDriver<'a> {
             NextStepEvent::Await(_) => 0,
             NextStepEvent::Read => {
                 if self.reading.is_none() {
-                    // The answer to another step's request may be about to tell.
+                    // The response to another step's request may be about to bring the missing end number.
                     self.begin_read(ANSWER_DELAY, |next| next == NextStepEvent::Read);
                     context.waker().wake_by_ref();
                 }
@@ -205,7 +213,7 @@ impl<'a> WorkflowDriver<'a> {
         Poll::Pending
     }
 
-    /// Returns the end of an attempt whose steps all wait.
+    /// Returns the error that suspends or pauses an attempt whose steps all wait.
     fn poll_suspension(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<TaskError> {
         let (awaited, changes, is_deferred) = {
             let open = self.cx.journal().open();
@@ -215,7 +223,7 @@ impl<'a> WorkflowDriver<'a> {
         let Some(first) = awaited.first() else { return Poll::Pending };
         if other_work != OtherWork::None {
             let standstill = self.standstill.get_or_insert_with(|| {
-                // The clone may be left from work that has just ended. A further poll tells.
+                // The waker's clone may be left over from work that has just ended, which a further poll will show.
                 context.waker().wake_by_ref();
                 Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(REPRIEVE)), lent: None }
             });
@@ -266,14 +274,14 @@ const REPRIEVE: Duration = Duration::from_secs(1);
 /// The time after which a task pauses if its handler is busy beside waits.
 const BUSY_MAX: Duration = Duration::from_secs(30);
 
-/// The longest time for which a busy handler delays an outcome, because it has not come to an earlier one. The code may
-/// have lost that step in a deployment, so an attempt waits so long only once.
+/// The longest time for which a busy handler delays an outcome because it has not reached an earlier step. A deployment
+/// may have removed that step, so an attempt waits this long only once.
 const CATCH_UP: Duration = Duration::from_secs(10);
 
 /// The time between two reads for parked steps.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The time for which a missing number is expected in another answer, before the steps are read.
+/// The time to wait for a missing end number to arrive in another response, before the steps are read.
 const ANSWER_DELAY: Duration = Duration::from_millis(2);
 
 /// A handler that wakes itself so often counts as being at rest. Otherwise a loop that yields would stop all steps.

@@ -1,6 +1,7 @@
-//! The end of an attempt without a result, for all kinds of worker.
+//! Decides how an attempt without a result is reported, for all kinds of worker.
 //!
-//! A failure undoes the steps of the task, and maybe those of its parent. So a mistake in the code pauses such a task.
+//! Suppose that an order has charged a card, and then panics because of a bug in new code. A failure would undo the
+//! steps of the task, and perhaps its parent's steps too. So a mistake in the code pauses such a task instead.
 
 use std::panic::AssertUnwindSafe;
 
@@ -35,7 +36,7 @@ pub async fn run_handler(
         Ok(Err(error)) => error,
         Err(panic) => after_panic(cx, TaskError::panicked(panic)),
     };
-    // All attempts have this future, and few come here.
+    // Boxed, because every attempt pays for the size of this future, and few get here.
     Err(if cx.is_cancelled() { error } else { Box::pin(settle(cx, error, is_relayed)).await })
 }
 
@@ -44,8 +45,8 @@ pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
     has_known_steps(cx) || cx.is_child() || cx.undoes_step()
 }
 
-/// Returns the error for a panic outside of steps. Code that has run without a stored outcome must not repeat each
-/// minute.
+/// Returns the error for a panic outside of steps. If the code of a step has run without storing its outcome, the error
+/// says so, because a plain pause would run that code again each minute.
 fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
     let journal = cx.begun_journal();
     match (journal.and_then(StepJournal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {
@@ -119,5 +120,5 @@ fn excess(output: usize, effects: usize) -> Option<String> {
     })
 }
 
-/// The length of an error in a pause, in bytes. It leaves room for the remedy.
+/// The length of an error in a pause, in bytes. It leaves space for the remedy.
 const CAUSE_MAX: usize = 2_048;

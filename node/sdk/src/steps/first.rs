@@ -1,4 +1,8 @@
-//! The wait for the first of several signals, children and timers. The log decides (W17 in `docs/internals/rules.md`).
+//! Races: the wait for the first of several signals, children and timers, which are called its sources.
+//!
+//! Suppose that a handler waits for the signal `approve` or the timer `end`. The attempt sends both names to the
+//! cluster, which picks the winner and stores it in the record of the wait (W17 in `docs/internals/rules.md`). This
+//! module then converts the winner's value with the function that the handler gave for that source.
 
 use std::future::{IntoFuture, ready};
 use std::time::{Duration, SystemTime};
@@ -42,14 +46,14 @@ pub struct First<'a, E> {
     cx: &'a TaskCx,
     name: String,
     sources: Vec<String>,
-    /// One for each source.
+    /// The conversion for each source, in the same order.
     arms: Vec<Arm<'a, E>>,
 }
 
-/// Makes the event of a winner from the value of the wait.
+/// Converts the stored value of the wait into the handler's event, if its source has won.
 type Arm<'a, E> = Box<dyn FnOnce(&ActiveStep<'_>, &[u8]) -> serde_json::Result<RaceEvent<'a, E>> + Send + 'a>;
 
-/// An event whose value may have to be read from another step.
+/// The event of a winner. It is a future, because the result of a child has to be read from the child's own step.
 type RaceEvent<'a, E> = BoxFuture<'a, Result<E, TaskError>>;
 
 impl TaskCx {
@@ -101,6 +105,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
         Box::pin(self.wait(When::At(unix_time(date))))
     }
 
+    /// Runs the race as a step, and returns the winner's event, or `None` after the timeout.
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
         let turn = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
         let (cx, new, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
@@ -115,6 +120,8 @@ impl<'a, E: Send + 'a> First<'a, E> {
         event.await.map(Some)
     }
 
+    /// Returns the event for the winner in the record of a finished wait, or `None` after a timeout. Pauses the task if
+    /// the code no longer lists the winner, or cannot read its value.
     async fn winner(self, turn: &ActiveStep<'_>, record: StepRecord) -> Option<RaceEvent<'a, E>> {
         let Self { name, sources, mut arms, .. } = self;
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };

@@ -1,6 +1,10 @@
-//! The search for a hash map or hash set in a value, which needs only the decoder of its type.
+//! Detects whether a value contains a hash map or a hash set, whose order would differ in each attempt.
 //!
-//! It misses those that serde decodes from a buffer: in flattened fields, and in untagged or internally tagged enums.
+//! It decodes the JSON with a deserializer that inspects the type of each collection, so the value's type needs to
+//! implement only `Deserialize`.
+//!
+//! It misses collections that serde decodes from a buffer: in flattened fields, and in untagged or internally tagged
+//! enums.
 
 use std::cell::Cell;
 

@@ -1,7 +1,8 @@
 //! The warning about a stored value that is read in another order.
 //!
-//! Each `HashSet` and `HashMap` draws its own order, and no decoder can set it. Most handlers do not depend on that
-//! order, so such a value is not refused.
+//! Each `HashSet` and `HashMap` has its own random order, and no decoder can set it. So a handler that loops over a
+//! stored set sees another order in each attempt. Most handlers do not depend on that order, so such a value is not
+//! refused.
 
 use serde::Serialize;
 

@@ -1,12 +1,13 @@
 //! The check that a new wait does not take the place of a wait whose signal the task has received.
 //!
-//! That signal does not return to the queue, and the stored steps behind its wait would not run for another one. The task
-//! therefore pauses before a new wait if the attempt has left out such a wait, and one of these holds:
+//! Suppose that the wait `approval` has delivered its signal, and a deployment then renames it to `consent`. The signal
+//! does not return to the queue, and the stored steps after the old wait would not run again for another signal. The
+//! task therefore pauses before a new wait if the attempt has skipped such a wait, and one of these holds:
 //!
 //! * The new wait accepts the same signal, and the handler has not passed a later wait for signals.
-//! * The wait that is left out is the next step that earlier attempts have seen end.
+//! * The skipped wait is the next step in the order in which the steps of earlier attempts ended.
 //!
-//! An operator who discards a wait accepts the loss of its signal, and of those of all earlier waits.
+//! An operator who discards a wait accepts the loss of its signal, and of the signals of all earlier waits.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,7 @@ use protocol::state::{StepKind, StepRecord};
 use super::active_step::{ActiveStep, quoted};
 use crate::handler::task_cx::TaskCx;
 
-/// The point at which a handler opens a wait, as numbers in the order of ends.
+/// The point at which a handler opens a wait. Both fields are values of [`StepRecord::end_order`].
 #[derive(Clone, Copy)]
 pub(super) struct NewWait {
     /// The last step that has returned to the handler.
@@ -45,6 +46,8 @@ impl NewWait {
         })
     }
 
+    /// Returns the stored wait that a new wait for these sources would replace, among the steps that the attempt has
+    /// not reached.
     fn replaced<'a>(self, unreached: &'a BTreeMap<String, StepRecord>, sources: &[String]) -> Option<&'a StepRecord> {
         let next = unreached.values().map(|step| step.end_order).filter(|order| *order > self.after_step).min();
         let is_replaced = |wait: &StepRecord| {

@@ -154,8 +154,8 @@ impl Client {
 
 /// Changes a step, and returns it.
 ///
-/// The log cannot read the steps of an archived task, and refuses all changes. So the client recognises the repetition
-/// of a signal or a skip, which succeeds as it does for a task in memory.
+/// The state machine cannot read the steps of an archived task, and refuses all changes to it. So the client itself
+/// recognises a repeated signal or skip, which then succeeds as it does for a task in memory.
 #[doc(hidden)]
 pub async fn change_step(client: &Client, task: TaskId, name: &str, action: StepAction) -> Result<StepRecord, Error> {
     let signal = match &action {

@@ -57,7 +57,7 @@ impl TaskCx {
 async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Result<T, TaskError> {
     let turn = ActiveStep::open(cx, "restart".into(), StepKind::Run)?;
     let work = async {
-        // The later branches of a `join!` open their steps meanwhile.
+        // This lets the later branches of a `join!` open their steps, so that the check for open steps sees them.
         turn.queue_in(StepPhase::Beginning).await;
         turn.halt::<Result<T, TaskError>>(ending(&turn, input)).await
     };

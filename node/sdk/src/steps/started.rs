@@ -25,7 +25,7 @@ use crate::handler::task_error::TaskError;
 /// ```
 pub struct Started<'a, T> {
     cx: &'a TaskCx,
-    /// The step at the time when this attempt came to it.
+    /// The step at the time when this attempt reached it.
     record: StepRecord,
     source: StartedSource<T>,
 }

@@ -7,7 +7,7 @@ use protocol::state::bounds::MAX_WAIT;
 
 use crate::handler::task_error::TaskError;
 
-/// The options of a step that has any.
+/// The retry options and the time limit of a step that has set at least one of them.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tries {
     pub(super) retries: Option<u32>,
@@ -17,7 +17,7 @@ pub(super) struct Tries {
 }
 
 impl Tries {
-    /// Returns the pause after the failed try with this number, counted from 1, or `None` if it was the last one.
+    /// Returns the delay after the failed try with this number, counted from 1, or `None` if it was the last one.
     pub(super) fn pause_after(&self, number: u32, error: &TaskError) -> Option<Duration> {
         let first = self.backoff.unwrap_or(BACKOFF);
         let longest = self.backoff_max.unwrap_or(BACKOFF_MAX.max(first));

@@ -1,12 +1,13 @@
-//! The withdrawal of waits that the handler has dropped or has not come to (W26 in `docs/internals/rules.md`).
+//! The withdrawal of waits that the handler has dropped or has not reached (W26 in `docs/internals/rules.md`).
 //!
-//! Such a wait would keep a signal from the waits that the handler does await. So the attempt withdraws it before any
-//! new work, and before it ends with a result, a restart or a sleep.
+//! Suppose that a wait for the signal `item` loses a `select!`. The wait is still open in the cluster, and would take
+//! the next `item`, which a later wait expects. So the attempt **withdraws** it before any new work, and before it ends
+//! with a result, a restart or a sleep.
 //!
 //! # Invariants
 //!
-//! * One batch of withdrawals is in flight at a time. Any step that needs its end drives it, so the handler may drop
-//!   or hold each of them.
+//! * One batch of withdrawals is in flight at a time. Every step that waits for the batch also polls it, so the handler
+//!   may drop any of these steps, or stop polling it.
 //! * No step takes its stored record while a batch is in flight.
 
 use futures_util::FutureExt as _;
@@ -37,7 +38,7 @@ async fn finish(cx: &TaskCx, batch: Withdrawals) {
     cx.journal().note_withdrawn(&batch, records);
 }
 
-/// Returns the requests for these waits, each with true if the handler has dropped it.
+/// Returns a future that withdraws these waits. Each name comes with true if the handler has dropped the wait.
 fn send(cx: &TaskCx, waits: Vec<(String, bool)>) -> Withdrawals {
     let (client, task, fence) = (cx.client().clone(), cx.task(), cx.fence());
     let requests = async move {

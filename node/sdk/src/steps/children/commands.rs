@@ -1,4 +1,5 @@
-//! The whole output of children that are commands. Their results may have only its end, and name a file of a node.
+//! Loads the whole output of children that are commands. If a command prints a lot, its result contains only the end of
+//! the output, and names the file on a node that has all of it.
 //!
 //! # Invariants
 //!
@@ -17,7 +18,7 @@ use crate::handler::exec::{self, Cut};
 use crate::handler::outputs::{OutputFiles, Stream};
 use crate::tasks::output_reader;
 
-/// The reader of the files of one step.
+/// Loads the output files of one step's children.
 pub(super) struct Commands<'a> {
     client: &'a Client,
     /// The number of bytes that it may still load.
@@ -40,6 +41,7 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
+    /// Returns a command's result with the contents of its output files, as far as they fit into the remaining memory.
     async fn whole(&mut self, task: TaskId, result: &[u8], mut cut: Cut) -> Result<Bytes, Error> {
         let files = OutputFiles::parse(result);
         let mut report: Map<String, Value> =

@@ -1,8 +1,11 @@
-//! The inputs that an attempt gives to a step, and the stored children that belong to them.
+//! Matches the inputs that an attempt gives to a step with the children that the step has already submitted.
+//!
+//! For example, one attempt may pass `tea, cups`, and the next one `cups, tea`. Each input still gets the outcome of
+//! its own child.
 //!
 //! # Invariants
 //!
-//! * A child belongs to one input with its kind and its value, wherever that input stands.
+//! * A child belongs to one input with the same task type and value, at any position.
 //! * Equal inputs get their children in the order of the submission.
 
 use std::collections::HashMap;
@@ -21,7 +24,7 @@ pub(super) struct ChildInputs {
     fingerprint: fn(&[u8]) -> Option<Fingerprint>,
 }
 
-/// The kind and the input of a child.
+/// The task type and the input of a child.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(super) struct Input {
     pub(super) kind: String,

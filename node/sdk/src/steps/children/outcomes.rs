@@ -75,7 +75,8 @@ impl<T: Send> OutcomeReader<T> {
         placed.into_iter().map(|(_, outcome)| outcome).collect()
     }
 
-    /// Does the same for a `call`. Its name identifies its child, whose input may have the current time, for example.
+    /// Waits for the only child of a `call`, and returns its outcome. The name of the step identifies the child, so its
+    /// input may differ between attempts, for example if it contains the current time.
     pub(in crate::steps) async fn only(&self, turn: &ActiveStep<'_>, record: StepRecord) -> Result<T, TaskError> {
         let mut record = turn.ended(record).await;
         let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
@@ -114,7 +115,7 @@ impl<T: Send> OutcomeReader<T> {
     }
 }
 
-/// Returns the children of a step that has ended. They are read unless they have come with it.
+/// Returns the children of a step that has ended. They are read from the cluster unless the record includes them.
 async fn members(turn: &ActiveStep<'_>, record: StepRecord) -> StoredChildren {
     let Some(job) = &record.children else { return turn.pause_at("the stored step", &"it has no children").await };
     if record.small_children.len() as u64 == job.total {

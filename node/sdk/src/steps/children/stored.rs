@@ -20,12 +20,12 @@ pub(super) struct StoredChildren {
 }
 
 impl StoredChildren {
-    /// Returns the child that the record of a step has brought. A long input is left out.
+    /// Returns the single child that is included in the record of a step. A long input is left out.
     pub(super) fn only(member: MemberView) -> Self {
         Self { inputs: Vec::from_iter(short_input(&member)), tasks: vec![member.task] }
     }
 
-    /// Returns the children that have their inputs.
+    /// Returns the children for members whose inputs have been loaded.
     pub(super) fn of(members: Vec<MemberView>) -> Self {
         let split = |member: MemberView| {
             (Input { kind: member.task.kind.clone(), payload: member.input.unwrap_or_default() }, member.task)
@@ -35,7 +35,7 @@ impl StoredChildren {
     }
 }
 
-/// Reads so many children of a job, with their inputs. Tries for as long as the attempt runs.
+/// Reads `count` children of a job, with their inputs. Retries for as long as the attempt runs.
 pub(super) async fn read(client: &Client, job: &StepChildren, count: u64) -> Result<Vec<MemberView>, Error> {
     let mut all = Vec::new();
     while (all.len() as u64) < count {

@@ -18,11 +18,11 @@ use crate::tasks::submit::{PART, Submit};
 /// The children of a step.
 pub(super) struct ChildUpload<'a, T> {
     total: u64,
-    /// Those that are not encoded yet.
+    /// The children that are not encoded yet.
     pub(super) tasks: Box<dyn Iterator<Item = Submit<T>> + Send + 'a>,
-    /// The inputs of the others.
+    /// The inputs of the children that are encoded.
     inputs: ChildInputs,
-    /// Those that are encoded, but not sent.
+    /// The children that are encoded, but not sent.
     missing: VecDeque<TaskDefinition>,
     /// True if each attempt gives them in another order. The idempotency key of a child includes its position.
     pub(super) needs_sorting: bool,
@@ -115,5 +115,6 @@ fn child(task: TaskDefinition, span: Option<&Span>) -> JobTask {
     })
 }
 
-/// A part ends with the task that brings it to this size, in bytes. A command has room for this and the largest task.
+/// A part ends with the task that brings it to this size, in bytes. This size plus the largest task fits into one
+/// command of the log.
 const PART_BYTES: usize = 256 * 1024;
