@@ -122,7 +122,7 @@ def settle(seed: int) -> None:
 
 @tenure.task
 def report(seed: int, phase: int) -> None:
-    """Finish while the workflow goes on. It has no signals, so the archive may take it."""
+    """Finish while the workflow continues. It has no signals, so the archive may take it."""
     run = tenure.current()
     run.step("report", WORLDS[seed].reports[phase].add, run.task)
 

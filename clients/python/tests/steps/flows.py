@@ -205,7 +205,7 @@ async def time_out() -> None:
 
 @tenure.task(retries=0)
 async def abandon(way: str) -> None:
-    """Fail while the code of a step runs. That code goes on when the test lets it."""
+    """Fail while the code of a step runs. That code continues when the test lets it."""
     run, began = tenure.current(), threading.Event()
 
     def slow() -> None:
@@ -367,7 +367,7 @@ def nap() -> str:
 
 @tenure.task(retries=0)
 def detour(case: str) -> None:
-    """Goes on after its card is refused, and apologizes if it cannot ship. Each step fails in its first run."""
+    """Continues after its card is refused, and apologizes if it cannot ship. Each step fails in its first run."""
     run = tenure.current()
 
     def fail_once(name: str, error: type[Exception]) -> None:

@@ -14,7 +14,7 @@ Document = dict[str, Any]
 
 
 class Refusal(Exception):
-    """A code and a text."""
+    """A code and a message."""
 
 
 class MockSteps(MockCluster):

@@ -51,7 +51,7 @@ class WithoutCluster(unittest.TestCase):
 
         attempt = tenure.Attempt(task="t1", attempt="t1#2", fence=0, once_key="")
         attempt._state.steps.are_stored = True
-        # The step `a` ends while the first list is read, between its page and the page of `z`.
+        # The step `a` ends while the first list is read, after `a` is listed and before `z` is.
         lists = [[step("a", None), step("z", 3)], [step("a", 2), step("z", 3)]]
         records = Records(attempt, mock.Mock(read=mock.Mock(side_effect=lists)))
         records.read()

@@ -1,6 +1,7 @@
-"""The waits for signals at which the function does not wait: it has cancelled them, or a deployment has removed them.
+"""The waits for signals that the function no longer awaits, because it has cancelled them or they were removed.
 
-Such a wait stays open in the cluster, and would take a signal that a later wait expects. So the attempt *withdraws* it
+Suppose that a branch waits for the signal ``item``, and the function cancels that branch, or a deployment removes it.
+The wait stays open in the cluster, and would take a signal that a later wait expects. So the attempt *withdraws* it
 before any new work, and before it sleeps, restarts or returns. A signal that the wait has taken returns to its place in
 the queue. If the function reaches the wait after all, the wait begins again and takes the same signal.
 """
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class AbandonedWaits:
-    """The abandoned waits that are not withdrawn yet. It is true if there are any."""
+    """The abandoned waits that are not withdrawn yet. The object is truthy if there are any."""
 
     def __init__(self, operations: Operations, store: Store, records: Records) -> None:
         self._all = operations
@@ -40,7 +41,7 @@ class AbandonedWaits:
 
     @contextmanager
     def noting(self, name: str) -> Iterator[None]:
-        """Note the wait in the block if it is cancelled."""
+        """Record the wait with this name as cancelled if the block is cancelled."""
         try:
             yield
         except asyncio.CancelledError:
@@ -49,7 +50,7 @@ class AbandonedWaits:
 
     def note_cancelled(self, name: str) -> None:
         record = self._records.get(name)
-        # A cluster without numbers for ends cannot withdraw a wait in any way.
+        # A cluster that does not number the ends of steps (before version 10) cannot withdraw a wait in any way.
         if record and (record.get("can_withdraw") or (record.get("of") and self._records.has_end_numbers)):
             self._cancelled.append(name)
 

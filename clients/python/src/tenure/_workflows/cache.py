@@ -30,7 +30,7 @@ class EndedStep:
 
 @dataclass(frozen=True)
 class Snapshot:
-    """The ended steps of a task that a cursor stands for. The default is that of a worker that has nothing."""
+    """The ended steps of a task that a cursor represents. The default is an empty snapshot."""
 
     cursor: str = "0"
     ended: Mapping[str, EndedStep] = field(default_factory=dict)
@@ -50,14 +50,14 @@ class Snapshot:
         return Snapshot(cursor, ended)
 
     def find(self, record: Record) -> EndedStep | None:
-        """Return the entry for a step with children, unless it is that of another run of the step."""
+        """Return the entry for a step with children, unless the entry belongs to another run of the step."""
         step = self.ended.get(record["name"])
         is_same = step is not None and _run_of(step.record) == _run_of(record)
         return step if is_same else None
 
 
 class StepCache:
-    """The snapshots of the tasks that a process has run last. Any thread may use it."""
+    """The snapshots of the tasks that a process has run most recently. Any thread may use it."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -124,7 +124,7 @@ def _run_of(record: Record) -> tuple[object, object]:
 #: The size of the cache of a process, in bytes. The values of one task have at most 4 MiB.
 SIZE_MAX = 64 * 1024 * 1024
 
-#: The memory of a value beside its text, with its key and its slot, and that of a task's entry, in bytes.
+#: The estimated memory in bytes of one JSON value apart from its characters, and of one task's entry.
 ITEM_OVERHEAD = 100
 TASK_OVERHEAD = 1000
 

@@ -25,7 +25,10 @@ Child = Mapping[str, Any]
 
 
 class Children:
-    """A step with a child of one ``kind`` for each input. Without ``inputs``, ``kind`` has the calls."""
+    """The children of one step: one task of the type ``kind`` for each input.
+
+    If ``inputs`` is ``None``, then ``kind`` is instead the list of calls.
+    """
 
     def __init__(self, store: Store, name: str, kind: Any, inputs: Any) -> None:
         self._store = store
@@ -42,7 +45,7 @@ class Children:
             raise self._other_children(f"{total} children, and the code now gives {len(self._calls)}")
         if record and (has_ended(record) or record["children"]["submitted"] == len(self._calls)):
             return record
-        # The once key of a child has its position.
+        # The idempotency key of a child includes its position, so a set needs the same order in each attempt.
         calls = in_fixed_order(self._calls) if self._is_set else self._calls
         taken = set(self._places(list(self._store.children(record)), calls) if record else ())
         missing = [call for place, call in enumerate(calls) if place not in taken]
@@ -58,7 +61,11 @@ class Children:
         return [_child_outcome(self._name, by_place[place], call.kind) for place, call in enumerate(self._calls)]
 
     def result(self, record: Record) -> Any:
-        """Return the result of the only child. The name identifies it, so its input may have the current time."""
+        """Return the result of the only child.
+
+        The name of the step identifies the child, so its input may differ between attempts, for example if it contains
+        the current time.
+        """
         (child,), (call,) = self._store.children(record), self._calls
         # Without the headers, the names of the stored arguments are unknown.
         if "input" in child and ("headers" in child or not call.kwargs) and places_of([child], [call]) == [None]:
@@ -96,6 +103,7 @@ def _calls_of(kind: Any, inputs: Any) -> list[Call[Any]]:
 
 
 def _child_outcome(name: str, view: Child, kind: object) -> Any:
+    """Return the result of a finished child, or a ``ChildFailed`` if it has none."""
     subject = f"the result of {view['id']} in the step `{name}`"
     function = function_of(kind)
     try:

@@ -1,7 +1,7 @@
-"""The steps of a task in the cluster.
+"""The store that keeps the steps of a task in the cluster, through the HTTP API.
 
-The thread of the function sends each request itself, on a kept connection. Any node serves it, so it needs neither the
-supervisor nor its registration. The way through the supervisor would wake four more threads.
+The function's thread sends each request itself, on a persistent connection. Any node can serve the request, so it needs
+neither the worker's supervisor nor its registration. Going through the supervisor would wake four more threads.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class ClusterStore(TaskRequests):
         return self._change(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
-        # The id tells the cluster of a signal that an earlier release has put back already.
+        # With this id, the cluster can tell whether a worker of an earlier release has already queued the signal again.
         id = f"requeued-{key_hash(self._attempt.key_of(record['name']))}"
         if not record.get("can_withdraw"):
             return self._disarm(record, id)
@@ -98,7 +98,10 @@ class ClusterStore(TaskRequests):
         return self._change(record["name"], "signal", "withdraw", fields)
 
     def _disarm(self, record: Record, id: str) -> Record:
-        """Give a cancelled wait a source that is never sent, and queue its signal again, before cluster version 11."""
+        """Imitate a withdrawal in a cluster before version 11.
+
+        The cancelled wait gets a source that is never sent. If it has already taken a signal, that is queued again.
+        """
         name = record["name"]
         if not has_ended(record) and [*record["of"]] != [NO_SOURCE]:
             record = self.wait(name, "signal", {"of": [NO_SOURCE]})
@@ -173,6 +176,8 @@ class ClusterStore(TaskRequests):
             raise _pause("", "the steps cannot be read", error) from None
 
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
+        """Send a change of one step, and return its record. Optional fields are dropped if an older node refuses them.
+        """
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
             held = name if verb == "store" else None
@@ -191,10 +196,12 @@ class ClusterStore(TaskRequests):
         return record
 
     def _insist(self, method: str, path: str, body: dict[str, Any] | None, *, held: str | None = None) -> Any:
-        """Send a request until a node answers, or until the attempt must stop. The code of a step may have run.
+        """Send a request until a node responds, or until the attempt must stop.
 
-        A cluster that is too old for steps cannot pause a task either, and the retries would not outlast its upgrade.
-        The outcome of the step ``held`` also waits while the cluster is full. After a pause, its code would run again.
+        Giving up could lose the outcome of code that has already run. So the request also waits for the upgrade of a
+        cluster that is too old for steps: that cluster cannot pause a task, and the task's retries would run out first.
+        If the request stores the outcome of the step ``held``, it also waits while the cluster is full, because a pause
+        would run the step's code again.
         """
         pause, refusals = 0.0, 0
         noted: set[str] = set()
@@ -221,7 +228,7 @@ class ClusterStore(TaskRequests):
 
 
 def _with_short_input(child: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Add the input to a child whose summary has all of it. A summary that is cut is no JSON."""
+    """Add the input to a child whose summary contains all of it. A truncated summary is not valid JSON."""
     try:
         json.loads(child.get("summary", ""))
     except ValueError:
@@ -234,7 +241,7 @@ def _needs_version_9(fields: Mapping[str, Any]) -> bool:
 
 
 def _ending(name: str, kind: str, error: TenureError) -> BaseException:
-    """Return the ending of an attempt whose change has failed. Only a verdict on the step itself is a mistake."""
+    """Return the error that ends an attempt whose change has failed. Only a refusal of the step itself is a mistake."""
     if isinstance(error, (Lost, Stopped)) or may_pass(error) or error.code in ("quota", "unauthorized", "config"):
         return _pause(blamed(name, kind), f"the step `{name}` cannot be stored", error)
     mistake = Mistake(f"the step `{name}` was refused: {error}")
@@ -243,7 +250,7 @@ def _ending(name: str, kind: str, error: TenureError) -> BaseException:
 
 
 def _pause(name: str, trouble: str, error: TenureError) -> BaseException:
-    """Return the ending for an error that is not that of the task. A failure could undo its steps."""
+    """Return a pause for an error that is not the task's fault. A failure could undo the task's steps."""
     return Stopped() if isinstance(error, (Lost, Stopped)) else Suspended(name, f"{trouble}: {error}")
 
 

@@ -114,7 +114,7 @@ class CodeRun:
 
 
 def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, Any], own: Mapping[str, Any]) -> None:
-    """Object to options that would not apply to a step. ``own`` has those that do."""
+    """Reject or warn of options that would have no effect on a step. ``own`` has the options that do apply."""
     for option in sorted(OPTIONS & kwargs.keys()):
         with suppress(ValueError):  # A built-in function may have no signature.
             if not Parameters(function).takes_name(option):
@@ -165,7 +165,7 @@ def _effects_of(step: RunningStep) -> Any:
 
 
 def _warn_of_imports(name: str, modules: list[str], stored: str) -> None:
-    """Warn of a stored class whose module only the step has imported. A later process skips that code."""
+    """Warn of a stored class whose module only the step has imported. A later process skips the step and its import."""
     for module in modules:
         if f'["{module}:' in stored:
             text = "the step `%s` imports `%s` and stores one of its classes; import it at the top, for later attempts"

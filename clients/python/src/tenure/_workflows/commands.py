@@ -1,6 +1,7 @@
-"""The whole output of children that are commands. Their results may have only its end, and name a file of a node.
+"""Loads the whole output of children that are commands.
 
-Each attempt gets the same report or an error, because only the stored results decide which files are loaded.
+If a command prints a lot, its result contains only the end of the output, and names the file on a node that has all of
+it. Each attempt gets the same report or an error, because only the stored results decide which files are loaded.
 """
 
 from __future__ import annotations

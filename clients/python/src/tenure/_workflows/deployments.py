@@ -1,9 +1,12 @@
 """The steps that a deployment has added in front of stored steps of an ``async`` function.
 
-An added step ends later than all stored steps, so the outcomes of other branches would overtake the stored steps behind
-it, and a race could get another winner. The sequencer therefore holds those outcomes back until the added step has
-returned. Later attempts must do the same, although they find the added step stored like any other. So the attempt first
-stores a *marker* step. The markers divide the steps of a task into *generations*, by their positions.
+Suppose that two branches race, that the first has won with its step ``quote``, and that a deployment then adds a step
+``check`` in front of ``quote``. In the next attempt, ``check`` has to run, while the stored outcome of the second
+branch is available immediately. So the second branch would overtake ``quote``, and the race would get another winner.
+
+The sequencer therefore holds such outcomes back until the added step has returned. Later attempts must do the same,
+although they find the added step stored like any other. So the attempt first stores a *marker* step. The markers divide
+the steps of a task into *generations*: the generation of a step is the number of markers that were stored before it.
 
 None of this applies to an attempt that resumes from a checkpoint, because that skips stored steps without a deployment.
 """
@@ -23,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Deployments:
-    """Tells added steps from stored ones. ``reached`` has the names that the attempt has used so far."""
+    """Distinguishes added steps from stored ones. ``reached`` has the names that the attempt has used so far."""
 
     def __init__(self, store: Store, records: Records, reached: Collection[str]) -> None:
         self._store = store
@@ -34,7 +37,7 @@ class Deployments:
         self.needs_marker = False
 
     def skipped_by(self, name: str) -> Record | None:
-        """Return an unreached step that has ended before this one, and that this one has not simply followed."""
+        """Return a stored step that this one would overtake: it ran concurrently, ended earlier, and is unreached."""
         if self._records.has_checkpoint:
             return None
         record, before = self._records[name], self._records.orders.get(name, inf)
@@ -55,7 +58,7 @@ class Deployments:
         ]
 
     def pass_over(self, name: str, operations: Collection[Operation]) -> None:
-        """Stop expecting the unreached steps before this one, and tell the open operations that may lead to them."""
+        """Stop expecting the unreached steps that ended before this one, and note them in the added operations."""
         generation, before = self._generation(self._records[name]), self._records.orders[name]
         unreached = self._records.unreached(self._reached, before=before)
         if passed := [it for it in unreached if self._generation(it) >= generation]:
@@ -72,7 +75,7 @@ class Deployments:
         last = self._records.last_before(None)
         ahead = [*map(self.skipped_by, stored), last if last and last["name"] not in self._reached else None]
         is_ahead = any(it and self._generation(it) == len(self._records.markers) for it in ahead)
-        # An old cluster has no numbers for ends, and so no order to keep.
+        # A cluster before version 10 does not number the ends of steps, so there is no order to keep.
         return is_ahead and self._records.has_end_numbers
 
     def store_marker(self) -> None:

@@ -18,7 +18,7 @@ from .stacks import callbacks_of, calls_of, without_queued
 
 
 class Activity(enum.IntEnum):
-    """The part of an attempt that is ready to run. Of several, the last one counts."""
+    """The part of an attempt that is ready to run. If several are ready, the greatest value counts."""
 
     NONE = enum.auto()
     STEP = enum.auto()
@@ -28,7 +28,10 @@ class Activity(enum.IntEnum):
 
 
 def activity_of(attempt: Attempt, turn: int) -> Activity:
-    """Return the work that the loop has ready. A loop that hides it counts as working for some turns."""
+    """Return the kind of work that is ready in the event loop.
+
+    If the loop does not expose its queue, the function is assumed to be working for the first few turns.
+    """
     ready = getattr(asyncio.get_running_loop(), "_ready", None)
     if ready is None:
         return Activity.FUNCTION if turn < TURNS else Activity.NONE
@@ -46,12 +49,12 @@ def activity_of(attempt: Attempt, turn: int) -> Activity:
 
 
 def has_foreign_work(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) -> bool:
-    """Return true if the function has any timer outside of steps, or a busy task beside the ``resting`` ones."""
+    """Return true if the function has any timer outside of steps, or a busy task other than the ``resting`` ones."""
     return any(_timers_of(attempt)) or has_busy_branch(attempt, resting)
 
 
 def has_busy_branch(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) -> bool:
-    """Return true if a task beside the ``resting`` ones can go on without them. A timeout does not count."""
+    """Return true if some task can continue independently of the ``resting`` ones. A timeout does not count."""
     if any(map(_ends_sleep, _timers_of(attempt))):
         return True
     state = state_of(attempt)
@@ -66,7 +69,7 @@ def timeouts_of(attempt: Attempt) -> list[asyncio.TimerHandle]:
 
 
 def limits_foreign_future(attempt: Attempt, timer: Any) -> bool:
-    """Return true if a timeout may be that of a future which is no task, such as one from ``run_in_executor``."""
+    """Return true if a timeout may belong to a future that is not a task, such as one from ``run_in_executor``."""
     callback, state = timer._callback, state_of(attempt)
     futures = [*getattr(getattr(callback, "__self__", None), "_todo", ())]
     if getattr(callback, "__qualname__", "").startswith("as_completed."):
@@ -96,6 +99,7 @@ def is_racing(task: object) -> bool:
 
 
 def _timers_of(attempt: Attempt) -> Iterator[asyncio.TimerHandle]:
+    """Yield the pending timers that the function has set outside of steps."""
     for timer in getattr(asyncio.get_running_loop(), "_scheduled", ()):
         context = getattr(timer, "_context", {})
         if not timer.cancelled() and context.get(CURRENT) is attempt and context.get(STEP) is None:
@@ -107,6 +111,7 @@ def _ends_sleep(timer: Any) -> bool:
 
 
 def _is_busy(task: asyncio.Task[Any]) -> bool:
+    """Return true if a task runs or awaits work of its own, rather than only other tasks."""
     awaited = getattr(task, "_fut_waiter", None)
     # The code of a step may leave a task behind, such as the reader of a connection.
     if task.done() or any(context.get(STEP) for _, context in callbacks_of(awaited)):
@@ -115,6 +120,7 @@ def _is_busy(task: asyncio.Task[Any]) -> bool:
 
 
 def _is_join(future: Any) -> bool:
+    """Return true if a future only stands for other tasks: it is a task, a ``shield`` or a ``gather`` of such."""
     if children := getattr(future, "_children", ()):
         return all(it.done() or _is_join(it) for it in children)
     is_shield = any(getattr(it, "__qualname__", "").startswith("shield.") for it, _ in callbacks_of(future))
@@ -122,6 +128,7 @@ def _is_join(future: Any) -> bool:
 
 
 def _is_in_join(task: asyncio.Task[Any]) -> bool:
+    """Return true if a task awaits other tasks in a ``TaskGroup``, in ``wait`` or in ``as_completed``."""
     calls = [(frame.f_globals.get("__name__"), frame.f_code.co_name) for _, frame in calls_of(task)]
     if sys.version_info < (3, 12) and calls[-1:] == [("asyncio.tasks", "wait_for")]:  # It awaits another task.
         return True

@@ -1,4 +1,9 @@
-"""The error of a failed step. Each attempt builds it from the stored record, also the one that has run the code."""
+"""The error of a failed step.
+
+Each attempt builds the error from the stored record, even the attempt that has run the code, so all attempts see the
+same error. It is a ``StepFailed`` that also inherits from the original class, so ``except ValueError`` still catches
+it.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +24,8 @@ def error_fields(error: Exception) -> dict[str, str]:
 
 
 def failure_of(record: Record, raised: BaseException | None = None) -> StepFailed:
-    """Return the error of a failed step. ``raised`` is the original, which only lends its tracebacks."""
+    """Return the error of a failed step. ``raised`` is the original error, from which only the tracebacks are copied.
+    """
     with reading(record["name"], f"the error of the step `{record['name']}`"):
         cause = load_error(record.get("error_detail"))
     failure = StepFailed(record["error"], step=record["name"])
@@ -36,7 +42,7 @@ def failure_of(record: Record, raised: BaseException | None = None) -> StepFaile
 def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> StepFailed:
     """Return a failure that also has the class and the attributes of its cause, or else its nearest usable base."""
     defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
-    # A handler of `StepFailed` relies on these, whatever the code has raised.
+    # Code that catches `StepFailed` relies on these attributes, so they override the attributes of the cause.
     own = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
     for cls in type(cause).__mro__:
         if Exception in cls.__mro__ and not any(base.__name__ in _UNMIXED for base in cls.__mro__):

@@ -1,7 +1,8 @@
-"""The inputs that an attempt gives to a step, and the stored children that belong to them.
+"""Matches the inputs that an attempt gives to a step with the children that the step has already submitted.
 
-A child belongs to one input with its kind and its arguments, wherever that input stands. Equal inputs get their
-children in the order of the submission.
+For example, one attempt may pass ``tea, cups``, and the next one ``cups, tea``. Each input still gets the outcome of
+its own child: a child belongs to one input with the same task type and arguments, at any position. Equal inputs get
+their children in the order of the submission.
 """
 
 from __future__ import annotations
@@ -43,7 +44,7 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
 
 
 def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
-    """Return the kind and the input of the child for a call, and the names of its arguments."""
+    """Return the task type and the input of the child for a call, and the names of its arguments."""
     new, _ = resolve(call, ())
     return (new["kind"], with_sorted_sets(new["payload_text"]).encode()), header_in(new.get("headers", {}), new["kind"])
 
@@ -64,7 +65,7 @@ def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int |
 
 
 def _meaning(payload: bytes, header: Header | None, function: TaskFunction[Any, Any] | None) -> Hashable:
-    """Return a form of an input without the order of keys and sets, and without the way in which it gives arguments."""
+    """Return a canonical form of an input, which ignores the order in dicts and sets, and how arguments are passed."""
     text: str | bytes = payload
     if function is not None:
         # A stored input may not fit the function any more, and a decorator may supply arguments.

@@ -1,13 +1,21 @@
-"""The open operations of an attempt: its steps, waits and children, of which any number may run side by side.
+"""The open operations of an attempt: its steps, waits and children, of which any number may run concurrently.
 
-An operation is *parked* while its stored step is not ready, and *active* at any other time. It returns a stored
-outcome, or raises a stored failure. Anything else that leaves it becomes the *ending* of the attempt.
+Suppose that a function gathers ``step_async("mail", …)`` and a sleep of one day. Each call is an :class:`Operation`.
+The sleep is *parked*, because its stored step is not ready. The mail is *active*, like every operation that is not
+parked.
+
+An operation returns a stored outcome, or raises a stored failure. Any other exception that leaves it, such as a
+suspension, becomes the *ending* of the attempt. These rules apply:
 
 * The first ending is reported, whatever the function does. No operation begins after it.
-* Only a cancellation yields to an error of the function, because a ``TaskGroup`` cancels at the error of a branch.
-* An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that.
-* The function may cancel an operation as it reacts to an outcome, because the sequencer repeats that in each attempt.
-  It must not go on after any other cancellation, or if that outcome has no number.
+* The exception is an ending that a cancellation has caused. An error of the function replaces it, because a
+  ``TaskGroup`` cancels its other branches when one of them fails.
+* An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that
+  sibling.
+* The function may cancel an operation in reaction to an outcome, because the sequencer repeats that in each attempt. It
+  must not continue after any other cancellation, or if the cluster has not numbered that outcome.
+
+``sequencer.py`` explains these numbers, and the *gate* and the *turn* at which an operation waits.
 """
 
 from __future__ import annotations
@@ -38,7 +46,7 @@ T = TypeVar("T")
 
 
 class Operations:
-    """The state that the operations of an attempt share. ``end`` notes an ending. Any thread may use it."""
+    """The state that the operations of an attempt share. ``end`` records an ending. Any thread may use it."""
 
     def __init__(self, attempt: Attempt, store: Store, records: Records, end: Callable[[BaseException], None]) -> None:
         self.attempt = attempt
@@ -54,7 +62,7 @@ class Operations:
         self.idle = Notifier()
         #: Notified when the sequencer may have something to do.
         self.changed = Notifier()
-        #: The number of changes to these two collections. It serves as a logical clock.
+        #: The number of changes to ``active`` and ``parked``. It serves as a logical clock.
         self.changes = 0
         self.last_return = 0
         self.progress = Progress()
@@ -67,13 +75,13 @@ class Operations:
         self.timed_out: str | None = None
         #: True if the function has cancelled an operation, or has got the error of one.
         self.has_cut_short = False
-        #: The requests in flight that begin waits. Each event is set at the answer.
+        #: The requests in flight that begin waits. Each event is set when its response arrives.
         self.beginning: set[threading.Event] = set()
         #: The name of a step whose code was cancelled, and would run again in the next attempt.
         self.cut_off: str | None = None
         #: The ending that the cancellation of an operation has caused.
         self.cancellation: BaseException | None = None
-        #: True once the ``async`` function has ended, and true if it has raised an error.
+        #: Two flags: the ``async`` function has ended, and it has ended with an error.
         self.is_closed = self.has_failed = False
         #: The time in seconds that the function gets after its ending.
         self.grace = GRACE
@@ -120,7 +128,7 @@ class Operations:
                 operation.woken.notify()
 
     def release(self, *operations: Operation) -> None:
-        """Let these operations go on, whether they are parked, at a gate or waiting for their turn."""
+        """Let these operations continue, whether they are parked, at a gate or waiting for their turn."""
         self.wake(*operations)
         for operation in operations:
             operation.is_at_gate = operation.awaits_turn = False
@@ -158,13 +166,14 @@ class Operations:
             raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACES}")
 
     def refuse_after_timeout(self, name: str) -> None:
-        """Pause the task before a new step that the next attempt may not take, since no timeout expires there."""
+        """Pause the task before a new step that follows an expired timeout, which would not expire in a later attempt.
+        """
         if self.timed_out is not None and self.records.get(name) is None:
             why = f"the step `{name}` follows a timeout of asyncio that has expired during the step `{self.timed_out}`"
             raise Suspended("", f"{why}, which the next attempt cannot repeat; {RIGHT_WAYS}")
 
     def yields_to(self, error: BaseException | None) -> bool:
-        """Return true if an error of the function replaces the ending. A timeout only reports the cancellation."""
+        """Return true if an error of the function replaces the ending. A timeout that caused the ending does not."""
         if self.cancellation is None or self.cancellation is not self.state.ending.error:
             return False
         return isinstance(error, Exception) and not any(
@@ -172,13 +181,14 @@ class Operations:
         )
 
     def hold_if_cut_off(self, ending: BaseException | None) -> None:
-        """Make a pause last until a resume if cancelled code would otherwise begin again each minute."""
+        """Make a pause wait for an operator if the cancelled code of a step would otherwise run again each minute."""
         if self.cut_off and isinstance(ending, Suspended) and ending.pause and not ending.needs_resume:
             ending.needs_resume = True
             ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
 
     def check_last_race(self, left: Iterable[Operation]) -> None:
-        """Pause the task if its round ends, with these operations open, after a race that may have a new winner."""
+        """Pause the task if its round ends after a race that may have a new winner. ``left`` are the open operations.
+        """
         try:
             sequencer = self.sequencer()
         except RuntimeError:
@@ -237,7 +247,7 @@ class Operation:
         #: The reaction in which it began, and the number of the outcome that has caused it.
         self.reaction: Reaction | None = None
         self.after = 0
-        #: A stored step that other outcomes have overtaken, and to which it may lead.
+        #: A stored step that other outcomes have overtaken, and that this added operation may precede in its branch.
         self.hides: Record | None = None
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
@@ -309,7 +319,8 @@ class Operation:
         return await in_thread(function, *args) if self.is_async else function(*args)
 
     async def change(self, function: Callable[..., Record], /, *args: Any) -> Record:
-        """Change the step, and keep the answer. A cancellation waits for it, so that no later request overtakes it."""
+        """Change the step, and keep its new record. A cancellation waits for the response, so requests stay in order.
+        """
 
         if not self.is_async:
             return self._all.records.note(function(*args))
@@ -347,7 +358,7 @@ class Operation:
         if self.is_async:
             self.is_at_gate = True
             await self._until_released()
-        # A function that returns waits for the code of the steps that it has left behind.
+        # If the function has returned, the code of the steps that it has left behind still runs.
         if self._all.has_failed or not self._has_code:
             self.refuse_if_late()
 
@@ -361,6 +372,8 @@ class Operation:
         self.refuse_if_late()
 
     def refuse_if_late(self) -> None:
+        """Raise an exception if the attempt has an ending or must stop, or if the function has left this branch behind.
+        """
         self._all.refuse_after_ending()
         self._all.refuse_after_stop()
         if self._is_left_behind():
@@ -386,6 +399,7 @@ class Operation:
             self._sequencer.add(self)
 
     async def _await_turn(self) -> None:
+        """Wait until the sequencer lets the operation return its outcome."""
         if (order := self._all.records.orders.get(self.step or "")) is None:
             self.step = None
         if self.is_async:
@@ -410,7 +424,8 @@ class Operation:
                 self._judge_cancellation()
             if self.is_cut_off and not (self.is_cancelled_in_order and self._all.is_ordered):
                 self._all.cut_off = self.name
-            # The error of a function stands, whatever becomes of the branches that it has left behind.
+            # If the function has failed, its error is reported, whatever happens to the branches that it has left
+            # behind.
             if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._all.has_failed):
                 self._end(error)
         finally:
@@ -443,6 +458,8 @@ class Operation:
             self.is_cancelled_in_order |= self._sequencer.is_reacting
 
     def _note_cancellation(self) -> None:
+        """Accept the cancellation of this operation if every attempt repeats it. Otherwise the attempt cannot continue.
+        """
         has_lost, self._all.has_cut_short = self._all.last_return >= self.began, True
         if has_lost and not self._all.is_ordered:
             self._all.loser = self.name
@@ -475,7 +492,8 @@ def _cancels_of(task: Any) -> int:
 #: The end of a message about work beside a wait.
 RIGHT_WAYS = "give the wait its own `timeout`, use `first`, or put the work into a step"
 
-#: The time in seconds from an ending until the worker stops the function, and the same if that tries further steps.
+#: The time in seconds from an ending until the worker stops the function. The shorter one applies if the function
+#: tries further steps.
 GRACE = 30.0
 SHORT_GRACE = 2.0
 

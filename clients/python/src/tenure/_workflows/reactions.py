@@ -1,8 +1,10 @@
 """The check that a race of asyncio has not changed its winner since an earlier attempt.
 
-The cluster stores outcomes, but not the decisions that the function derives from them. A deployment can change such a
-decision although all outcomes keep their order, for example if it renames the step that has won. The task pauses if all
-of these hold, which an unchanged program cannot bring about:
+Suppose that a function takes the faster of the quotes ``north`` and ``south``, and has placed an order with the winner
+``north``. A deployment then renames ``north``. Now ``south`` wins, and the function would place a second order. The
+cluster cannot see this, because it stores outcomes, but not the decisions that the function derives from them.
+
+So the task pauses if all of these hold, which an unchanged program cannot bring about:
 
 1. An outcome has ended a race, and the function reacts with work that no attempt has done, or with its own end.
 2. Another branch could have won in an earlier attempt.
@@ -44,7 +46,7 @@ class Reaction:
     highest: int
     #: The operations that the function has cancelled.
     losers: list[Runner] = field(default_factory=list)
-    #: The operations that were open beside a winner in ``asyncio.wait`` or ``as_completed``. They may go on.
+    #: The operations that were open beside a winner in ``asyncio.wait`` or ``as_completed``. They may continue.
     rivals: list[Runner] = field(default_factory=list)
 
     def contradiction(self, records: Records, reached: Collection[str]) -> Suspended | None:
@@ -61,7 +63,8 @@ class Reaction:
         """Yield the steps at whose end an earlier attempt may have decided the race differently."""
         record = records.get(other.name)
         if record and has_ended(record):
-            # A loser may end later. That does not count if a step which has followed the winner has ended before it.
+            # A loser may end after the winner. That is not a possible win if a step that followed the winner ended even
+            # earlier.
             winner, end = records.get(self.winner.name), records.orders[other.name]
             if not any(winner and began_since(it, winner) and 0 < (it.get("end_order") or 0) < end for it in left_out):
                 yield record
@@ -76,7 +79,8 @@ class Reaction:
             if other.follows and (not record or record["number"] > marker["number"]):
                 yield records[other.follows]  # The added step of the other branch has begun meanwhile.
             if records.last_before(marker) in left_out:
-                # The function has yet to get as far as it had come then, so it may have renamed the earlier winner.
+                # The function has not caught up with this marker yet, so the deployment may have renamed the earlier
+                # winner.
                 yield from (it for it in left_out if 0 < (it.get("end_order") or 0) < marker["end_order"])
 
 

@@ -21,7 +21,7 @@ Record = Mapping[str, Any]
 
 
 class Store(Protocol):
-    """The place of the steps of a task. Each method blocks, and each change returns the step as it is stored."""
+    """The storage for the steps of a task. Each method blocks, and each change returns the step as it is stored."""
 
     def read(self) -> Iterable[Record]:
         """Return all steps."""
@@ -33,13 +33,13 @@ class Store(Protocol):
         """Store the output and the effects of a step's code, or its error."""
 
     def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
-        """Record that the try with this number has failed, and let the step rest."""
+        """Record that the try with this number has failed, and that the next one begins after ``pause_ms``."""
 
     def blame(self, name: str) -> None:
         """Name the step that a replay runs again if the attempt fails now."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        """Begin a ``sleep`` or the wait for a ``signal``. Sources in ``end["of"]`` replace those of an open wait."""
+        """Begin a ``sleep`` or the wait for a ``signal``. ``end["of"]`` replaces the sources of an open wait."""
 
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
@@ -60,7 +60,8 @@ class Store(Protocol):
 
 
 class Records:
-    """The reached steps, as an attempt has last seen them. Any thread may use it."""
+    """The records of the steps that attempts have reached, as this attempt has last seen them. Any thread may use it.
+    """
 
     def __init__(self, attempt: Attempt, store: Store) -> None:
         self._attempt = attempt
@@ -69,10 +70,11 @@ class Records:
         self._reading, self._changing = threading.Lock(), threading.Lock()
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
         self._earlier: list[Record] = []
-        #: Those of them that had ended and that this attempt is still expected to reach, by their numbers.
+        #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
         self._numbers: set[int] = set()
-        #: The number of the end of each step that has ended. It is 0 for an end before cluster version 10.
+        #: The end number of each finished step: its position in the order in which the steps ended. It is 0 for a step
+        #: that ended before cluster version 10.
         self.orders: dict[str, int] = {}
         #: The highest number up to which all ends are known.
         self.complete_through = 0
@@ -87,7 +89,7 @@ class Records:
         #: The steps that mark deployments.
         self.markers: tuple[Record, ...] = ()
         self.is_read = not state_of(attempt).steps.are_stored
-        #: True if an answer has said that an operator drains the worker.
+        #: True if a response has said that an operator is draining the worker.
         self.is_draining = False
 
     def __getitem__(self, name: str) -> Record:
@@ -100,7 +102,8 @@ class Records:
         """Read the steps of earlier attempts, once."""
         with self._reading:
             if not self.is_read:
-                # Only the cluster can tell what becomes of an early signal or skip.
+                # A signal or skip that a client has sent early is ignored, because the cluster decides whether it
+                # applies.
                 listed = [*self._store.read()]
                 for record in listed:
                     if record["is_reached"]:
@@ -117,7 +120,8 @@ class Records:
                 self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:
-        """Learn of all ends, and of any change in these steps. An answer in flight may be newer for the others."""
+        """Read the records of all finished steps and of these steps. For the others, a response in flight may be newer.
+        """
         with self._reading:
             # A list with several pages is no snapshot, so it may lack an end that has happened during the read.
             highest = max(self._numbers.copy(), default=0)
@@ -148,7 +152,7 @@ class Records:
             yield record
 
     def note(self, record: Record) -> Record:
-        """Keep the answer to a change, and return the latest state of its step."""
+        """Keep the record from the response to a change, and return the latest state of its step."""
         self._keep(record)
         state_of(self._attempt).steps.are_stored = True
         self.is_draining |= record.get("is_draining", False)
@@ -159,13 +163,15 @@ class Records:
         return any(record["name"] not in reached for record in self._earlier)
 
     def left_out(self, reached: Container[str]) -> list[Record]:
-        """Return the other steps of earlier attempts, unless a replay or a checkpoint may explain their absence."""
+        """Return the steps of earlier attempts that are not ``reached``, unless a replay or a checkpoint explains that.
+        """
         if self.has_checkpoint:
             return []
         return [it for it in self._earlier if it["name"] not in reached and it.get("attempt")]
 
     def ended_beside(self, reached: Container[str]) -> list[Record]:
-        """Return the other steps of earlier attempts whose ends have numbers. Withdrawn waits are not among them."""
+        """Return the steps of earlier attempts that have end numbers and are not ``reached``, except withdrawn waits.
+        """
         with self._changing:
             names = (it["name"] for it in self._earlier if it["name"] not in reached)
             return [self._by_name[name] for name in names if self.orders.get(name)]
@@ -184,7 +190,7 @@ class Records:
         return next((it for it in reversed(self._earlier) if marker is None or it["number"] < marker["number"]), None)
 
     def unreached(self, reached: Container[str], *, before: float) -> list[Record]:
-        """Return the expected steps beside these that an earlier attempt has seen end before a number, in order."""
+        """Return the expected steps that are not ``reached`` and have an end number below ``before``, in that order."""
         with self._changing:
             while self._expected and self._expected[0][1] in reached:
                 self._expected.popleft()
@@ -235,7 +241,7 @@ def _is_forbidden(sign: str) -> bool:
 
 
 def check_kind(record: Record, kind: str) -> None:
-    """Pause the task if a step is stored with another kind. An early signal or skip gives way to any step."""
+    """Pause the task if a step is stored with another kind. A signal or skip that was sent early does not count."""
     if record["is_reached"] and record["kind"] != kind:
         raise Suspended(
             blamed(record["name"], record["kind"]),
@@ -267,7 +273,7 @@ def key_hash(key: str) -> str:
 
 
 def rerun(name: str) -> str:
-    """Return the way out of a pause that fits every step."""
+    """Return the remedy for a pause that applies to every step."""
     return f"run the step again with `tenure task resume TASK --step {name} --rerun`"
 
 

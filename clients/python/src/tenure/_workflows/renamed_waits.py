@@ -1,12 +1,13 @@
 """The check that a new wait does not take the place of a wait whose signal the task has received.
 
-That signal does not return to the queue, and the stored steps behind its wait would not run for another one. The task
-therefore pauses before a new wait if the attempt has left out such a wait, and one of these holds:
+Suppose that the wait ``approval`` has delivered its signal, and a deployment then renames it to ``consent``. The signal
+does not return to the queue, and the stored steps after the old wait would not run again for another signal. The task
+therefore pauses before a new wait if the attempt has skipped such a wait, and one of these holds:
 
 * The new wait accepts the same signal, and the function has not passed a later wait for signals.
-* The wait that is left out is the next step that earlier attempts have seen end.
+* The skipped wait is the next step in the order in which the steps of earlier attempts ended.
 
-An operator who discards a wait accepts the loss of its signal, and of those of all earlier waits.
+An operator who discards a wait accepts the loss of its signal, and of the signals of all earlier waits.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from .records import Record, Records
 
 
 class Progress(NamedTuple):
-    """A point in an attempt, as numbers in the order of ends."""
+    """A point in an attempt. Both fields are positions in the order in which steps ended."""
 
     #: The last step whose outcome the function has received, and the last wait for a signal among these steps.
     after_step: int = 0

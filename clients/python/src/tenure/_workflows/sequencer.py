@@ -1,18 +1,23 @@
 """The order in which an ``async`` function sees the outcomes of its steps. It is the same in every attempt.
 
-The cluster numbers the ends of the steps. Each operation waits for its *turn* before it returns, and at a *gate* before
-it begins work that has no stored outcome. Whenever the function is at rest, the sequencer takes one of these actions:
+Suppose that a function takes the faster of the steps ``north`` and ``south``, and ``south`` wins. In the next attempt,
+both outcomes are stored and available immediately, but ``south`` must win again. So the cluster numbers the steps in
+the order in which they end, and the sequencer passes the outcomes to the function in that order.
 
-1. It gives the turn to the open operation with the lowest number. If a lower number is unknown, it learns that first.
-2. If no open operation has an outcome, it opens the gates. So the loser of a race does not run in a later attempt.
-   Waits for the same signal pass one after the other, so they take the signals in the order in which they began.
+Each operation waits for its *turn* before it returns, and at a *gate* before it begins work that has no stored outcome.
+Whenever the function is at rest, meaning that none of its code is ready to run, the sequencer takes one of these
+actions:
+
+* It gives the turn to the open operation with the lowest number. If a lower number is unknown, it reads that first.
+* If no open operation has an outcome, it opens the gates. So the loser of a race does not run in a later attempt. Waits
+  for the same signal pass one after the other, so they take the signals in the order in which they began.
 
 An operation that returns a handle has no number, and comes before all others. It passes no gate, because an attempt
-that delayed it could see another order than the attempts that find it stored. A check for a patch also comes first. If
-its answer is false, it returns at once, so that the code behind it keeps its place in the order.
+that delayed it could see another order than the attempts that find it stored. A call of ``patched`` also comes first.
+If its result is false, it returns immediately, so that the code after it keeps its place in the order.
 
-Steps that a deployment has added in front of stored steps come before the outcomes that would overtake those
-(``deployments.py``). If the function may still have changed a decision, the task pauses (``reactions.py``).
+Steps that a deployment has added in front of stored steps come before the outcomes that would overtake those stored
+steps (``deployments.py``). If the function may still have changed a decision, the task pauses (``reactions.py``).
 """
 
 from __future__ import annotations
@@ -45,7 +50,7 @@ if TYPE_CHECKING:
 
 
 class Sequencer:
-    """Orders the operations of one attempt in one event loop. It has a task as long as any of them is open."""
+    """Orders the operations of one attempt in one event loop. Its own asyncio task runs while any of them is open."""
 
     def __init__(self, operations: Operations, records: Records) -> None:
         self._all = operations
@@ -67,7 +72,8 @@ class Sequencer:
         operation.reaction, operation.after = self.reaction, self._last_order
         if self._task is None or self._task.done():
             self.is_reacting = True
-            # In an empty context, it does not count as work of the function. A task factory might start it eagerly.
+            # In an empty context, the task does not count as work of the function. It is created directly, because a
+            # task factory might start it eagerly.
             self._task = Context().run(asyncio.Task, self._run())
 
     def discard(self, operation: Operation) -> None:
@@ -94,6 +100,7 @@ class Sequencer:
             await self._act()
 
     async def _until_rest(self) -> None:
+        """Yield to the event loop until the function has nothing ready to run."""
         for turn in range(TURNS_MAX):
             if sys.version_info < (3, 11) and self.is_reacting:
                 for operation in self._open:
@@ -110,6 +117,7 @@ class Sequencer:
         self.is_reacting = False
 
     async def _act(self) -> None:
+        """Take one action while the function is at rest: give a turn, open the gates, or wait for something."""
         if self._all.state.ending.error is not None:
             self._all.release(*self._open)
             await self._until_change()
@@ -196,7 +204,9 @@ class Sequencer:
             self._all.timed_out = min(self._open, key=lambda it: it.began).name
 
     def _rank(self, operation: Operation) -> tuple[float, str, int]:
-        # Handles go by their names, because `as_completed` starts its coroutines in a random order.
+        """Return the sort key that decides the operation's turn. Operations without an outcome come last."""
+        # Operations that return handles are sorted by name, because `as_completed` starts its coroutines in a random
+        # order.
         if operation.step is None:
             return -1, operation.name, operation.began
         return self._records.orders.get(operation.step, inf), "", operation.began
@@ -223,7 +233,7 @@ class Sequencer:
             self.reaction.rivals = [it.runner for it in rivals]
 
     def _awaits_cancellation(self) -> bool:
-        """Return true while a cancelled step cleans up. In a later attempt, it ends at once."""
+        """Return true while a cancelled step cleans up. In a later attempt, that step ends immediately."""
         unwinding = (it for it in self._open if it.is_cancelled_in_order and it.is_cancelling)
         return any([self._may_delay(it, PATIENCE) for it in unwinding])
 
@@ -260,12 +270,12 @@ class Sequencer:
 #: The number of turns of the loop after which a function that keeps yielding counts as at rest.
 TURNS_MAX = 256
 
-#: The time in seconds for which a busy branch or a cancelled step delays the others, and the time between two looks.
+#: The time in seconds for which a busy branch or a cancelled step delays the others, and the time between two checks.
 PATIENCE = 10.0
 LOOK_INTERVAL = 0.05
 
-#: The time in seconds by which the look at a timeout precedes it. Afterwards, it cannot be told from a cancelled one.
+#: The time in seconds by which a timeout is checked before it expires. Afterwards, it looks like a cancelled one.
 LEAD = 1e-6
 
-#: The time in seconds for which an answer in flight may bring a missing number, before the steps are read.
+#: The time in seconds for which a response in flight may bring a missing number, before the steps are read.
 ANSWER_PATIENCE = 0.25

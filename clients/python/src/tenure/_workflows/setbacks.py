@@ -1,4 +1,9 @@
-"""The errors, timeouts and failed children that an attempt has met. A replay repeats those that the attempt blames."""
+"""The *setbacks* of an attempt: the errors, timeouts and failed children that its steps have returned.
+
+Suppose that a step has failed. If the function has caught the error and continued, a replay must keep the error to take
+the same branch. If the error has ended the task, a replay must run the step again. So a failing attempt *blames* the
+setbacks that a replay should repeat.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +18,8 @@ class Setbacks:
         self._failures: dict[str, tuple[int, int]] = {}
         #: The setbacks after which the function has begun no new step.
         self._last: list[str] = []
-        #: True if no code of a step has begun since a setback. That code is announced, to show that the task went on.
+        #: True if no step has run its code since the last setback. The next one is announced to the cluster first, to
+        #: show that the task has continued.
         self.is_unmarked = False
 
     def note_failure(self, name: str, began: int, ended: int) -> None:

@@ -1,7 +1,11 @@
 """The stacks of suspended asyncio tasks, which show whether a branch queues behind a sibling.
 
-A branch that waits for a lock, a queue, an event or a future depends on a sibling if that sibling holds the lock, or
-has the object at hand. Any other such wait is foreign: a semaphore that only other attempts hold, for example.
+Suppose that one branch holds a semaphore while it waits for a signal, and a second branch waits for that semaphore. The
+second branch is not busy: it cannot continue before the first, so the attempt can be suspended.
+
+In general, a branch that waits for a lock, a queue, an event or a future depends on a sibling if that sibling holds the
+lock, or has the object *at hand*, which means within a few references of its variables. Any other such wait counts as
+work outside of steps: for example, a wait for a semaphore that only other attempts hold.
 """
 
 from __future__ import annotations

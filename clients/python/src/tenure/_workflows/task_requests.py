@@ -17,7 +17,7 @@ from .records import Record
 
 
 class TaskRequests:
-    """A part of the store in a cluster. A refusal pauses the task, because a failure could undo steps."""
+    """The base class of ``ClusterStore``. A refused request pauses the task, because a failure could undo steps."""
 
     _attempt: Attempt
 
@@ -36,7 +36,7 @@ class TaskRequests:
         return next(iter(self._send("GET", path, None, f"the step `{name}` of {task} cannot be read")["steps"]), None)
 
     def _insist(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
-        """Send a request until a node answers, and return the answer."""
+        """Send a request until a node responds, and return the response."""
         raise NotImplementedError
 
     def _send(self, method: str, path: str, body: dict[str, Any] | None, trouble: str) -> Any:

@@ -29,7 +29,10 @@ class Tries:
         self.timeout = None if timeout is None else millis(timeout) / 1000
 
     def pause_ms(self, number: int, error: Exception | None) -> int | None:
-        """Return the pause after a failed try, counted from 1, or ``None`` after the last. A timeout has no error."""
+        """Return the delay after the failed try with this number, counted from 1, or ``None`` if it was the last one.
+
+        ``error`` is ``None`` if the try has timed out.
+        """
         may_retry, delay_ms = (True, None) if error is None else verdict(error, self._retry_on)
         if not may_retry or number > self._retries:
             return None

@@ -1,8 +1,9 @@
-"""The watcher of parked operations.
+"""The watcher decides what happens to parked operations, which are waiting for their steps to become ready.
 
-It lets them go on beside active operations and busy branches, and suspends an attempt that only waits. If a branch
-stays busy outside of steps, the task pauses: a suspension would cut that branch off, and the attempt would hold a
-worker for as long as the wait lasts.
+Suppose that one branch waits for a signal while another runs a step. As long as anything else is running, the watcher
+polls the cluster, and wakes the wait if its signal arrives. When the attempt does nothing but wait, the watcher
+suspends it. If a branch stays busy outside of steps, the task pauses: a suspension would cut that branch off, and
+otherwise the attempt would hold a worker for as long as the wait lasts.
 
 Each attempt passes all earlier steps again. So an attempt with many steps *lingers* for its children before it is
 suspended, or else a sliding window of calls would cost quadratic time.
@@ -26,7 +27,7 @@ from .records import Records, is_ready
 
 
 class Watcher:
-    """Has a task in each event loop with a parked operation."""
+    """Runs one asyncio task in each event loop that has a parked operation."""
 
     def __init__(self, operations: Operations, records: Records, abandoned: AbandonedWaits) -> None:
         self._all = operations
@@ -57,6 +58,7 @@ class Watcher:
             self._all.abort(error)
 
     async def _wake_ready(self) -> None:
+        """Read the steps from the store, and wake the parked operations whose steps are ready."""
         # An operation that parks during the read may know a newer record.
         parked = self._all.parked.copy()
         await in_thread(self._all.state.host.pass_time, self._all.awaited(), now() - self._read_at)
@@ -87,7 +89,7 @@ class Watcher:
             await self._cancel_if_stranded(root)
 
     async def _cancel_if_stranded(self, root: asyncio.Task[Any]) -> None:
-        """Cancel a function that awaits something which only its suspended branches would bring, such as an event."""
+        """Cancel a function that awaits something, such as an event, that only its suspended branches could provide."""
         awaited = getattr(root, "_fut_waiter", None)
         await self._all.until_idle()
         await pass_turns()
@@ -98,7 +100,7 @@ class Watcher:
             root.cancel()
 
     async def _lingers(self, changes: int) -> bool:
-        """Wait for children while that is cheaper than a new attempt. Returns true after other ``changes``."""
+        """Wait for children while that is cheaper than a new attempt. Returns true if an operation has changed."""
         state, steps = self._all.state, len(self._all.names)
         awaited = filter(None, map(self._records.get, self._all.awaited()))
         if steps < LINGER_STEPS or not any(record["kind"] == "children" for record in awaited):
@@ -118,10 +120,10 @@ class Watcher:
         return self._all.changes != changes
 
     async def _stays_busy(self, changes: int, seconds: float) -> bool:
-        """Return true if the function is busy for so long, or until the operations have had other ``changes``."""
+        """Return true if the function stays busy for this many seconds, or until an operation changes."""
         since, is_lent = now(), False
         with ExitStack() as stack:
-            # Work that ends just before one look has reached its next operation by the second.
+            # Work that ends just before the first check has reached its next operation by the second check.
             while await self._is_busy() or await self._is_busy():
                 if self._all.changes != changes or now() >= since + seconds:
                     return True
@@ -132,7 +134,7 @@ class Watcher:
         return False
 
     async def _pause(self, elapsed: float) -> None:
-        # Most work and most children are short, so the first looks and reads follow each other quickly.
+        # Most work and most children are short, so the first checks and reads follow each other quickly.
         interval = min(max(elapsed, LOOK_INTERVAL), READ_INTERVAL)
         if now() >= self._read_at + max(interval, READ_INTERVAL_MIN):
             await self._wake_ready()
@@ -154,11 +156,11 @@ class Watcher:
         return is_running or has_foreign_work(self._attempt, self._all.tasks())
 
 
-#: The time in seconds between two reads of the steps, while some operations are parked and the attempt goes on.
+#: The time in seconds between two reads of the steps, while some operations are parked and the attempt continues.
 READ_INTERVAL = 1.0
 READ_INTERVAL_MIN = 0.2
 
-#: The time in seconds for which work outside of steps delays a suspension, and the least time between two looks at it.
+#: The time in seconds for which work outside of steps delays a suspension, and the least time between two checks.
 BUSY_MAX = 30.0
 LOOK_INTERVAL = 0.02
 

@@ -1,6 +1,10 @@
-"""The operations of one attempt, wherever its steps are stored.
+"""The implementation of ``step``, ``sleep``, ``signal``, ``call`` and the other operations of one attempt.
 
-Each is written once, as a coroutine. Without ``is_async`` it blocks in place of yielding, and needs no event loop.
+Each operation looks for its stored record, does the work that is still missing, and returns the stored outcome. It
+works with any store: the cluster, or the memory of a test.
+
+Each is written once, as a coroutine, for both blocking and ``async`` functions. Without ``is_async`` it blocks instead
+of yielding, and needs no event loop.
 """
 
 from __future__ import annotations
@@ -107,7 +111,7 @@ class Workflow:
                 await operation.pass_gate()
                 await self._begin_work(operation)
                 self.operations.refuse_after_stop()
-                # If several branches ask at once, all get the answer that is stored first.
+                # If several branches call this concurrently, all of them get the result that is stored first.
                 answer = dumps(not self._records.has_unreached(self.operations.names))
                 record = await self._change(operation, self._store.save, {"output": answer, "is_patch": True})
             if is_patched := bool(_step_value(record, None, None)):
@@ -121,10 +125,14 @@ class Workflow:
         return tries is None and verdict(error, self._retry_on)[0]
 
     async def _announce(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
-        """Hand the task over if the worker drains. Otherwise record an undo task, or a step that follows a setback."""
+        """Prepare for the code of a step.
+
+        Suspend the attempt if the worker is draining. Otherwise record the step's undo task, or announce a step that
+        follows a setback.
+        """
         state = self._state
         if self._last_saved and state.assignment.may_repeat and (self._records.is_draining or state.host.is_draining()):
-            raise Suspended(self._last_saved)  # That step has ended, so the task wakes at once.
+            raise Suspended(self._last_saved)  # That step has ended, so the task wakes immediately.
         if undo is not None:
             record = await self._change(operation, self._store.add_undo, checked(undo, "`undo`"))
         elif self._setbacks.is_unmarked and record is None:
@@ -147,6 +155,7 @@ class Workflow:
         return run
 
     async def _record_try(self, operation: Operation, run: CodeRun, tries: Tries | None, number: int) -> Record:
+        """Store the result of the try with this number: either the step's outcome, or that it will be retried."""
         # The code may have ended early because of the stop, and the fence of a recalled attempt is still valid.
         self.operations.refuse_after_stop()
         error = run.error
@@ -155,7 +164,7 @@ class Workflow:
         else:
             record = await self._save(operation, run)
         if run.is_abandoned and self._attempt.fence:
-            # Only the worker can end the code, and nothing may follow before that.
+            # The code still runs after its time limit. Only the worker can end it, and no step may run before that.
             self.operations.grace = 0
             raise self.operations.suspension(operation.name)
         return record
@@ -172,7 +181,7 @@ class Workflow:
         return record
 
     def _drop_effects(self, written: Collection[str]) -> None:
-        """Drop the earlier writes outside of steps to the keys with these hashes. They would be applied last."""
+        """Drop the effects outside of steps on the keys with these hashes. They would overwrite the step's writes."""
         if written:
             self._state.effects.drop(lambda key: key_hash(key) in written)
 
@@ -322,7 +331,8 @@ class Workflow:
             self._warn_of_unawaited_children()
 
     def _leave_round(self) -> None:
-        # A branch that is cut short may have been handed a coroutine that it has not got to.
+        """Before a result or a restart, check for a forgotten ``await``, and withdraw the abandoned waits."""
+        # A branch that was cut short may have been given a coroutine that it had no chance to await.
         if not self.operations.has_cut_short:
             self._state.steps.coroutines.refuse_unawaited()
         if not self._records.is_read:
@@ -356,7 +366,7 @@ class Workflow:
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
 
     def blame_for(self, error: BaseException) -> None:
-        """Name the steps whose stored errors end the attempt, those that have failed beside them, and the last ones."""
+        """Tell the store which steps a replay must repeat after this error. See ``setbacks.py``."""
         for name in self._sources_of(error):
             self._store.blame(name)
 
@@ -401,6 +411,7 @@ class Workflow:
             await operation.request(self.operations.deployments.store_marker)
 
     async def _ready(self, operation: Operation, name: str) -> Record:
+        """Wait until the step with this name is ready, and return its record."""
         while not is_ready(self._records[name]):
             if operation.is_async:
                 self._watcher.start()
@@ -435,5 +446,5 @@ def _step_value(record: Record, function: object, raised: Exception | None) -> A
 #: The longest idempotency key, in bytes.
 KEY_MAX = 512
 
-#: The time in seconds between two looks at a lease that has expired.
+#: The time in seconds between two checks of a lease that has expired.
 LEASE_PAUSE = 0.05

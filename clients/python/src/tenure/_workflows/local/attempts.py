@@ -1,4 +1,4 @@
-"""Tasks without a cluster that get their attempts as on one, but without any delay."""
+"""Tasks that run without a cluster, but in several attempts as they would on a cluster, and without any delay."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from .task import LocalTask, Stuck
 
 @dataclass
 class ResumingTask(LocalTask, Host):
-    """Starts its function again after each wait, restart and passing error."""
+    """A local task that starts its function again after each wait, restart and retryable error."""
 
     #: The number of attempts after which it counts as endless.
     attempts: int = 1
@@ -107,6 +107,7 @@ class ResumingTask(LocalTask, Host):
         return not is_final
 
     def _go_on_after(self, attempt: Attempt, ending: Suspended) -> None:
+        """Prepare the next attempt after a suspension, or raise an error if the task would be stuck on a cluster."""
         if self.new.get("delivery") == "at-most-once":
             raise Fatal(f"{ending}, but it runs at most once")
         if ending.pause is not None:

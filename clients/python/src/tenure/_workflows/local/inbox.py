@@ -13,12 +13,12 @@ from ..records import VALUE_MAX, VALUES_MAX
 @dataclass(eq=False)
 class Signal:
     name: str
-    #: A JSON text.
+    #: The value as JSON.
     value: str
 
 
 class Inbox:
-    """The signals as one task sees them. It gets a queued one once, and a plain one once in each round."""
+    """The signals as one task sees them. It receives a queued signal once, and a plain signal once in each round."""
 
     def __init__(self) -> None:
         self._taken: set[Signal] = set()

@@ -39,13 +39,13 @@ class LocalLoop:
 
 
 def finish_alone(coroutine: Coroutine[Any, Any, Any]) -> Any:
-    """Return the value of a coroutine, from a loop of its own."""
+    """Run a coroutine in an event loop of its own, and return its value."""
     with closing(LocalLoop()) as loop:
         return loop.finish(coroutine)
 
 
 def waiting_tasks(attempt: Attempt) -> Iterator[asyncio.Task[Any]]:
-    """Yield the asyncio tasks that wait in the context of an attempt. The loop may also have those of the test."""
+    """Yield the asyncio tasks that wait in the context of an attempt. The loop may also have tasks of the test."""
     for task in asyncio.all_tasks():
         if any(context.get(CURRENT) is attempt for _, context in callbacks_of(getattr(task, "_fut_waiter", None))):
             yield task

@@ -1,7 +1,9 @@
-"""The stop of a function that catches its waits in a loop, in a test without a cluster.
+"""Stops a function that catches the end of its attempt in a loop, in a test without a cluster.
 
-A worker ends the process of such a function. Here it runs in the thread of the test, and would catch any error of an
-operation. So a trace function raises the ending at the top of the loop, outside of its ``try``.
+Suppose that a function calls ``run.sleep`` inside ``while True`` and a bare ``except``. It then catches the exception
+that should suspend it, and loops for ever. A worker ends the process of such a function. Here it runs in the thread of
+the test, and would catch any error that an operation raises. So a trace function raises the exception at the top of the
+loop, outside of its ``try``.
 """
 
 from __future__ import annotations
@@ -21,7 +23,7 @@ from .task import LocalTask
 
 
 class StoppingWorkflow(Workflow):
-    """Breaks the loops of a function that keeps beginning operations after its ending."""
+    """Breaks the loops of a function that keeps beginning operations after its attempt has ended."""
 
     _refusals = 0
 
@@ -69,7 +71,7 @@ def _frames_of_function() -> Iterator[FrameType]:
 
 
 def _ignore(*_: object) -> None:
-    """Trace no further frame. Without any trace function for the thread, those of its frames are not called."""
+    """Trace no further frame. The trace functions of frames are called only if their thread has one, too."""
 
 
 #: The number of operations that a function may try after its ending.

@@ -1,8 +1,8 @@
 """The steps of a task in memory, for tests.
 
 Events happen only while the task waits: first the signals of the test arrive, then children end, and then the clock
-jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead. Of
-several awaited steps, the one that the function began first gets its event first.
+jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead. Of several awaited
+steps, the one that the function began first gets its event first.
 """
 
 from __future__ import annotations
@@ -152,13 +152,13 @@ class LocalStore:
         return self._undone
 
     def pass_time(self, names: Sequence[str], seconds: float) -> None:
-        """Let the events of so many seconds happen, until the task can go on at one of these steps."""
+        """Let the events of this many seconds happen, or stop earlier when one of these steps is ready."""
         end = self._now + seconds
         if not self.advance(names, end):
             self._now = end
 
     def note_received(self) -> None:
-        """Note that the function may have used the signals of all waits: it has gone on, or its attempt has ended."""
+        """Note that the function may have used the signals of all waits: it has continued, or its attempt has ended."""
         with self._lock:
             steps = self.round.steps
             self.round.unreceived = {it for it in self.round.unreceived if steps[it]["state"] == "pending"}
@@ -194,7 +194,7 @@ class LocalStore:
         self._inbox.restart()
 
     def advance(self, names: Sequence[str], end: float = math.inf) -> bool:
-        """Let events happen until the task can go on at one of these steps. Returns false if ``end`` comes first."""
+        """Let events happen until one of these steps is ready. Returns false if the time ``end`` comes first."""
         timers, unstarted = self.round.timers, self.round.unstarted
         with self._lock:
             self.round.unreceived.update(name for name in names if self.round.steps[name].get("can_withdraw"))
@@ -256,7 +256,7 @@ class LocalStore:
 
 
 class EagerStore:
-    """Ends each step at once and has no limits, so that a function goes through in one call.
+    """Ends each step immediately and has no limits, so that a function runs to its end in one call.
 
     A name can be used again, because the direct calls of a thread share a store.
     """

@@ -1,4 +1,4 @@
-"""Tasks without a cluster that go through once: direct calls, and Django's immediate mode."""
+"""Tasks that run without a cluster in a single attempt: direct calls, and Django's immediate mode."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Stuck(Fatal):
 
 
 class NeedsCluster(TypeError):
-    """A test has no function for a task. That is no failure of its parent."""
+    """A test has no function for a task. This does not count as a failure of the task's parent."""
 
 
 @dataclass
@@ -48,7 +48,7 @@ class LocalTask:
     finish: Finish = finish_alone
     #: True for the child or the undo task of a step.
     is_of_step: bool = False
-    #: The step of an undo task, as far as it has come.
+    #: For an undo task: the record of the step that it undoes.
     undone: Record | None = None
 
     def __post_init__(self) -> None:
@@ -154,7 +154,10 @@ class LocalTask:
 
 
 class SingleStep(Workflow):
-    """One operation of a function that was called directly. Its stand-in outlasts the call, so it keeps no ending."""
+    """One operation of a function that was called directly.
+
+    The stand-in for the attempt outlasts the call, so an error must not be recorded as its ending.
+    """
 
     def __init__(self, attempt: Attempt) -> None:
         store = _DIRECT.setdefault(attempt, EagerStore(_run_child, attempt.effects))
