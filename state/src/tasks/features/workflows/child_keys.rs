@@ -86,14 +86,14 @@ impl Tasks {
         let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
         let root = self.path_to_root(owner).last().and_then(|root| self.records.get(&root));
         if let Some(root) = root.map(|root| key_of_parent(&root.record())).filter(|root| root.line != parent.line) {
-            parent = ChildKey { place: place_of(&(parent.place, root.place)), round: parent.round, ..root };
+            parent = ChildKey { place: hash_of(&(parent.place, root.place)), round: parent.round, ..root };
         }
         if restarts > 0 && !is_on(Bug::RestartKeepsKeys) {
-            parent.place = place_of(&(parent.place, restarts));
+            parent.place = hash_of(&(parent.place, restarts));
         }
         let name: &str = &self.workflows.open_jobs[&(owner, job)];
         for (number, TaskDefinition { spec, options, .. }) in (first..).zip(members) {
-            let place = place_of(&(&spec.payload, &spec.kind, name, number, parent.place, parent.round));
+            let place = hash_of(&(&spec.payload, &spec.kind, name, number, parent.place, parent.round));
             let round = self.workflows.lines.next_round(parent.line, place);
             options.child_key = Some(Box::new(ChildKey { place, round, ..parent }));
         }
@@ -126,7 +126,7 @@ impl Tasks {
     /// Stores a round. Returns true if its place had none.
     pub(super) fn put_round(&mut self, line: TaskId, place: ChildKeyHash, round: u32) -> bool {
         let is_new = self.workflows.lines.rounds.insert(&(line, place), Round(round)).is_none();
-        self.review_line(line);
+        self.discard_line_if_unused(line);
         is_new
     }
 
@@ -138,9 +138,9 @@ impl Tasks {
     /// Takes a record that was removed out of its line.
     pub(in crate::tasks) fn leave_line(&mut self, record: &Record) {
         self.retire_once_key(record, record.end().expect("only an ended task is removed"));
-        let Some(first) = record.options.resumes() else { return self.review_line(record.id()) };
+        let Some(first) = record.options.resumes() else { return self.discard_line_if_unused(record.id()) };
         self.workflows.lines.replays.remove(&(first.task, record.id()));
-        self.review_line(first.task);
+        self.discard_line_if_unused(first.task);
     }
 
     /// Removes a limited number of the rounds of lines without a record.
@@ -157,14 +157,14 @@ impl Tasks {
     }
 
     /// Begins to remove the rounds of a line, if no later task can join it.
-    pub(super) fn review_line(&mut self, line: TaskId) {
+    pub(super) fn discard_line_if_unused(&mut self, line: TaskId) {
         let lines = &self.workflows.lines;
-        if lines.has_rounds(line) && !self.has_record_in(line) && !lines.retired.has_line(line) {
+        if lines.has_rounds(line) && !self.line_has_record(line) && !lines.retired.has_line(line) {
             self.workflows.lines.discarded.insert(line);
         }
     }
 
-    pub(super) fn has_record_in(&self, line: TaskId) -> bool {
+    pub(super) fn line_has_record(&self, line: TaskId) -> bool {
         self.records.contains_key(&line) || self.workflows.lines.has_replays(line)
     }
 }
@@ -207,12 +207,12 @@ fn key_of_parent(record: &Record) -> ChildKey {
         ChildKey {
             line,
             is_local,
-            place: place_of(&(given, is_local.then_some(line))),
+            place: hash_of(&(given, is_local.then_some(line))),
             round: record.options.unpack().key_round,
         }
     })
 }
 
-pub(super) fn place_of(facts: &impl Serialize) -> ChildKeyHash {
+pub(super) fn hash_of(facts: &impl Serialize) -> ChildKeyHash {
     (fingerprint(Tag::ChildKey, &(0_u64, facts)), fingerprint(Tag::ChildKey, &(1_u64, facts)))
 }

@@ -29,19 +29,19 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         self.check_may_wait(target.task)?;
-        let mut stored = self.reach(target, StepKind::Children)?;
+        let mut stored = self.reach_step(target, StepKind::Children)?;
         if stored.record.outcome.is_some() {
             return Ok(());
         }
         let parent = self.records[&target.task].record();
-        let alike = format!("{}/{}", parent.spec().kind, target.name);
-        let name = format!("{alike}/{}", target.task);
+        let shared_name = format!("{}/{}", parent.spec().kind, target.name);
+        let name = format!("{shared_name}/{}", target.task);
         // Tenants take turns, so a tenant for these children keeps them from blocking other work (J11). Steps with the
         // same name and task type share that tenant, so they finish in order.
-        let tenant = parent.tenant().or((part.total > 1).then(|| cut(&alike, MAX_KIND))).map(str::to_owned);
+        let tenant = parent.tenant().or((part.total > 1).then(|| cut(&shared_name, MAX_KIND))).map(str::to_owned);
         let inherited =
             Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
-        let tasks: Vec<JobTask> = part.tasks.iter().map(|task| child(task, &inherited)).collect();
+        let tasks: Vec<JobTask> = part.tasks.iter().map(|task| as_child(task, &inherited)).collect();
         self.check_children(target.task, &tasks, part.undo.is_some())?;
         let former = stored.record.former_children;
         if former.is_some() {
@@ -79,11 +79,11 @@ impl Tasks {
         require(self.path_to_root(target.task).count() < MAX_TREE_LEVELS, RefusalCode::DEEP_TREE, 0)?;
         let undo = part.undo.as_ref().filter(|_| !stored.record.has_undo);
         undo.iter().try_for_each(|by| self.check_step_undo(target, by))?;
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         let job = self.jobs.create_owned(target.task, &name, part, target.allowance, step)?;
         stored.record.children = Some(StepChildren { job, name, total: part.total });
         self.workflows.put_with_undo(target.task, stored, undo);
-        self.note_steps(target.task, true);
+        self.note_step_change(target.task, true);
         Ok(job)
     }
 
@@ -138,7 +138,7 @@ impl Tasks {
 
 /// Returns a task as a child: it gets the parent in `inherited`, and also the tenant and the trace unless it has its
 /// own.
-fn child(task: &JobTask, inherited: &Options) -> JobTask {
+fn as_child(task: &JobTask, inherited: &Options) -> JobTask {
     let mut child = JobTask::new(task.definition.clone().lifted(), task.summary.clone());
     let options = &mut child.definition.options;
     options.parent = inherited.parent;

@@ -40,7 +40,7 @@ struct WakeEvent {
 
 impl Tasks {
     /// Ends the waits that a new candidate of this source wins.
-    pub(super) fn offer(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
+    pub(super) fn offer_to_waits(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
         for wait in self.workflows.listeners_of(task, source) {
             let Some(first) = self.workflows.candidate(task, source) else { break };
             // Timers fire in their order, so a sleep that fires before a due wait has ended first.
@@ -48,10 +48,10 @@ impl Tasks {
             let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && first.value.is_none());
             let is_open = is_in_time && !self.stage(task).is_none_or(TaskStage::is_final);
             let mut wait = Arc::unwrap_or_clone(wait);
-            if is_open && self.workflows.award(task, &mut wait.record, first, step.time).is_ok() {
+            if is_open && self.workflows.end_with_winner(task, &mut wait.record, first, step.time).is_ok() {
                 let name = wait.record.name.clone();
                 self.workflows.put(task, wait);
-                self.number_end(task, &name);
+                self.assign_end_order(task, &name);
                 self.wake(task, &name, step);
             }
         }
@@ -70,10 +70,10 @@ impl Tasks {
             return Ok(());
         }
         wait.record.of = of.to_vec();
-        self.workflows.admit(target, &wait.record)?;
-        self.workflows.decide(target.task, &mut wait.record, None, now)?;
+        self.workflows.admit_step(target, &wait.record)?;
+        self.workflows.look_for_winner(target.task, &mut wait.record, None, now)?;
         self.workflows.put(target.task, wait);
-        self.number_end(target.task, target.name);
+        self.assign_end_order(target.task, target.name);
         Ok(())
     }
 
@@ -89,7 +89,7 @@ impl Tasks {
     }
 
     /// Returns true if a wait would take a signal with this name.
-    pub(super) fn has_taker(&self, task: TaskId, name: &str, now: ClusterTime) -> bool {
+    pub(super) fn has_wait_for_signal(&self, task: TaskId, name: &str, now: ClusterTime) -> bool {
         self.workflows.listeners_of(task, name).iter().any(|wait| !self.is_due(wait, now))
     }
 }
@@ -97,7 +97,7 @@ impl Tasks {
 impl Workflows {
     /// Looks for the winner of a wait that is beginning, and ends the wait if there is one. Candidates that are later
     /// than `deadline` do not count. The caller stores the wait.
-    pub(super) fn decide(
+    pub(super) fn look_for_winner(
         &mut self,
         task: TaskId,
         wait: &mut StepRecord,
@@ -107,11 +107,11 @@ impl Workflows {
         let own = self.queued_candidate(task, &wait.name).filter(|_| wait.of.is_empty());
         let all = wait.of.iter().filter_map(|source| self.candidate(task, source)).chain(own);
         let first = all.min_by_key(WakeEvent::rank).filter(|first| deadline.is_none_or(|end| first.time <= end));
-        first.map_or(Ok(()), |first| self.award(task, wait, first, now))
+        first.map_or(Ok(()), |first| self.end_with_winner(task, wait, first, now))
     }
 
     /// Ends a wait with this candidate. If its value does not fit, no row changes.
-    fn award(
+    fn end_with_winner(
         &mut self,
         task: TaskId,
         wait: &mut StepRecord,
@@ -120,9 +120,9 @@ impl Workflows {
     ) -> Result<(), Refused> {
         wait.end(StepOutcome::Value(first.value.clone().unwrap_or_default()), now);
         self.check_step(task, wait)?;
-        self.use_up(task, &first, &wait.name);
+        self.consume_signal(task, &first, &wait.name);
         for source in wait.of.iter().filter(|source| is_on(Bug::LoserTakesSignal) && **source != first.source) {
-            self.candidate(task, source).into_iter().for_each(|loser| self.use_up(task, &loser, &wait.name));
+            self.candidate(task, source).into_iter().for_each(|loser| self.consume_signal(task, &loser, &wait.name));
         }
         wait.queued_as = first.number;
         wait.winner = (!wait.of.is_empty()).then_some(first.source);
@@ -130,7 +130,7 @@ impl Workflows {
     }
 
     /// Keeps a signal from winning again.
-    fn use_up(&mut self, task: TaskId, candidate: &WakeEvent, wait: &str) {
+    fn consume_signal(&mut self, task: TaskId, candidate: &WakeEvent, wait: &str) {
         match candidate.number {
             _ if candidate.value.is_none() || is_on(Bug::TakesSignalTwice) => {}
             Some(number) => self.inbox.take(task, number),

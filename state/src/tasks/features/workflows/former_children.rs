@@ -105,7 +105,7 @@ impl Tasks {
                     add_path(&mut view.repeated_in_children, path, &step.name);
                 } else if let Some(&job) = continued.get(&step.name) {
                     self.preview_children(job, &format!("{path}/{}", step.name), budget, view);
-                } else if step.queued_as.is_none() && self.workflows.stands(child, step) {
+                } else if step.queued_as.is_none() && self.workflows.has_lasting_work(child, step) {
                     add_path(&mut view.kept_in_children, path, &step.name);
                 }
             }
@@ -138,7 +138,7 @@ fn add_path(paths: &mut Vec<String>, parent: &str, name: &str) {
 }
 
 /// The number of children and steps that one query visits to find repeated and kept work.
-pub(super) const BUDGET: usize = 20_000;
+pub(super) const PREVIEW_BUDGET: usize = 20_000;
 
 /// The greatest number of children of one step that are searched for progress. A step with more children is assumed to
 /// have made progress.

@@ -46,7 +46,7 @@ pub struct NewSteps {
 
 impl Tasks {
     /// Gives a step the next number, if an attempt has reached it, it has ended, and it has no number.
-    pub(super) fn number_end(&mut self, task: TaskId, name: &str) {
+    pub(super) fn assign_end_order(&mut self, task: TaskId, name: &str) {
         let is_due = |step: &StepRecord| step.end_order == 0 && step.began.is_some() && step.outcome.is_some();
         if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
             let next = self.workflows.last_end(task).saturating_add(1);

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::bounds::MAX_INLINE_CHILD;
-use super::former_children::BUDGET;
+use super::former_children::PREVIEW_BUDGET;
 use super::records::{StoredStep, SuspensionState, WorkflowItem};
 use super::{StepOutcome, StepPause, StepQuery, StepRecord};
 use crate::bounds::{MAX_PAGE, Quota, fitting_page};
@@ -68,7 +68,7 @@ impl Tasks {
         self.stage(query.task).ok_or(Refused::NotFound)?;
         let is_repeated = self.repeated_by_replay(query.task);
         let (last_reached, continued) = (self.workflows.last_reached(query.task), self.continued_by_replay(query.task));
-        let budget = Cell::new(BUDGET);
+        let budget = Cell::new(PREVIEW_BUDGET);
         let view = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
             record.is_repeated_by_replay = is_repeated(&stored.record);

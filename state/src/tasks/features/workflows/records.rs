@@ -265,7 +265,7 @@ impl StepRecord {
     }
 
     /// Returns an open step of this kind that replaces this one, and keeps its position and its undo task.
-    pub(super) fn blank(&self, kind: StepKind) -> Self {
+    pub(super) fn reopened_as(&self, kind: StepKind) -> Self {
         let Self { has_undo, attempt, reached_after, withdrawn_end, former_children, .. } = *self;
         Self {
             has_undo,

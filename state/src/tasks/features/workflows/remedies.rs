@@ -74,17 +74,17 @@ impl Tasks {
     fn set_value(&mut self, target: TargetStep<'_>, value: &Bytes, now: ClusterTime) -> Result<(), Refused> {
         let stored = match self.workflows.step(target.task, target.name) {
             Some(wait) if self.workflows.has_signal(target.task, &wait.record) => StoredStep::clone(wait),
-            _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit())? },
+            _ => StoredStep { until: None, ..self.workflows.open(target, StepKind::Run).map_err(|_| unfit_remedy())? },
         };
         self.workflows.overwrite(target, stored, value, now)?;
-        self.number_end(target.task, target.name);
-        self.note_steps(target.task, true);
+        self.assign_end_order(target.task, target.name);
+        self.note_step_change(target.task, true);
         Ok(())
     }
 
     /// Forgets the outcome of a step, with its children or its signal.
     fn reopen_step(&mut self, task: TaskId, name: &str) -> Result<(), Refused> {
-        let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit)?;
+        let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit_remedy)?;
         let stored = stored.clone();
         if let Some(children) = &stored.record.children {
             self.jobs.remove_owned(children.job, task);
@@ -93,7 +93,7 @@ impl Tasks {
         self.workflows.edit(task, name, |it| it.record.former_children = None);
         for name in self.workflows.signal_taken_by(task, &stored.record).as_deref().into_iter().chain([name]) {
             self.workflows
-                .edit(task, name, |it| *it = StoredStep { record: it.record.blank(it.record.kind), until: None });
+                .edit(task, name, |it| *it = StoredStep { record: it.record.reopened_as(it.record.kind), until: None });
         }
         Ok(())
     }
@@ -119,7 +119,7 @@ impl Workflows {
         record.began.get_or_insert(now);
         (record.error_detail, record.blamed_by, record.unread_by) = (None, None, None);
         record.end(StepOutcome::Value(value.clone()), now);
-        self.admit(TargetStep { name: &record.name, ..target }, record)?;
+        self.admit_step(TargetStep { name: &record.name, ..target }, record)?;
         if let Some(signal) = self.signal_taken_by(task, record) {
             self.check_values(task, 2 * growth)?;
             self.edit(task, &signal, |signal| signal.record.end(StepOutcome::Value(value.clone()), now));
@@ -129,6 +129,6 @@ impl Workflows {
     }
 }
 
-fn unfit() -> Refused {
+fn unfit_remedy() -> Refused {
     Refusal::new(RefusalCode::UNFIT_REMEDY).into()
 }

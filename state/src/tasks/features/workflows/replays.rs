@@ -49,7 +49,7 @@ impl Tasks {
     pub(in crate::tasks) fn check_first_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
         let is_possible = self.version >= Version::V10 || !self.workflows.has_undoable_steps(dead);
         require(is_possible, RefusalCode::REPLAYED_UNDONE, dead.0)?;
-        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.is_on_path());
+        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.was_reached());
         require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)
     }
 
@@ -60,7 +60,7 @@ impl Tasks {
     }
 
     fn can_keep(&self, dead: TaskId, step: &StepRecord) -> bool {
-        self.workflows.stands(dead, step) || self.children_to_continue(dead, step).is_some()
+        self.workflows.has_lasting_work(dead, step) || self.children_to_continue(dead, step).is_some()
     }
 
     fn has_failed(&self, task: TaskId) -> bool {
@@ -85,7 +85,7 @@ impl Tasks {
             let is_repeated = first_undone.is_some_and(|first| step.position() > first || self.version < Version::V10);
             let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
             // A queued signal returns to the queue, so its wait gets it again.
-            is_repeated && step.queued_as.is_none() && (self.workflows.stands(task, step) || is_half_done())
+            is_repeated && step.queued_as.is_none() && (self.workflows.has_lasting_work(task, step) || is_half_done())
         }
     }
 
@@ -168,14 +168,14 @@ impl Tasks {
     ) -> Vec<StoredStep> {
         let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
         steps.order_by_key(|stored| stored.record.position());
-        let built_on = self.built_on(&steps);
+        let built_on = self.followed_steps(&steps);
         if let Some(first) = steps.iter().position(|stored| is_first(&stored.record)) {
             let is_chosen = |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(dead.id(), step);
             let later = steps.split_off(first);
             let last_chosen = later.iter().map(|it| &it.record).rfind(|step| is_chosen(step)).map(StepRecord::position);
             let leads_there = |step: &StepRecord| step.is_patch && Some(step.position()) < last_chosen;
             // A signal stays if no attempt has reached it.
-            let stays = |step: &StepRecord| !step.is_on_path() || is_chosen(step) || leads_there(step);
+            let stays = |step: &StepRecord| !step.was_reached() || is_chosen(step) || leads_there(step);
             steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
@@ -197,7 +197,7 @@ impl Tasks {
             let is_kept = is_kept(step);
             let former_children = self.children_to_continue(dead.id(), step).filter(|_| !is_kept);
             if former_children.is_some() {
-                *step = step.blank(StepKind::Children);
+                *step = step.reopened_as(StepKind::Children);
             }
             step.former_children = former_children;
             is_kept || former_children.is_some()
@@ -210,7 +210,7 @@ impl Tasks {
 
     /// Returns the numbers of the steps after whose end the task may have continued with another step. `steps` is
     /// sorted by position.
-    fn built_on(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
+    fn followed_steps(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
         let (mut numbers, mut last_begin, mut last_value) = (BTreeSet::new(), None, 0);
         for StoredStep { record: step, .. } in steps.iter().rev() {
             // The start time of a step that was first stored at its end is only an estimate. So a step also counts as
@@ -230,14 +230,14 @@ impl Tasks {
 
 impl StepRecord {
     /// Returns true if an attempt of its task, or of a task that this one replays, has reached it.
-    fn is_on_path(&self) -> bool {
+    fn was_reached(&self) -> bool {
         self.began.is_some() || self.former_children.is_some()
     }
 }
 
 impl Workflows {
     /// Returns true if a step has finished work or has received a signal, and nothing undoes that.
-    pub(super) fn stands(&self, task: TaskId, step: &StepRecord) -> bool {
+    pub(super) fn has_lasting_work(&self, task: TaskId, step: &StepRecord) -> bool {
         let has_worked = match step.outcome {
             Some(StepOutcome::Value(_)) => step.kind == StepKind::Run && !step.is_patch,
             Some(StepOutcome::Joined { failed }) => failed == 0,

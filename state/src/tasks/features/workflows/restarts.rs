@@ -83,7 +83,7 @@ impl Tasks {
             record.options = options.into();
         });
         self.replace_input(id, restart.input.clone(), restart.headers.clone());
-        self.note_steps(id, true);
+        self.note_step_change(id, true);
     }
 
     /// Returns the input and the headers that the attempts of a task get.

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Resumed;
 use super::bounds::RETIRED_KEY_KEEP;
-use super::child_keys::{ChildKeyHash, place_of};
+use super::child_keys::{ChildKeyHash, hash_of};
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::compat::{replayed_task, schedule_of};
 use crate::digest::Tag;
@@ -78,7 +78,7 @@ impl Tasks {
     pub(in crate::tasks) fn renew_keys(&self, spec: &TaskSpec, options: &mut PackedOptions) {
         let lines = &self.workflows.lines;
         let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
-        if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&place_of(key))) {
+        if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&hash_of(key))) {
             let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
             *options = Options { resumes, key_round: round, ..options.unpack() }.into();
         }
@@ -101,7 +101,7 @@ impl Tasks {
         let stage = root.state().stage();
         let is_undone = stage.is_final() && stage != TaskStage::Done && self.workflows.has_undoable_steps(root.id());
         let round = options.key_round.saturating_add(is_undone.into());
-        let (lines, key, until) = (&mut self.workflows.lines, place_of(&key), time + RETIRED_KEY_KEEP);
+        let (lines, key, until) = (&mut self.workflows.lines, hash_of(&key), time + RETIRED_KEY_KEEP);
         if round > 0 || lines.has_rounds(line) {
             let known = lines.retired.rows.get(&key).copied().unwrap_or(RetiredKey { line, round, until });
             lines
@@ -116,10 +116,10 @@ impl Tasks {
             let keys = &mut self.workflows.lines.retired;
             let Some(&(_, key)) = keys.expiries.get_min().filter(|(until, _)| *until <= now) else { break };
             let retired = keys.remove(key).expect("each expiry has its key");
-            if self.has_record_in(retired.line) {
+            if self.line_has_record(retired.line) {
                 self.workflows.lines.retired.put(key, RetiredKey { until: now + RETIRED_KEY_KEEP, ..retired });
             }
-            self.review_line(retired.line);
+            self.discard_line_if_unused(retired.line);
         }
     }
 }

@@ -36,7 +36,7 @@ pub(super) struct SignalQueues {
     taken: OrdSet<(TaskId, u64)>,
     /// The names and ids of all rows.
     ids: OrdSet<(TaskId, Arc<str>, Arc<str>)>,
-    loads: OrdMap<TaskId, SignalUsage>,
+    usages: OrdMap<TaskId, SignalUsage>,
 }
 
 /// A signal in a queue.
@@ -71,20 +71,23 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let signal = QueuedSignal::new(target.name, id, value, step.time)?;
         let (task, name) = (self.receiver_for(target.task), target.name);
-        if [target.task, task].iter().any(|it| self.stage(*it).is_some() && self.workflows.inbox.knows(*it, &signal)) {
+        if [target.task, task]
+            .iter()
+            .any(|it| self.stage(*it).is_some() && self.workflows.inbox.is_duplicate(*it, &signal))
+        {
             return Ok(());
         }
         self.check_may_receive(task)?;
-        if self.has_taker(task, name, step.time) {
+        if self.has_wait_for_signal(task, name, step.time) {
             self.workflows.check_values(task, value.len())?;
         } else {
-            let SignalUsage { queued, bytes, .. } = self.workflows.inbox.load(task);
+            let SignalUsage { queued, bytes, .. } = self.workflows.inbox.usage(task);
             let fits = queued < MAX_QUEUED_SIGNALS && bytes + value.len() <= MAX_STEP_VALUES;
             require(fits, RefusalCode::MANY_SIGNALS, 0)?;
         }
         target.check_room(signal.size())?;
         self.workflows.inbox.push(task, signal);
-        self.offer(task, name, step);
+        self.offer_to_waits(task, name, step);
         self.wake_for_signal(task, step);
         Ok(())
     }
@@ -99,17 +102,17 @@ impl Tasks {
 
 impl SignalQueues {
     pub(super) fn has(&self, task: TaskId) -> bool {
-        self.loads.contains_key(&task)
+        self.usages.contains_key(&task)
     }
 
     /// Returns the number of the untaken signals of a task.
     pub(super) fn queued(&self, task: TaskId) -> u32 {
-        self.load(task).queued as u32
+        self.usage(task).queued as u32
     }
 
     /// Returns the size of the rows of a task, in bytes. Their names and ids are not included.
     pub(super) fn bytes_of(&self, task: TaskId) -> usize {
-        let SignalUsage { queued, taken, bytes } = self.load(task);
+        let SignalUsage { queued, taken, bytes } = self.usage(task);
         (queued + taken) * SIGNAL_BYTES + bytes
     }
 
@@ -124,7 +127,7 @@ impl SignalQueues {
         let next = self.next_number(task);
         let signal = self.remove(task, number);
         self.insert(task, next, QueuedSignal { value: None, queued_as: Some(number), ..signal });
-        if self.load(task).taken > KEPT_SIGNAL_IDS {
+        if self.usage(task).taken > KEPT_SIGNAL_IDS {
             let &(_, oldest) = self.taken.get_next(&(task, 0)).expect("the load agrees with the index");
             self.remove(task, oldest);
         }
@@ -186,7 +189,7 @@ impl SignalQueues {
 
     /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, task: TaskId, number: u64, signal: QueuedSignal) -> bool {
-        let is_new = !self.rows.contains_key(&(task, number)) && !self.knows(task, &signal);
+        let is_new = !self.rows.contains_key(&(task, number)) && !self.is_duplicate(task, &signal);
         let can_return = signal.queued_as.is_none_or(|first| first < number && !self.rows.contains_key(&(task, first)));
         let is_sound = is_new && can_return && number < u64::MAX / 2 && signal.check().is_ok();
         if is_sound {
@@ -195,11 +198,11 @@ impl SignalQueues {
         is_sound
     }
 
-    fn load(&self, task: TaskId) -> SignalUsage {
-        self.loads.get(&task).copied().unwrap_or_default()
+    fn usage(&self, task: TaskId) -> SignalUsage {
+        self.usages.get(&task).copied().unwrap_or_default()
     }
 
-    pub(super) fn knows(&self, task: TaskId, signal: &QueuedSignal) -> bool {
+    pub(super) fn is_duplicate(&self, task: TaskId, signal: &QueuedSignal) -> bool {
         self.ids.contains(&(task, signal.name.clone(), signal.id.clone()))
     }
 
@@ -221,12 +224,12 @@ impl SignalQueues {
     }
 
     fn insert(&mut self, task: TaskId, number: u64, signal: QueuedSignal) {
-        let load = self.loads.entry(task).or_default();
+        let usage = self.usages.entry(task).or_default();
         if let Some(value) = &signal.value {
-            (load.queued, load.bytes) = (load.queued + 1, load.bytes + value.len());
+            (usage.queued, usage.bytes) = (usage.queued + 1, usage.bytes + value.len());
             self.queued.insert((task, signal.name.clone(), number));
         } else {
-            load.taken += 1;
+            usage.taken += 1;
             self.taken.insert((task, number));
         }
         self.ids.insert((task, signal.name.clone(), signal.id.clone()));
@@ -235,16 +238,16 @@ impl SignalQueues {
 
     fn remove(&mut self, task: TaskId, number: u64) -> QueuedSignal {
         let signal = self.rows.remove(&(task, number)).expect("the caller has found it");
-        let load = &mut self.loads[&task];
+        let usage = &mut self.usages[&task];
         if let Some(value) = &signal.value {
-            (load.queued, load.bytes) = (load.queued - 1, load.bytes - value.len());
+            (usage.queued, usage.bytes) = (usage.queued - 1, usage.bytes - value.len());
             self.queued.remove(&(task, signal.name.clone(), number));
         } else {
-            load.taken -= 1;
+            usage.taken -= 1;
             self.taken.remove(&(task, number));
         }
-        if *load == SignalUsage::default() {
-            self.loads.remove(&task);
+        if *usage == SignalUsage::default() {
+            self.usages.remove(&task);
         }
         self.ids.remove(&(task, signal.name.clone(), signal.id.clone()));
         signal

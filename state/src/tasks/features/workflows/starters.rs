@@ -83,7 +83,7 @@ impl State {
         request: &SignalWithStart,
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
-        let (SignalWithStart { name, id, value, .. }, key) = (request, check(&request.task)?);
+        let (SignalWithStart { name, id, value, .. }, key) = (request, check_startable(&request.task)?);
         let signal = QueuedSignal::new(name, id, value, self.time)?;
         let starter = Starter::new(request.task.clone().lifted());
         let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
@@ -93,7 +93,7 @@ impl State {
         if let Some((task, stage)) = newest {
             require(is_of_kind(task), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
             let found = Answer::Submitted(vec![Submitted { task, fresh: false }]);
-            if self.tasks.workflows.inbox.knows(task, &signal) {
+            if self.tasks.workflows.inbox.is_duplicate(task, &signal) {
                 return Ok(found);
             }
             if !stage.is_final() {
@@ -236,7 +236,7 @@ impl Starter {
     }
 
     pub(super) fn is_valid(&self) -> bool {
-        check(&self.next).is_ok()
+        check_startable(&self.next).is_ok()
     }
 
     fn spec_without_key(&self) -> TaskSpec {
@@ -255,7 +255,7 @@ impl Row for Starter {
 }
 
 /// Returns the key of a task that a signal can start, or refuses the task.
-fn check(task: &TaskDefinition) -> Result<&str, Refused> {
+fn check_startable(task: &TaskDefinition) -> Result<&str, Refused> {
     task.check()?;
     require(task.spec.delivery != Delivery::AtMostOnce, RefusalCode::WAITING_ONCE, 0)?;
     let key = task.spec.once_key.as_deref().filter(|_| task.plan.after.is_empty());

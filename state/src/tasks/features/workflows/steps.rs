@@ -105,7 +105,7 @@ impl State {
                 tasks.begin_wait(target, *fence, (StepKind::Signal, of), *until, step)
             }
             StepAction::Retry { fence, tries, message, pause } => {
-                tasks.count_try(target, *fence, (*tries, message), *pause, step.time)
+                tasks.record_failed_try(target, *fence, (*tries, message), *pause, step.time)
             }
             StepAction::Send { id, value } => return tasks.send(target, id, value, step).map(|()| Answer::Ok),
             StepAction::Children { fence, part } => tasks.add_children(target, *fence, part, step),
@@ -146,15 +146,15 @@ impl Tasks {
         now: ClusterTime,
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
-        let mut stored = self.reach(target, StepKind::Run)?;
+        let mut stored = self.reach_step(target, StepKind::Run)?;
         if stored.record.has_undo || stored.record.outcome.is_some() {
             return Ok(());
         }
         (stored.record.attempt, stored.record.began) = (attempt, Some(now));
         self.check_step_undo(target, by)?;
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put_with_undo(target.task, stored, Some(by));
-        self.note_steps(target.task, false);
+        self.note_step_change(target.task, false);
         Ok(())
     }
 
@@ -168,7 +168,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
-        let mut stored = self.reach(target, StepKind::Run)?;
+        let mut stored = self.reach_step(target, StepKind::Run)?;
         let is_retried = matches!(stored.record.outcome, Some(StepOutcome::Error(_))) && is_on(Bug::ForgetsStepErrors);
         if stored.record.outcome.is_some() && !is_retried && !is_on(Bug::StoresStepsTwice) {
             return Ok(());
@@ -181,15 +181,15 @@ impl Tasks {
         if self.version >= Version::V9 {
             stored.record.written = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
         }
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         check_result(&[], effects).map_err(Refused::Invalid)?;
         if self.version >= Version::V10 {
             target.check_room(effects.iter().map(TaskEffect::size).sum())?;
         }
         metadata.perform(effects, step)?;
         self.workflows.put(target.task, stored);
-        self.number_end(target.task, target.name);
-        self.note_steps(target.task, true);
+        self.assign_end_order(target.task, target.name);
+        self.note_step_change(target.task, true);
         Ok(())
     }
 
@@ -197,25 +197,25 @@ impl Tasks {
     fn blame(&mut self, target: TargetStep<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());
-        let mut stored = self.reach(target, reached.map_or(StepKind::Run, |stored| stored.record.kind))?;
+        let mut stored = self.reach_step(target, reached.map_or(StepKind::Run, |stored| stored.record.kind))?;
         if stored.record.began.is_none() {
             (stored.record.attempt, stored.record.began) = (attempt, Some(now));
         }
         stored.record.blamed_by = Some(attempt);
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
-        self.note_steps(target.task, false);
+        self.note_step_change(target.task, false);
         Ok(())
     }
 
     /// Returns a copy of the step that an attempt has now reached, or a new step. A signal or skip that a client has
     /// sent earlier is discarded if the step with its name turns out to be of another kind.
-    pub(super) fn reach(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
+    pub(super) fn reach_step(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
         let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
         let mut record = match early.map(|stored| &stored.record) {
             None => return self.workflows.open(target, kind),
             Some(early) if early.kind == kind => early.clone(),
-            Some(early) => early.blank(kind),
+            Some(early) => early.reopened_as(kind),
         };
         if self.version >= Version::V9 {
             let last = self.workflows.steps_after(target.task, "").filter_map(|it| it.record.reached_after).max();
@@ -249,7 +249,7 @@ impl Tasks {
     /// Records that the live attempt has changed a step. Progress gives the task all its retries again (W2).
     ///
     /// The task is also detached from the session of its submitter, because it may wait for a year.
-    pub(super) fn note_steps(&mut self, id: TaskId, is_progress: bool) {
+    pub(super) fn note_step_change(&mut self, id: TaskId, is_progress: bool) {
         self.keep_key_of_schedule(id);
         let record = self.records[&id].record();
         let resets = is_progress && (record.failures, record.deaths) != (0, 0) && !is_on(Bug::StepsKeepFailures);
@@ -283,7 +283,7 @@ impl Workflows {
     }
 
     /// Refuses a new or changed step that exceeds a limit or the quota.
-    pub(super) fn admit(&self, target: TargetStep<'_>, record: &StepRecord) -> Result<(), Refused> {
+    pub(super) fn admit_step(&self, target: TargetStep<'_>, record: &StepRecord) -> Result<(), Refused> {
         self.check_step(target.task, record)?;
         let known = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
         target.check_room(record.size().saturating_sub(known))

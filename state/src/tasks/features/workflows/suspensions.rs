@@ -68,7 +68,7 @@ impl Tasks {
         if steps.iter().any(|stored| stored.is_ready()) && !is_on(Bug::SleepsPastTheEnd) {
             return now;
         }
-        if !steps.iter().any(|stored| self.will_end(stored)) || self.undo.has_records(id) {
+        if !steps.iter().any(|stored| self.becomes_ready(stored)) || self.undo.has_records(id) {
             // The worker has broken the protocol. The task must neither sleep for ever nor spin.
             return now + STEP_PAUSE;
         }
@@ -123,7 +123,7 @@ impl Tasks {
     }
 
     /// Returns true if a step becomes ready without a further attempt.
-    fn will_end(&self, stored: &StoredStep) -> bool {
+    fn becomes_ready(&self, stored: &StoredStep) -> bool {
         let has_timer = stored.until.is_some() && stored.record.began.is_some();
         has_timer || stored.record.children.as_ref().is_some_and(|it| self.jobs.is_closed(it.job))
     }

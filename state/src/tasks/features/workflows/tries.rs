@@ -18,7 +18,7 @@ use crate::{RefusalCode, Refused, Step, When};
 
 impl Tasks {
     /// Records a failed try, if it is the next one of an open step.
-    pub(super) fn count_try(
+    pub(super) fn record_failed_try(
         &mut self,
         target: TargetStep<'_>,
         fence: Fence,
@@ -28,7 +28,7 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         self.check_may_wait(target.task)?;
-        let mut stored = self.reach(target, StepKind::Run)?;
+        let mut stored = self.reach_step(target, StepKind::Run)?;
         let record = &mut stored.record;
         if record.outcome.is_some() || record.tries.checked_add(1) != Some(tries) {
             return Ok(());
@@ -37,14 +37,14 @@ impl Tasks {
         record.began.get_or_insert(now);
         (record.attempt, record.tries, record.last_error) = (attempt, tries, Some(kept_line(message)));
         stored.until = (!pause.is_zero()).then(|| Moment::of(When::In(pause), now));
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
-        self.note_steps(target.task, true);
+        self.note_step_change(target.task, true);
         Ok(())
     }
 
     /// Lets the next try of a resting step begin.
-    pub(super) fn end_rest(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
+    pub(super) fn end_retry_delay(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
         self.workflows.edit(task, name, |stored| stored.until = None);
         self.wake(task, name, step);
     }

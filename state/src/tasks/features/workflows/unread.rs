@@ -23,7 +23,9 @@ impl Tasks {
     /// nothing if the step has no signal, or if a later step depends on it.
     pub(super) fn note_unread(&mut self, task: TaskId, name: &str, attempt: u32) -> Option<ClusterTime> {
         let wait = self.workflows.step(task, name).filter(|_| self.version >= Version::V9)?.clone();
-        if !self.workflows.has_signal(task, &wait.record) || self.workflows.is_built_on(task, &wait.record, attempt) {
+        if !self.workflows.has_signal(task, &wait.record)
+            || self.workflows.was_used_earlier(task, &wait.record, attempt)
+        {
             return None;
         }
         self.workflows.edit(task, name, |stored| stored.record.unread_by = Some(attempt));
@@ -64,7 +66,7 @@ impl Workflows {
     }
 
     /// Returns true if an earlier attempt may have used the value of a wait to continue with another step.
-    fn is_built_on(&self, task: TaskId, wait: &StepRecord, attempt: u32) -> bool {
+    fn was_used_earlier(&self, task: TaskId, wait: &StepRecord, attempt: u32) -> bool {
         let read = (wait.began.max(wait.ended), wait.position());
         let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > read;
         wait.unread_by != Some(attempt - 1) && self.steps_after(task, "").any(|stored| follows(&stored.record))

@@ -32,7 +32,7 @@ impl Tasks {
         // A client that skips a wait before it has begun does not know its kind.
         let skipped = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
         let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
-        let mut stored = self.reach(target, if is_skipped { StepKind::Sleep } else { kind })?;
+        let mut stored = self.reach_step(target, if is_skipped { StepKind::Sleep } else { kind })?;
         if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
             return self.change_sources(target, stored, of, step.time);
         }
@@ -46,18 +46,18 @@ impl Tasks {
         }
         (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
         (stored.until, stored.record.of) = (Some(until), of.to_vec());
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         if kind == StepKind::Signal && stored.record.outcome.is_none() {
             let deadline = end.filter(|_| withdrawn.is_some());
-            self.workflows.decide(target.task, &mut stored.record, deadline, step.time)?;
+            self.workflows.look_for_winner(target.task, &mut stored.record, deadline, step.time)?;
         }
         if self.is_due(&stored, step.time) {
             stored.record.end(StepOutcome::Elapsed, step.time);
         }
         self.workflows.put(target.task, stored);
-        self.number_end(target.task, target.name);
-        self.note_steps(target.task, withdrawn.is_none());
-        self.offer(target.task, target.name, step);
+        self.assign_end_order(target.task, target.name);
+        self.note_step_change(target.task, withdrawn.is_none());
+        self.offer_to_waits(target.task, target.name, step);
         Ok(())
     }
 
@@ -111,7 +111,7 @@ impl Tasks {
         let stored = match self.workflows.step(target.task, target.name) {
             Some(stored) if stored.is_resting() && stage.is_final() => return Err(Refused::Ended),
             Some(stored) if stored.is_resting() => {
-                self.end_rest(target.task, target.name, step);
+                self.end_retry_delay(target.task, target.name, step);
                 return Ok(());
             }
             // The retry delay is already over, so this may be a repeated request.
@@ -134,9 +134,9 @@ impl Tasks {
     ) -> Result<(), Refused> {
         self.check_may_receive(target.task)?;
         stored.record.end(outcome, step.time);
-        self.workflows.admit(target, &stored.record)?;
+        self.workflows.admit_step(target, &stored.record)?;
         if let Some(value) = stored.record.untaken_signal()
-            && self.has_taker(target.task, target.name, step.time)
+            && self.has_wait_for_signal(target.task, target.name, step.time)
         {
             self.workflows.check_values(target.task, 2 * value.len())?;
         }
@@ -147,8 +147,8 @@ impl Tasks {
 
     /// Tells the races and the sleeping task that a step has ended.
     pub(super) fn on_wait_ended(&mut self, task: TaskId, name: &str, step: &mut Step<'_>) {
-        self.number_end(task, name);
-        self.offer(task, name, step);
+        self.assign_end_order(task, name);
+        self.offer_to_waits(task, name, step);
         self.wake(task, name, step);
     }
 
@@ -159,7 +159,7 @@ impl Tasks {
             if self.stage(task).is_none_or(TaskStage::is_final) {
                 self.workflows.edit(task, &name, |stored| stored.until = None);
             } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
-                self.end_rest(task, &name, step);
+                self.end_retry_delay(task, &name, step);
             } else {
                 let has_races = self.version >= Version::V9;
                 self.workflows.edit(task, &name, |StoredStep { record, .. }| {

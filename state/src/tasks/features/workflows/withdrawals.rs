@@ -47,7 +47,7 @@ impl Tasks {
             return Ok(());
         }
         let withdrawn_end = wait.withdrawn_end.max(wait.end_order);
-        let mut record = StepRecord { attempt, withdrawn_end, ..wait.blank(StepKind::Signal) };
+        let mut record = StepRecord { attempt, withdrawn_end, ..wait.reopened_as(StepKind::Signal) };
         match (&wait.outcome, wait.queued_as, &wait.winner) {
             (Some(StepOutcome::Value(value)), Some(number), _) => workflows.inbox.put_back(task, number, value),
             (Some(_), _, Some(signal)) => workflows.edit(task, signal, |signal| signal.record.taken_by = None),
@@ -58,7 +58,7 @@ impl Tasks {
             }
         }
         workflows.put(task, StoredStep { record, until: stored.until });
-        self.offer(task, source, step);
+        self.offer_to_waits(task, source, step);
         Ok(())
     }
 
