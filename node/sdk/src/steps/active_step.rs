@@ -105,10 +105,10 @@ impl<'a> ActiveStep<'a> {
     /// finished, but does not return.
     pub(super) async fn run<T: Send>(&self, work: BoxFuture<'_, T>) -> T {
         let journal = self.cx.journal();
-        self.obey_halt().await;
+        self.stop_if_halted().await;
         let mut whole = pin!(async {
             let returned = POLLED.scope(self.ticket, work).await;
-            self.queue_in(StepPhase::Returning).await;
+            self.wait_in_phase(StepPhase::Returning).await;
             returned
         });
         let returned = poll_fn(|context| {
@@ -124,20 +124,20 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Enters this phase, and waits until the driver lets the step continue. Never returns if the attempt is halted.
-    pub(super) async fn queue_in(&self, phase: StepPhase) {
-        self.obey_halt().await;
+    pub(super) async fn wait_in_phase(&self, phase: StepPhase) {
+        self.stop_if_halted().await;
         self.cx.journal().open().set_phase(self.ticket, phase);
         // `run` has stored the waker.
         poll_fn(|_| if self.phase() == Some(phase) { Poll::Pending } else { Poll::Ready(()) }).await;
-        self.obey_halt().await;
+        self.stop_if_halted().await;
     }
 
     /// Claims the name of the step, and returns its stored record if an earlier attempt has reached it. If no outcome
     /// is stored, this first waits until the driver allows new work to begin.
-    pub(super) async fn reach(&self) -> Option<StepRecord> {
+    pub(super) async fn claim_record(&self) -> Option<StepRecord> {
         let known = self.find().await;
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
-            self.queue_in(StepPhase::Beginning).await;
+            self.wait_in_phase(StepPhase::Beginning).await;
         }
         if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
             withdraw_waits(self.cx).await;
@@ -152,7 +152,7 @@ impl<'a> ActiveStep<'a> {
             return self.halt(TaskError::mistake(why)).await;
         }
         let loaded = journal.loaded.get_or_try_init(|| load_steps(self.cx)).await.copied();
-        self.accept(loaded).await;
+        self.value_or_halt(loaded).await;
         await_withdrawals(self.cx).await;
         let stored = journal.take_stored(&self.name).inspect(|record| journal.open().note_reached(self.ticket, record));
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
@@ -166,17 +166,17 @@ impl<'a> ActiveStep<'a> {
         match stored.filter(|record| record.began.is_some()) {
             Some(known) if known.kind == self.kind => Some(known),
             Some(known) => {
-                let (name, other, rerun) = (quoted(&self.name), StepRefusal::OtherKind, self.rerun());
+                let (name, other, rerun) = (quoted(&self.name), StepRefusal::OtherKind, self.rerun_command());
                 let why = format!("{name}: {other}; deploy code that gives this step another name, or use {rerun}");
                 self.halt(self.pause_as(known.kind, &why)).await
             }
-            None => self.accept(self.check_new().map(|()| None)).await,
+            None => self.value_or_halt(self.check_new().map(|()| None)).await,
         }
     }
 
     /// Returns the stored record of a wait, or begins the wait with this action.
     pub(super) async fn begin_wait(&self, action: StepAction) -> StepRecord {
-        match self.reach().await {
+        match self.claim_record().await {
             Some(record) => record,
             None => self.send(action).await,
         }
@@ -205,7 +205,7 @@ impl<'a> ActiveStep<'a> {
             let cause = match answer.and_then(record_in).inspect(|record| self.cx.journal().note_answer(record)) {
                 Err(Error::Quota(cause)) if has_run => cause,
                 Err(error) if has_run => return self.refuse_outcome(error).await,
-                result => return self.accept(result).await,
+                result => return self.value_or_halt(result).await,
             };
             if pause == NO_SPACE_BACKOFF.first {
                 self.cx.log(format!("the step {} waits for free space: {cause}", quoted(&self.name)));
@@ -216,7 +216,7 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Waits until the step has an outcome, and returns its record.
-    pub(super) async fn ended(&self, record: StepRecord) -> StepRecord {
+    pub(super) async fn wait_for_outcome(&self, record: StepRecord) -> StepRecord {
         let record = if is_finished(&record) { record } else { self.park(StepPhase::Parked).await };
         self.cx.journal().open().note_end(&record);
         if let Some(setback) = Setback::of(&record) {
@@ -250,26 +250,26 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Returns the value of a request that has succeeded, and halts the handler if it has failed.
-    pub(super) async fn accept<T: Send>(&self, result: Result<T, Error>) -> T {
+    pub(super) async fn value_or_halt<T: Send>(&self, result: Result<T, Error>) -> T {
         match result {
             Ok(value) => value,
-            Err(error) => self.halt(self.ending_for(error, ErrorCause::Rule)).await,
+            Err(error) => self.halt(self.error_for_refusal(error, ErrorCause::Rule)).await,
         }
     }
 
     /// Ends the attempt, because the outcome of the step's code cannot be stored.
     pub(super) fn refuse_outcome<T>(&self, error: Error) -> Pending<T> {
-        self.halt(self.ending_for(error, ErrorCause::Outcome))
+        self.halt(self.error_for_refusal(error, ErrorCause::Outcome))
     }
 
     /// Pauses the task at a value that this code cannot read.
-    pub(super) fn pause_at<T>(&self, what: &str, error: &impl Display) -> Pending<T> {
+    pub(super) fn pause_at_unreadable<T>(&self, what: &str, error: &impl Display) -> Pending<T> {
         let task = self.cx.task();
         let replace = format!("`tenure task resume {task} --step NAME --value VALUE`");
         let remedy = match self.kind {
             StepKind::Run => replace,
             StepKind::Signal => format!("`tenure task signal {task} NAME VALUE` or {replace}"),
-            _ => self.rerun(),
+            _ => self.rerun_command(),
         };
         self.halt(unreadable(&self.name, what, error, &remedy))
     }
@@ -280,7 +280,7 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Returns the command that discards the stored step.
-    pub(super) fn rerun(&self) -> String {
+    pub(super) fn rerun_command(&self) -> String {
         format!("`tenure task resume {} --step NAME --rerun`", self.cx.task())
     }
 
@@ -292,7 +292,7 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Never returns if the attempt is halted.
-    async fn obey_halt(&self) {
+    async fn stop_if_halted(&self) {
         if let Some(error) = self.cx.journal().halted_by() {
             self.halt::<()>(error.clone()).await;
         }
@@ -312,13 +312,13 @@ impl<'a> ActiveStep<'a> {
     }
 
     /// Returns the error that ends an attempt whose step was refused.
-    fn ending_for(&self, error: Error, fault: ErrorCause) -> TaskError {
+    fn error_for_refusal(&self, error: Error, fault: ErrorCause) -> TaskError {
         let pause = |why: String| self.pause_as(self.kind, &why);
         match error {
-            Error::NotHeld { .. } | Error::NotFound => lost_right(),
+            Error::NotHeld { .. } | Error::NotFound => revoked(),
             Error::Job(JobRefusal::OtherTotal(_) | JobRefusal::OtherTask(_)) => pause(format!(
                 "an earlier attempt has submitted other children; deploy its code again, or use {}",
-                self.rerun()
+                self.rerun_command()
             )),
             Error::Quota(_) => pause(format!("{error}; free some space, or raise the limit with `tenure quota SIZE`")),
             Error::Step(_) | Error::Job(_) | Error::Invalid(_) | Error::TooLarge { .. } | Error::Codec(_) => {
@@ -425,7 +425,7 @@ pub(super) fn undo_task<H: TaskHandler<Input: Serialize>>(input: &H::Input) -> R
     Ok(TaskSpec::new(H::NAME, payload).into())
 }
 
-pub(super) fn lost_right() -> TaskError {
+pub(super) fn revoked() -> TaskError {
     TaskError::retry("the attempt was revoked and must stop")
 }
 

@@ -195,11 +195,11 @@ impl<'a, T: Send + 'a> Children<'a, T> {
     }
 
     /// Submits the children that are missing. Returns the step, and the reader of their outcomes.
-    async fn submit(self, turn: &ActiveStep<'_>) -> (StepRecord, OutcomeReader<T>) {
+    async fn submit(self, active: &ActiveStep<'_>) -> (StepRecord, OutcomeReader<T>) {
         let Self { mut upload, decode, is_reordered, .. } = self;
-        let known = turn.reach().await;
-        let record = upload.complete(turn, known).await;
-        let inputs = turn.accept(upload.into_inputs()).await;
+        let known = active.claim_record().await;
+        let record = upload.complete(active, known).await;
+        let inputs = active.value_or_halt(upload.into_inputs()).await;
         (record, OutcomeReader { inputs, decode, is_reordered })
     }
 }
@@ -210,12 +210,12 @@ impl<'a, T: Send + 'a> IntoFuture for Children<'a, T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let turn = self.open()?;
+            let active = self.open()?;
             let outcomes = async {
-                let (record, reader) = self.submit(&turn).await;
-                reader.all(&turn, record).await
+                let (record, reader) = self.submit(&active).await;
+                reader.all(&active, record).await
             };
-            Ok(turn.run(outcomes.boxed()).await)
+            Ok(active.run(outcomes.boxed()).await)
         })
     }
 }
@@ -272,9 +272,9 @@ impl<'a, T: Send + 'a> Child<'a, T> {
     /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn start(self) -> BoxFuture<'a, Result<Started<'a, T>, TaskError>> {
         Box::pin(async move {
-            let turn = ActiveStep::open_start(self.0.cx, self.0.name.clone(), StepKind::Children)?;
-            let (record, reader) = turn.run(self.0.submit(&turn).boxed()).await;
-            Ok(Started::child(turn.cx, record, reader))
+            let active = ActiveStep::open_start(self.0.cx, self.0.name.clone(), StepKind::Children)?;
+            let (record, reader) = active.run(self.0.submit(&active).boxed()).await;
+            Ok(Started::child(active.cx, record, reader))
         })
     }
 }
@@ -285,12 +285,12 @@ impl<'a, T: Send + 'a> IntoFuture for Child<'a, T> {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let turn = self.0.open()?;
+            let active = self.0.open()?;
             let outcome = async {
-                let (record, reader) = self.0.submit(&turn).await;
-                reader.only(&turn, record).await
+                let (record, reader) = self.0.submit(&active).await;
+                reader.only(&active, record).await
             };
-            turn.run(outcome.boxed()).await
+            active.run(outcome.boxed()).await
         })
     }
 }
@@ -321,16 +321,16 @@ fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Childre
 }
 
 /// Returns the position of the input of each stored child. The task pauses if a child has none.
-async fn places(turn: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredChildren) -> Vec<usize> {
+async fn places(active: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredChildren) -> Vec<usize> {
     match inputs.places_of(&stored.inputs) {
         Ok(places) => places,
-        Err(child) => other_children(turn, &format!("a child that the code no longer gives: {child}")).await,
+        Err(child) => other_children(active, &format!("a child that the code no longer gives: {child}")).await,
     }
 }
 
-fn other_children<T>(turn: &ActiveStep<'_>, difference: &str) -> Pending<T> {
-    let remedy = format!("give it the same inputs in each attempt, or use {}", turn.rerun());
-    turn.pause(&format!("the step has begun with {difference}; {remedy}"))
+fn other_children<T>(active: &ActiveStep<'_>, difference: &str) -> Pending<T> {
+    let remedy = format!("give it the same inputs in each attempt, or use {}", active.rerun_command());
+    active.pause(&format!("the step has begun with {difference}; {remedy}"))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use protocol::state::{
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::active_step::{ActiveStep, is_finished, lost_right, undo_task};
+use super::active_step::{ActiveStep, is_finished, revoked, undo_task};
 use super::blame::announce;
 use super::endings::is_in_workflow;
 use super::order;
@@ -234,57 +234,62 @@ impl<T> Step<'_, T> {
 
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
-    async fn outcome(self, turn: &ActiveStep<'_>) -> Result<T, TaskError> {
-        let known = match turn.reach().await {
-            Some(record) if record.is_resting => Some(turn.park(StepPhase::Parked).await),
+    async fn outcome(self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
+        let known = match active.claim_record().await {
+            Some(record) if record.is_resting => Some(active.park(StepPhase::Parked).await),
             known => known,
         };
         let record = match known {
             Some(record) if is_finished(&record) => record,
-            open => self.try_once(turn, open.map(|record| record.tries)).await,
+            open => self.try_once(active, open.map(|record| record.tries)).await,
         };
-        turn.cx.effects().supersede(&record.written);
-        match turn.ended(record).await.outcome {
+        active.cx.effects().supersede(&record.written);
+        match active.wait_for_outcome(record).await.outcome {
             Some(StepOutcome::Value(value)) => match decode::<T>(&value) {
                 Ok(decoded) => {
-                    order::check(turn, || order::is_reordered(&decoded, &value));
+                    order::warn_if_reordered(active, || order::is_reordered(&decoded, &value));
                     Ok(decoded)
                 }
-                Err(error) => turn.pause_at("the stored value", &error).await,
+                Err(error) => active.pause_at_unreadable("the stored value", &error).await,
             },
-            Some(StepOutcome::Error(message)) => Err(TaskError::stored(&turn.name, message)),
-            _ => turn.pause_at("the stored step", &"it has neither a value nor an error").await,
+            Some(StepOutcome::Error(message)) => Err(TaskError::stored(&active.name, message)),
+            _ => active.pause_at_unreadable("the stored step", &"it has neither a value nor an error").await,
         }
     }
 
     /// Runs the code, and stores its outcome. `failed` is the number of earlier tries, if the step has a record.
-    async fn try_once(self, turn: &ActiveStep<'_>, failed: Option<u32>) -> StepRecord {
+    async fn try_once(self, active: &ActiveStep<'_>, failed: Option<u32>) -> StepRecord {
         let Self { cx, code, undo, tries, is_patch, .. } = self;
         let fence = cx.fence();
-        hand_over_if_draining(turn).await;
+        hand_over_if_draining(active).await;
         if let Some(undo) = undo {
-            let by = Box::new(turn.accept(undo).await);
-            turn.send(StepAction::Undo { fence, by }).await;
+            let by = Box::new(active.value_or_halt(undo).await);
+            active.send(StepAction::Undo { fence, by }).await;
         } else if failed.is_none() {
-            announce(cx, &turn.name).await;
+            announce(cx, &active.name).await;
         }
-        await_lease(turn).await;
-        turn.began_code.get_or_init(|| ());
-        let (step, began) = (cx.journal().add_context(cx.once_key_of(&turn.name)), Instant::now());
-        let running = guarded(async move { code(step).await }.boxed(), tries.and_then(|tries| tries.timeout));
+        await_lease(active).await;
+        active.began_code.get_or_init(|| ());
+        let (step, began) = (cx.journal().add_context(cx.once_key_of(&active.name)), Instant::now());
+        let running = with_timeout_and_panic_guard(
+            async move { code(step).await }.boxed(),
+            tries.and_then(|tries| tries.timeout),
+        );
         let returned = cx.effects().divert(&step.effects, running).await.map(encode);
         let (took, effects) = (began.elapsed(), step.effects().take());
         match returned {
-            Ok(Ok(value)) if is_patch => turn.send(compat::steps::patch(cx.client(), fence, value.into()).await).await,
+            Ok(Ok(value)) if is_patch => {
+                active.send(compat::steps::patch(cx.client(), fence, value.into()).await).await
+            }
             Ok(Ok(value)) => {
                 let written: Vec<u64> = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
-                let mut record = turn.send(StepAction::Store { fence, value: value.into(), effects, took }).await;
+                let mut record = active.send(StepAction::Store { fence, value: value.into(), effects, took }).await;
                 // A cluster before version 9 does not store them.
                 record.written = written;
                 record
             }
-            Ok(Err(error)) => turn.refuse_outcome(error).await,
-            Err(error) => fail(turn, error, tries, failed.unwrap_or(0).saturating_add(1), took).await,
+            Ok(Err(error)) => active.refuse_outcome(error).await,
+            Err(error) => handle_failed_try(active, error, tries, failed.unwrap_or(0).saturating_add(1), took).await,
         }
     }
 }
@@ -295,8 +300,8 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> IntoFuture for Step<'a, T>
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let turn = ActiveStep::open(self.cx, self.name.clone(), StepKind::Run)?;
-            turn.run(self.outcome(&turn).boxed()).await
+            let active = ActiveStep::open(self.cx, self.name.clone(), StepKind::Run)?;
+            active.run(self.outcome(&active).boxed()).await
         })
     }
 }
@@ -312,31 +317,34 @@ where
 
 /// Suspends the attempt if its worker is draining, so that another worker continues with the task. Each attempt stores
 /// at least one outcome first, so the task always makes progress.
-async fn hand_over_if_draining(turn: &ActiveStep<'_>) {
-    let (cx, journal) = (turn.cx, turn.cx.journal());
+async fn hand_over_if_draining(active: &ActiveStep<'_>) {
+    let (cx, journal) = (active.cx, active.cx.journal());
     let is_draining = journal.is_draining() || cx.lease().is_some_and(|lease| lease.is_leaving);
     if is_draining
         && cx.may_repeat
         && let Some(ended) = journal.last_ended()
     {
-        turn.halt::<()>(TaskError::suspended(Suspension::Wait(ended))).await;
+        active.halt::<()>(TaskError::suspended(Suspension::Wait(ended))).await;
     }
 }
 
 /// Waits until the clock shows that the worker's lease is valid. If the process was frozen, another attempt may have
 /// stored the step meanwhile.
-async fn await_lease(turn: &ActiveStep<'_>) {
-    let cx = turn.cx;
+async fn await_lease(active: &ActiveStep<'_>) {
+    let cx = active.cx;
     while !cx.is_cancelled() && cx.lease().is_some_and(|lease| lease.is_expired_for(cx.survive_outage())) {
         tokio::time::sleep(LEASE_PAUSE).await;
     }
     if cx.is_cancelled() {
-        turn.halt::<()>(lost_right()).await;
+        active.halt::<()>(revoked()).await;
     }
 }
 
 /// Turns a panic or the timeout of code into a retryable error.
-async fn guarded<T>(code: BoxFuture<'_, Result<T, TaskError>>, limit: Option<Duration>) -> Result<T, TaskError> {
+async fn with_timeout_and_panic_guard<T>(
+    code: BoxFuture<'_, Result<T, TaskError>>,
+    limit: Option<Duration>,
+) -> Result<T, TaskError> {
     let limit = limit.unwrap_or(Duration::MAX);
     match tokio::time::timeout(limit, AssertUnwindSafe(code).catch_unwind()).await {
         Ok(Ok(returned)) => returned,
@@ -346,30 +354,30 @@ async fn guarded<T>(code: BoxFuture<'_, Result<T, TaskError>>, limit: Option<Dur
 }
 
 /// Handles the error of the try with this number. Returns only if it is the outcome of the step.
-async fn fail(
-    turn: &ActiveStep<'_>,
+async fn handle_failed_try(
+    active: &ActiveStep<'_>,
     error: TaskError,
     tries: Option<Tries>,
     number: u32,
     took: Duration,
 ) -> StepRecord {
     if error.suspension().is_some() || (error.is_retryable() && tries.is_none()) {
-        return turn.halt(error).await;
+        return active.halt(error).await;
     }
     // The cancellation may have caused the error, so it must not be stored as the step's outcome.
-    if turn.cx.is_cancelled() {
-        return turn.halt(lost_right()).await;
+    if active.cx.is_cancelled() {
+        return active.halt(revoked()).await;
     }
-    if error.fault() == ErrorCause::Rule && is_in_workflow(turn.cx) {
-        return turn.halt(error.caused_by(ErrorCause::Outcome).at(&turn.name)).await;
+    if error.fault() == ErrorCause::Rule && is_in_workflow(active.cx) {
+        return active.halt(error.caused_by(ErrorCause::Outcome).at(&active.name)).await;
     }
-    let (fence, message) = (turn.cx.fence(), error.message().chars().take(MESSAGE_MAX).collect::<String>());
+    let (fence, message) = (active.cx.fence(), error.message().chars().take(MESSAGE_MAX).collect::<String>());
     let Some(pause) = tries.and_then(|tries| tries.pause_after(number, &error)) else {
-        return turn.send(StepAction::Fail { fence, message, took }).await;
+        return active.send(StepAction::Fail { fence, message, took }).await;
     };
-    turn.send(StepAction::Retry { fence, tries: number, message, pause }).await;
+    active.send(StepAction::Retry { fence, tries: number, message, pause }).await;
     // The code is an `FnOnce`, so the next try needs a new attempt.
-    turn.park(StepPhase::Deferred).await
+    active.park(StepPhase::Deferred).await
 }
 
 /// Returns the JSON of a value, if later attempts can read it.

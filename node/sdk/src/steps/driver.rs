@@ -51,10 +51,10 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     let Some(journal) = cx.begun_journal() else { return returned };
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
     let ending = journal.halted_by().or(lost_race).cloned().map_or(returned, Err);
-    let goes_on = |error: &TaskError| {
+    let task_continues = |error: &TaskError| {
         matches!(error.suspension(), Some(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)))
     };
-    if ending.as_ref().err().is_none_or(goes_on) {
+    if ending.as_ref().err().is_none_or(task_continues) {
         Box::pin(withdraw_waits(cx)).await;
     }
     if ending.as_ref().is_err_and(|error| error.suspension().is_some() || error.is_retryable()) {
@@ -109,14 +109,14 @@ impl<'a> WorkflowDriver<'a> {
 
     async fn run(mut self) -> Result<Bytes, TaskError> {
         poll_fn(|context| {
-            self.poll_watch(context);
+            self.poll_parked_steps(context);
             self.poll_handler(context)
         })
         .await
     }
 
     /// Lets parked steps continue while the attempt runs.
-    fn poll_watch(&mut self, context: &mut Context<'_>) {
+    fn poll_parked_steps(&mut self, context: &mut Context<'_>) {
         while self.tick.as_mut().poll(context).is_ready() {
             self.tick.as_mut().reset(Instant::now() + TICK);
             self.cx.journal().open().call_roll();
@@ -225,7 +225,7 @@ impl<'a> WorkflowDriver<'a> {
             let standstill = self.standstill.get_or_insert_with(|| {
                 // The waker's clone may be left over from work that has just ended, which a further poll will show.
                 context.waker().wake_by_ref();
-                Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(REPRIEVE)), lent: None }
+                Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(SUSPENSION_DELAY)), lent: None }
             });
             ready!(standstill.timer.as_mut().poll(context));
             // A step that waits for its retry can continue only in the next attempt.
@@ -269,7 +269,7 @@ impl Wake for PollWaker {
 }
 
 /// The longest time for which possible work outside of steps delays a suspension.
-const REPRIEVE: Duration = Duration::from_secs(1);
+const SUSPENSION_DELAY: Duration = Duration::from_secs(1);
 
 /// The time after which a task pauses if its handler is busy beside waits.
 const BUSY_MAX: Duration = Duration::from_secs(30);

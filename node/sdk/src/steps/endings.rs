@@ -29,7 +29,7 @@ pub async fn run_handler(
     is_relayed: bool,
 ) -> Result<Bytes, TaskError> {
     let error = match AssertUnwindSafe(drive(handler, cx, payload)).catch_unwind().await {
-        Ok(Ok(output)) => match excess(output.len(), cx.effects().size()) {
+        Ok(Ok(output)) => match why_too_large(output.len(), cx.effects().size()) {
             Some(why) => TaskError::fatal(why).caused_by(ErrorCause::Bug),
             None => return Ok(output),
         },
@@ -37,7 +37,7 @@ pub async fn run_handler(
         Err(panic) => after_panic(cx, TaskError::panicked(panic)),
     };
     // Boxed, because every attempt pays for the size of this future, and few get here.
-    Err(if cx.is_cancelled() { error } else { Box::pin(settle(cx, error, is_relayed)).await })
+    Err(if cx.is_cancelled() { error } else { Box::pin(prepare_report(cx, error, is_relayed)).await })
 }
 
 /// Returns true if a broken rule pauses the task, as far as the attempt knows its steps.
@@ -57,10 +57,10 @@ fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
 }
 
 /// Tells the cluster what it must know before the report, and returns the error to report.
-async fn settle(cx: &TaskCx, error: TaskError, is_relayed: bool) -> TaskError {
+async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> TaskError {
     let mut suspension = if let Some(suspension) = error.suspension() {
         suspension.clone()
-    } else if pauses(cx, &error, is_relayed).await {
+    } else if should_pause(cx, &error, is_relayed).await {
         cx.log(error.message());
         pause_for(cx, &error)
     } else {
@@ -78,7 +78,7 @@ async fn settle(cx: &TaskCx, error: TaskError, is_relayed: bool) -> TaskError {
 }
 
 /// Returns true if an error pauses the task instead of failing the attempt.
-async fn pauses(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool {
+async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool {
     match error.fault() {
         _ if !cx.may_repeat => false,
         _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
@@ -112,7 +112,7 @@ async fn finds_steps(cx: &TaskCx) -> bool {
 }
 
 /// Returns the reason why an output and effects of these sizes cannot be sent.
-fn excess(output: usize, effects: usize) -> Option<String> {
+fn why_too_large(output: usize, effects: usize) -> Option<String> {
     let (what, bytes) =
         (if effects == 0 { "the output has" } else { "the result and its effects have" }, output + effects);
     (bytes > MAX_VALUE).then(|| {

@@ -79,8 +79,8 @@ impl<'a, E: Send + 'a> First<'a, E> {
         event: impl FnOnce(T) -> E + Send + 'a,
     ) -> Self {
         self.sources.push(name.into());
-        self.arms.push(Box::new(move |turn: &ActiveStep<'_>, value: &[u8]| {
-            order::check(turn, || hashed::fills_hash_collection::<T>(value));
+        self.arms.push(Box::new(move |active: &ActiveStep<'_>, value: &[u8]| {
+            order::warn_if_reordered(active, || hashed::fills_hash_collection::<T>(value));
             decode::<T>(value).map(|value| ready(Ok::<E, TaskError>(event(value))).boxed())
         }));
         self
@@ -107,14 +107,14 @@ impl<'a, E: Send + 'a> First<'a, E> {
 
     /// Runs the race as a step, and returns the winner's event, or `None` after the timeout.
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
-        let turn = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
+        let active = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
         let (cx, new, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
-        turn.set_unsent_sources(sources.clone());
+        active.set_unsent_sources(sources.clone());
         let work = async {
-            let record = turn.ended(begin(&turn, &sources, new, until).await).await;
-            (record.end_order, self.winner(&turn, record).await)
+            let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, new, until).await).await;
+            (record.end_order, self.event_of_winner(&active, record).await)
         };
-        let (end_order, event) = turn.run(work.boxed()).await;
+        let (end_order, event) = active.run(work.boxed()).await;
         cx.journal().note_wait(end_order);
         let Some(event) = event else { return Ok(None) };
         event.await.map(Some)
@@ -122,20 +122,20 @@ impl<'a, E: Send + 'a> First<'a, E> {
 
     /// Returns the event for the winner in the record of a finished wait, or `None` after a timeout. Pauses the task if
     /// the code no longer lists the winner, or cannot read its value.
-    async fn winner(self, turn: &ActiveStep<'_>, record: StepRecord) -> Option<RaceEvent<'a, E>> {
+    async fn event_of_winner(self, active: &ActiveStep<'_>, record: StepRecord) -> Option<RaceEvent<'a, E>> {
         let Self { name, sources, mut arms, .. } = self;
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };
         let winner = record.winner.unwrap_or(name);
         let Some(place) = sources.iter().position(|source| *source == winner) else {
-            let (wait, winner, rerun) = (quoted(&turn.name), quoted(&winner), turn.rerun());
+            let (wait, winner, rerun) = (quoted(&active.name), quoted(&winner), active.rerun_command());
             let why = format!("the wait {wait} was won by {winner}; deploy code that waits for it, or use {rerun}");
-            return turn.pause(&why).await;
+            return active.pause(&why).await;
         };
-        let error = match arms.swap_remove(place)(turn, &value) {
+        let error = match arms.swap_remove(place)(active, &value) {
             Ok(event) => return Some(event),
             Err(error) => error,
         };
-        turn.pause_at("the signal", &error).await
+        active.pause_at_unreadable("the signal", &error).await
     }
 }
 
@@ -152,23 +152,23 @@ impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
 }
 
 /// Returns the record of a wait for these sources, and begins the wait if it has none.
-async fn begin(turn: &ActiveStep<'_>, sources: &[String], new: NewWait, until: When) -> StepRecord {
-    let fence = turn.cx.fence();
-    let action = if sources == [turn.name.as_str()] {
+async fn find_or_begin_wait(active: &ActiveStep<'_>, sources: &[String], new: NewWait, until: When) -> StepRecord {
+    let fence = active.cx.fence();
+    let action = if sources == [active.name.as_str()] {
         StepAction::AwaitSignal { fence, until }
     } else {
         StepAction::First { fence, of: sources.to_vec(), until }
     };
     // A deployment may have changed the sources of an open race.
     let is_outdated = |known: &StepRecord| known.outcome.is_none() && !known.of.is_empty() && known.of != sources;
-    let record = match turn.reach().await {
+    let record = match active.claim_record().await {
         Some(known) if !is_outdated(&known) => known,
-        Some(_) => turn.send(action).await,
-        None => match new.objection(turn, sources) {
-            Some(why) => turn.pause(&why).await,
-            None => turn.send(action).await,
+        Some(_) => active.send(action).await,
+        None => match new.reason_to_pause(active, sources) {
+            Some(why) => active.pause(&why).await,
+            None => active.send(action).await,
         },
     };
-    turn.set_unsent_sources(Vec::new());
+    active.set_unsent_sources(Vec::new());
     record
 }

@@ -9,13 +9,13 @@ use serde::Serialize;
 use super::active_step::{ActiveStep, quoted};
 
 /// Warns in the log of the task if the value has another order than its stored form, at most once per attempt.
-pub(super) fn check(turn: &ActiveStep<'_>, is_reordered: impl FnOnce() -> bool) {
-    let warning = &turn.cx.journal().order_warning;
+pub(super) fn warn_if_reordered(active: &ActiveStep<'_>, is_reordered: impl FnOnce() -> bool) {
+    let warning = &active.cx.journal().order_warning;
     if warning.get().is_none() && is_reordered() && warning.set(()).is_ok() {
-        turn.cx.log(format!(
+        active.cx.log(format!(
             "warning: the value of the step {} is read in a different order than it was stored; if later code relies \
              on the order, use a BTreeSet or a BTreeMap instead of a HashSet or a HashMap",
-            quoted(&turn.name)
+            quoted(&active.name)
         ));
     }
 }

@@ -32,13 +32,13 @@ impl NewWait {
     }
 
     /// Returns the reason why the wait must not begin. Call this after the withdrawals.
-    pub(super) fn objection(self, turn: &ActiveStep<'_>, sources: &[String]) -> Option<String> {
-        let journal = turn.cx.journal();
+    pub(super) fn reason_to_pause(self, active: &ActiveStep<'_>, sources: &[String]) -> Option<String> {
+        let journal = active.cx.journal();
         let old = journal.with_unreached(|unreached| self.replaced(unreached, sources).cloned())?;
         // A replay may keep a wait, and repeat the steps before it.
         let is_explained = old.attempt == 0 && !journal.open().has_all_ends_through(old.end_order);
-        let (new, old, rerun) = (quoted(&turn.name), quoted(&old.name), turn.rerun());
-        (!is_explained && !turn.cx.has_checkpoint() && !turn.is_reopened()).then(|| {
+        let (new, old, rerun) = (quoted(&active.name), quoted(&old.name), active.rerun_command());
+        (!is_explained && !active.cx.has_checkpoint() && !active.is_reopened()).then(|| {
             format!(
                 "the new wait {new} takes the place of {old}, whose signal the task has received; deploy code that keeps \
                  {old} for this task with `patched`, or discard the signal of {old} with {rerun}"

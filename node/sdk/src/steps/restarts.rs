@@ -55,17 +55,17 @@ impl TaskCx {
 }
 
 async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Result<T, TaskError> {
-    let turn = ActiveStep::open(cx, "restart".into(), StepKind::Run)?;
+    let active = ActiveStep::open(cx, "restart".into(), StepKind::Run)?;
     let work = async {
         // This lets the later branches of a `join!` open their steps, so that the check for open steps sees them.
-        turn.queue_in(StepPhase::Beginning).await;
-        turn.halt::<Result<T, TaskError>>(ending(&turn, input)).await
+        active.wait_in_phase(StepPhase::Beginning).await;
+        active.halt::<Result<T, TaskError>>(ending(&active, input)).await
     };
-    turn.run(work.boxed()).await
+    active.run(work.boxed()).await
 }
 
-fn ending(turn: &ActiveStep<'_>, input: serde_json::Result<Bytes>) -> TaskError {
-    if let Some(open) = turn.sibling() {
+fn ending(active: &ActiveStep<'_>, input: serde_json::Result<Bytes>) -> TaskError {
+    if let Some(open) = active.sibling() {
         return TaskError::mistake(format!("the task restarts during the step {}; await that first", quoted(&open)));
     }
     match input {

@@ -60,17 +60,17 @@ impl<'a, T: Send> Started<'a, T> {
     /// A fatal error if the child finishes without a result. The handler may catch this error.
     pub fn result(&self) -> BoxFuture<'_, Result<T, TaskError>> {
         Box::pin(async move {
-            let turn = ActiveStep::open(self.cx, self.record.name.clone(), self.record.kind)?;
-            turn.run(self.outcome(&turn).boxed()).await
+            let active = ActiveStep::open(self.cx, self.record.name.clone(), self.record.kind)?;
+            active.run(self.outcome(&active).boxed()).await
         })
     }
 
-    async fn outcome(&self, turn: &ActiveStep<'_>) -> Result<T, TaskError> {
-        let record = turn.accept(self.newest_record().await).await;
+    async fn outcome(&self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
+        let record = active.value_or_halt(self.newest_record().await).await;
         match &self.source {
-            StartedSource::Child(reader) => reader.only(turn, record).await,
+            StartedSource::Child(reader) => reader.only(active, record).await,
             StartedSource::Timer(value) => {
-                turn.ended(record).await;
+                active.wait_for_outcome(record).await;
                 Ok(value())
             }
         }

@@ -22,8 +22,8 @@ impl Tries {
         let first = self.backoff.unwrap_or(BACKOFF);
         let longest = self.backoff_max.unwrap_or(BACKOFF_MAX.max(first));
         let backoff = Backoff::new(first, longest).nth(number - 1);
-        let goes_on = error.is_retryable() && number <= self.retries.unwrap_or(RETRIES);
-        goes_on.then(|| error.delay().unwrap_or(backoff).min(MAX_WAIT))
+        let may_retry = error.is_retryable() && number <= self.retries.unwrap_or(RETRIES);
+        may_retry.then(|| error.delay().unwrap_or(backoff).min(MAX_WAIT))
     }
 }
 

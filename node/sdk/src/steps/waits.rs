@@ -163,14 +163,14 @@ impl<'a, T: DeserializeOwned + Send + 'a> IntoFuture for Signal<'a, T> {
 }
 
 async fn sleep(cx: &TaskCx, name: String, until: When) -> Result<(), TaskError> {
-    let turn = ActiveStep::open(cx, name, StepKind::Sleep)?;
+    let active = ActiveStep::open(cx, name, StepKind::Sleep)?;
     let action = StepAction::Sleep { fence: cx.fence(), until };
-    turn.run(async { turn.ended(turn.begin_wait(action).await).await }.boxed()).await;
+    active.run(async { active.wait_for_outcome(active.begin_wait(action).await).await }.boxed()).await;
     Ok(())
 }
 
 async fn timer(cx: &TaskCx, name: String, until: When) -> Result<Started<'_, ()>, TaskError> {
-    let turn = ActiveStep::open_start(cx, name, StepKind::Sleep)?;
-    let record = turn.run(turn.begin_wait(StepAction::Sleep { fence: cx.fence(), until }).boxed()).await;
+    let active = ActiveStep::open_start(cx, name, StepKind::Sleep)?;
+    let record = active.run(active.begin_wait(StepAction::Sleep { fence: cx.fence(), until }).boxed()).await;
     Ok(Started::timer(cx, record))
 }

@@ -22,12 +22,12 @@ use crate::tasks::output_reader;
 pub(super) struct Commands<'a> {
     client: &'a Client,
     /// The number of bytes that it may still load.
-    room: u64,
+    bytes_left: u64,
 }
 
 impl<'a> Commands<'a> {
     pub(super) fn new(client: &'a Client) -> Self {
-        Self { client, room: LOADED_MAX }
+        Self { client, bytes_left: LOADED_MAX }
     }
 
     /// Puts the files of a child into its result, if it is a command that has succeeded.
@@ -36,22 +36,24 @@ impl<'a> Commands<'a> {
             && let TaskState::Done { output, .. } = &mut child.state
             && let Some(cut) = Cut::parse(output)
         {
-            *output = self.whole(child.id, output, cut).await?;
+            *output = self.with_whole_output(child.id, output, cut).await?;
         }
         Ok(())
     }
 
     /// Returns a command's result with the contents of its output files, as far as they fit into the remaining memory.
-    async fn whole(&mut self, task: TaskId, result: &[u8], mut cut: Cut) -> Result<Bytes, Error> {
+    async fn with_whole_output(&mut self, task: TaskId, result: &[u8], mut cut: Cut) -> Result<Bytes, Error> {
         let files = OutputFiles::parse(result);
         let mut report: Map<String, Value> =
             serde_json::from_slice(result).map_err(|error| Error::Codec(error.to_string()))?;
         for (stream, missing) in [(Stream::Stdout, &mut cut.stdout_bytes), (Stream::Stderr, &mut cut.stderr_bytes)] {
-            let Some(left) = files.of(stream).and_then(|file| self.room.checked_sub(file.bytes)) else { continue };
+            let Some(left) = files.of(stream).and_then(|file| self.bytes_left.checked_sub(file.bytes)) else {
+                continue;
+            };
             let (text, encoding) = encoded(&self.load(task, stream).await?);
             report.extend([(stream.to_string(), text.into()), (format!("{stream}_encoding"), json!(encoding))]);
             report.remove(&format!("{stream}_file"));
-            (self.room, *missing) = (left, 0);
+            (self.bytes_left, *missing) = (left, 0);
         }
         if cut.stdout_bytes > 0 {
             report.insert("stdout".into(), Value::Null);

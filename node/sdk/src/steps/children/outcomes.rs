@@ -66,10 +66,10 @@ pub(in crate::steps) struct OutcomeReader<T> {
 
 impl<T: Send> OutcomeReader<T> {
     /// Waits for all children, and returns their outcomes in the order of the inputs.
-    pub(super) async fn all(&self, turn: &ActiveStep<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
-        let stored = members(turn, turn.ended(record).await).await;
-        let places = places(turn, &self.inputs, &stored).await;
-        let outcomes = self.read(turn, stored.tasks).await;
+    pub(super) async fn all(&self, active: &ActiveStep<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
+        let stored = members(active, active.wait_for_outcome(record).await).await;
+        let places = places(active, &self.inputs, &stored).await;
+        let outcomes = self.read(active, stored.tasks).await;
         let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
         placed.sort_unstable_by_key(|(place, _)| *place);
         placed.into_iter().map(|(_, outcome)| outcome).collect()
@@ -77,37 +77,40 @@ impl<T: Send> OutcomeReader<T> {
 
     /// Waits for the only child of a `call`, and returns its outcome. The name of the step identifies the child, so its
     /// input may differ between attempts, for example if it contains the current time.
-    pub(in crate::steps) async fn only(&self, turn: &ActiveStep<'_>, record: StepRecord) -> Result<T, TaskError> {
-        let mut record = turn.ended(record).await;
+    pub(in crate::steps) async fn only(&self, active: &ActiveStep<'_>, record: StepRecord) -> Result<T, TaskError> {
+        let mut record = active.wait_for_outcome(record).await;
         let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
             Some(member) => StoredChildren::only(*member),
-            None => members(turn, record).await,
+            None => members(active, record).await,
         };
         if let Err(child) = self.inputs.places_of(&stored.inputs) {
-            let name = quoted(&turn.name);
-            turn.cx.log(format!(
+            let name = quoted(&active.name);
+            active.cx.log(format!(
                 "the step {name} returns the outcome of {child}, although the code now gives another child"
             ));
         }
-        self.read(turn, stored.tasks).await.pop().expect("the step has one child").map_err(TaskError::from)
+        self.read(active, stored.tasks).await.pop().expect("the step has one child").map_err(TaskError::from)
     }
 
     /// Returns the outcomes of these children, in their order.
-    async fn read(&self, turn: &ActiveStep<'_>, children: Vec<TaskView>) -> Vec<Result<T, ChildError>> {
+    async fn read(&self, active: &ActiveStep<'_>, children: Vec<TaskView>) -> Vec<Result<T, ChildError>> {
         let Self { decode, is_reordered, .. } = *self;
-        let (mut outcomes, mut commands) = (Vec::new(), Commands::new(turn.cx.client()));
+        let (mut outcomes, mut commands) = (Vec::new(), Commands::new(active.cx.client()));
         for mut child in children {
             let task = child.id;
             if let Err(error) = commands.complete(&mut child).await {
-                let remedy = format!("start the node that has it, or use {}", turn.rerun());
-                return turn.pause(&format!("the output of the child {task} cannot be read: {error}; {remedy}")).await;
+                let remedy = format!("start the node that has it, or use {}", active.rerun_command());
+                return active
+                    .pause(&format!("the output of the child {task} cannot be read: {error}; {remedy}"))
+                    .await;
             }
-            let decoded =
-                outcome(child.state).inspect(|output| order::check(turn, || is_reordered(output))).and_then(decode);
+            let decoded = outcome(child.state)
+                .inspect(|output| order::warn_if_reordered(active, || is_reordered(output)))
+                .and_then(decode);
             let ended = match decoded {
                 Ok(output) => Ok(output),
-                Err(Error::Task(end)) => Err(ChildError { task, end, step: turn.name.clone() }),
-                Err(error) => turn.pause_at(&format!("the result of the child {task}"), &error).await,
+                Err(Error::Task(end)) => Err(ChildError { task, end, step: active.name.clone() }),
+                Err(error) => active.pause_at_unreadable(&format!("the result of the child {task}"), &error).await,
             };
             outcomes.push(ended);
         }
@@ -116,12 +119,14 @@ impl<T: Send> OutcomeReader<T> {
 }
 
 /// Returns the children of a step that has ended. They are read from the cluster unless the record includes them.
-async fn members(turn: &ActiveStep<'_>, record: StepRecord) -> StoredChildren {
-    let Some(job) = &record.children else { return turn.pause_at("the stored step", &"it has no children").await };
+async fn members(active: &ActiveStep<'_>, record: StepRecord) -> StoredChildren {
+    let Some(job) = &record.children else {
+        return active.pause_at_unreadable("the stored step", &"it has no children").await;
+    };
     if record.small_children.len() as u64 == job.total {
         return StoredChildren::of(record.small_children);
     }
-    let members = turn.accept(stored::read(turn.cx.client(), job, job.total).await).await;
-    turn.cx.journal().keep_children(&record, &members);
+    let members = active.value_or_halt(stored::read(active.cx.client(), job, job.total).await).await;
+    active.cx.journal().keep_children(&record, &members);
     StoredChildren::of(members)
 }

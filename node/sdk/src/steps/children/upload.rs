@@ -42,22 +42,22 @@ impl<'a, T> ChildUpload<'a, T> {
     }
 
     /// Submits the children that the stored step lacks, and returns the step.
-    pub(super) async fn complete(&mut self, turn: &ActiveStep<'_>, known: Option<StepRecord>) -> StepRecord {
-        let Some(record) = known else { return self.send(turn, 0).await };
-        let Some(job) = &record.children else { return self.send(turn, 0).await };
+    pub(super) async fn complete(&mut self, active: &ActiveStep<'_>, known: Option<StepRecord>) -> StepRecord {
+        let Some(record) = known else { return self.send(active, 0).await };
+        let Some(job) = &record.children else { return self.send(active, 0).await };
         if job.total != self.total {
             let difference = format!("{} children, and the code now gives {}", job.total, self.total);
-            return other_children(turn, &difference).await;
+            return other_children(active, &difference).await;
         }
         let sent = record.counts.map_or(0, |counts| counts.total());
         if is_finished(&record) || sent == job.total {
             return record;
         }
-        let stored = StoredChildren::of(turn.accept(stored::read(turn.cx.client(), job, sent).await).await);
-        let all = turn.accept(self.encode_rest()).await;
-        let taken: HashSet<usize> = places(turn, &self.inputs, &stored).await.into_iter().collect();
+        let stored = StoredChildren::of(active.value_or_halt(stored::read(active.cx.client(), job, sent).await).await);
+        let all = active.value_or_halt(self.encode_rest()).await;
+        let taken: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
         self.missing = (0..).zip(all).filter(|(place, _)| !taken.contains(place)).map(|(_, task)| task).collect();
-        self.send(turn, taken.len() as u64).await
+        self.send(active, taken.len() as u64).await
     }
 
     /// Returns the inputs of all children.
@@ -66,18 +66,18 @@ impl<'a, T> ChildUpload<'a, T> {
         Ok(self.inputs)
     }
 
-    async fn send(&mut self, turn: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
+    async fn send(&mut self, active: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
         if self.needs_sorting {
-            let rest = turn.accept(self.encode_rest()).await;
+            let rest = active.value_or_halt(self.encode_rest()).await;
             self.missing.extend(rest);
             self.missing.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
         }
         loop {
-            let part = self.next_part(sent + 1, turn.cx.span());
-            let part = Box::new(turn.accept(part).await);
+            let part = self.next_part(sent + 1, active.cx.span());
+            let part = Box::new(active.value_or_halt(part).await);
             sent += part.tasks.len() as u64;
             let is_last = sent >= self.total || part.tasks.is_empty();
-            let record = turn.send(StepAction::Children { fence: turn.cx.fence(), part }).await;
+            let record = active.send(StepAction::Children { fence: active.cx.fence(), part }).await;
             if is_last {
                 return record;
             }
