@@ -25,7 +25,7 @@ class AbandonedWaits:
     """The abandoned waits that are not withdrawn yet. The object is truthy if there are any."""
 
     def __init__(self, operations: Operations, store: Store, records: Records) -> None:
-        self._all = operations
+        self._operations = operations
         self._store = store
         self._records = records
         self._cancelled: list[str] = []
@@ -33,7 +33,7 @@ class AbandonedWaits:
 
     def __bool__(self) -> bool:
         # A wait that begins again must not overtake its own withdrawal.
-        return bool(self._cancelled or self._records.unreceived - self._all.names or self._lock.locked())
+        return bool(self._cancelled or self._records.unreceived - self._operations.names or self._lock.locked())
 
     @property
     def has_cancelled(self) -> bool:
@@ -58,15 +58,15 @@ class AbandonedWaits:
         """Withdraw all abandoned waits. This blocks, and each attempt can repeat it."""
         self.withdraw_cancelled()
         with self._lock:
-            for name in sorted(self._records.unreceived - self._all.names):
+            for name in sorted(self._records.unreceived - self._operations.names):
                 self._withdraw(name, is_cancelled=False)
 
     def withdraw_cancelled(self) -> None:
         with self._lock:
             while self._cancelled:
                 # The end of an attempt also cancels waits whose signals an earlier attempt has received.
-                self._all.refuse_after_ending()
-                self._all.refuse_after_stop()
+                self._operations.refuse_after_ending()
+                self._operations.refuse_after_stop()
                 if not self._was_received(self._cancelled[0]):
                     self._withdraw(self._cancelled[0], is_cancelled=True)
                 del self._cancelled[0]
@@ -76,9 +76,9 @@ class AbandonedWaits:
         record = self._records.get(name)
         if record is None or not has_ended(record) or name in self._records.unreceived:
             return False
-        return any(began_since(it, record) for it in self._records.left_out(self._all.names))
+        return any(began_since(it, record) for it in self._records.left_out(self._operations.names))
 
     def _withdraw(self, name: str, *, is_cancelled: bool) -> None:
-        with self._records.taking_out(name, unless_in=() if is_cancelled else self._all.names) as record:
+        with self._records.taking_out(name, unless_in=() if is_cancelled else self._operations.names) as record:
             if record and (answer := self._store.withdraw(record, is_cancelled=is_cancelled))["is_reached"]:
                 self._records.note(answer)

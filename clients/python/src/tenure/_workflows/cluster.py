@@ -61,7 +61,9 @@ class ClusterStore(TaskRequests):
         pages, after = [], ""
         try:
             while after is not None:
-                page = self._insist("GET", with_query(self._path, {"after": after or None, "since": since}), None)
+                page = self._send_until_answered(
+                    "GET", with_query(self._path, {"after": after or None, "since": since}), None
+                )
                 pages.append(page)
                 after = page.get("next")
         except TenureError as error:
@@ -93,11 +95,11 @@ class ClusterStore(TaskRequests):
         # With this id, the cluster can tell whether a worker of an earlier release has already queued the signal again.
         id = f"requeued-{key_hash(self._attempt.key_of(record['name']))}"
         if not record.get("can_withdraw"):
-            return self._disarm(record, id)
+            return self._imitate_withdrawal(record, id)
         fields = {"is_cancelled": True, "requeued_as": id} if is_cancelled else {}
         return self._change(record["name"], "signal", "withdraw", fields)
 
-    def _disarm(self, record: Record, id: str) -> Record:
+    def _imitate_withdrawal(self, record: Record, id: str) -> Record:
         """Imitate a withdrawal in a cluster before version 11.
 
         The cancelled wait gets a source that is never sent. If it has already taken a signal, that is queued again.
@@ -156,7 +158,7 @@ class ClusterStore(TaskRequests):
 
     def _page(self, path: str, query: dict[str, Any]) -> Any:
         try:
-            return self._insist("GET", with_query(path, {**query, "inputs": self._lists_inputs}), None)
+            return self._send_until_answered("GET", with_query(path, {**query, "inputs": self._lists_inputs}), None)
         except TenureError as error:
             if not (self._lists_inputs and is_unknown_parameter(error)):
                 raise
@@ -167,21 +169,20 @@ class ClusterStore(TaskRequests):
         """Add the input and the headers, which a node of release 0.8.0 does not list."""
         if "input" in child:
             return child
-        return {**child, **self._insist("GET", f"/v1/tasks/{child['id']}/input", None)}
+        return {**child, **self._send_until_answered("GET", f"/v1/tasks/{child['id']}/input", None)}
 
     def _get(self, path: str) -> Any:
         try:
-            return self._insist("GET", path, None)
+            return self._send_until_answered("GET", path, None)
         except TenureError as error:
             raise _pause("", "the steps cannot be read", error) from None
 
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
-        """Send a change of one step, and return its record. Optional fields are dropped if an older node refuses them.
-        """
+        """Send a change of one step, and return its record. Optional fields are dropped if an older node refuses them."""
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
             held = name if verb == "store" else None
-            record: Record = self._insist("POST", f"{self._path}/{verb}", body, held=held)["step"]
+            record: Record = self._send_until_answered("POST", f"{self._path}/{verb}", body, held=held)["step"]
         except TenureError as error:
             if not OPTIONAL.isdisjoint(fields) and (is_unknown_field(error) or needs_upgrade(error)):
                 return self._change(name, kind, verb, {key: it for key, it in fields.items() if key not in OPTIONAL})
@@ -195,7 +196,9 @@ class ClusterStore(TaskRequests):
             raise _ending(name, kind, error) from None
         return record
 
-    def _insist(self, method: str, path: str, body: dict[str, Any] | None, *, held: str | None = None) -> Any:
+    def _send_until_answered(
+        self, method: str, path: str, body: dict[str, Any] | None, *, held: str | None = None
+    ) -> Any:
         """Send a request until a node responds, or until the attempt must stop.
 
         Giving up could lose the outcome of code that has already run. So the request also waits for the upgrade of a
@@ -213,7 +216,11 @@ class ClusterStore(TaskRequests):
                 if needs_upgrade(error) and not (_needs_version_9(body or {}) or "is_patch" in (body or {})):
                     note = "the step waits for an upgrade"
                 elif held is not None and error.code == "quota":
-                    note, shortest, longest = f"the step `{held}` waits for free space", ROOM_PAUSE_MIN, ROOM_PAUSE_MAX
+                    note, shortest, longest = (
+                        f"the step `{held}` waits for free space",
+                        QUOTA_PAUSE_MIN,
+                        QUOTA_PAUSE_MAX,
+                    )
                     refusals = 0
                 else:
                     refusals += not isinstance(error, Unavailable)
@@ -265,8 +272,8 @@ PAUSE_MIN = 0.02
 PAUSE_MAX = 0.5
 
 #: The same for a full cluster, which writes each refused value to its log.
-ROOM_PAUSE_MIN = 0.25
-ROOM_PAUSE_MAX = 5.0
+QUOTA_PAUSE_MIN = 0.25
+QUOTA_PAUSE_MAX = 5.0
 
 #: The number of repetitions of a request that has met an internal error.
 REFUSALS_MAX = 5

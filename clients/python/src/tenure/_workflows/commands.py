@@ -16,15 +16,15 @@ from ..batch.outputs import pieces, put_stream, report_of
 
 def with_whole_outputs(http: Transport, children: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
     """Yield the children of one step, with their files in their results. A ``stdout`` is whole or ``None``."""
-    room = LOADED_MAX
+    bytes_left = LOADED_MAX
     for child in children:
         report = report_of(child) if child["state"] in ("done", "failed") else {}
         if "cut" not in report:
             yield child
             continue
         for stream in ("stdout", "stderr"):
-            if (file := report.get(f"{stream}_file")) and file["bytes"] <= room:
-                room -= file["bytes"]
+            if (file := report.get(f"{stream}_file")) and file["bytes"] <= bytes_left:
+                bytes_left -= file["bytes"]
                 put_stream(report, stream, b"".join(pieces(http, child, stream)))
         if report.get("cut", {}).get("stdout_bytes"):
             report["stdout"] = None

@@ -65,7 +65,7 @@ class Deployments:
             self._records.stop_expecting({it["name"] for it in passed})
             for operation in operations:
                 if self._generation(self._records.get(operation.name)) > self._generation(passed[0]):
-                    operation.hides = operation.hides or passed[0]
+                    operation.overtaken_step = operation.overtaken_step or passed[0]
 
     def is_ahead(self, operations: Collection[Operation]) -> bool:
         """Return true if the new work of these open operations comes before stored steps, and has no marker yet."""

@@ -38,7 +38,7 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
     stored_headers = (_stored_header(it, has_named_calls=it["kind"] in named_kinds) for it in children)
 
     def meanings(inputs: Iterable[tuple[tuple[str, bytes], Header | None]]) -> list[Hashable]:
-        return [(kind, _meaning(payload, header, functions.get(kind))) for (kind, payload), header in inputs]
+        return [(kind, _canonical_input(payload, header, functions.get(kind))) for (kind, payload), header in inputs]
 
     return _places(meanings(zip(stored, stored_headers)), meanings(sent))
 
@@ -64,7 +64,7 @@ def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int |
     return [free[key].pop() if free.get(key) else None for key in stored]
 
 
-def _meaning(payload: bytes, header: Header | None, function: TaskFunction[Any, Any] | None) -> Hashable:
+def _canonical_input(payload: bytes, header: Header | None, function: TaskFunction[Any, Any] | None) -> Hashable:
     """Return a canonical form of an input, which ignores the order in dicts and sets, and how arguments are passed."""
     text: str | bytes = payload
     if function is not None:

@@ -166,11 +166,10 @@ class Operations:
             raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACES}")
 
     def refuse_after_timeout(self, name: str) -> None:
-        """Pause the task before a new step that follows an expired timeout, which would not expire in a later attempt.
-        """
+        """Pause the task before a new step that follows an expired timeout, which would not expire in a later attempt."""
         if self.timed_out is not None and self.records.get(name) is None:
             why = f"the step `{name}` follows a timeout of asyncio that has expired during the step `{self.timed_out}`"
-            raise Suspended("", f"{why}, which the next attempt cannot repeat; {RIGHT_WAYS}")
+            raise Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}")
 
     def yields_to(self, error: BaseException | None) -> bool:
         """Return true if an error of the function replaces the ending. A timeout that caused the ending does not."""
@@ -187,8 +186,7 @@ class Operations:
             ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
 
     def check_last_race(self, left: Iterable[Operation]) -> None:
-        """Pause the task if its round ends after a race that may have a new winner. ``left`` are the open operations.
-        """
+        """Pause the task if its round ends after a race that may have a new winner. ``left`` are the open operations."""
         try:
             sequencer = self.sequencer()
         except RuntimeError:
@@ -228,7 +226,7 @@ class Operation:
         has_code: bool = False,
         returns_handle: bool = False,
     ) -> None:
-        self._all = operations
+        self._operations = operations
         self._attempt = operations.attempt
         self._state = operations.state
         self._is_new = is_new
@@ -248,7 +246,7 @@ class Operation:
         self.reaction: Reaction | None = None
         self.after = 0
         #: A stored step that other outcomes have overtaken, and that this added operation may precede in its branch.
-        self.hides: Record | None = None
+        self.overtaken_step: Record | None = None
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
         self.began = operations.changes + 1
@@ -277,7 +275,7 @@ class Operation:
     @property
     def runner(self) -> Runner:
         follows = self.reaction.winner.name if self.reaction and self.reaction.task is self.task else None
-        return Runner(self.name, self.after, self.hides, follows)
+        return Runner(self.name, self.after, self.overtaken_step, follows)
 
     @property
     def is_dropped(self) -> bool:
@@ -289,7 +287,7 @@ class Operation:
             self._enter()
             if self.is_async and self.step is None:
                 await asyncio.sleep(0)  # It passes no gate, and a loser may have been cancelled just now.
-            self._all.refuse_after_race()
+            self._operations.refuse_after_race()
         except BaseException as error:
             await self._leave(error)
             raise
@@ -300,18 +298,18 @@ class Operation:
             await self._leave(error)
             return
         if error is not None:
-            self._all.has_cut_short = True
-            self._all.setbacks.note_failure(error.step, self.began, self._all.changes)
+            self._operations.has_cut_short = True
+            self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
         try:
             await self._await_turn()
         except BaseException as interruption:
             await self._leave(interruption)
             raise
-        self._all.last_return = self._all.changes
+        self._operations.last_return = self._operations.changes
         if error is not None:
-            self._all.setbacks.note_failure(error.step, self.began, self._all.changes)
+            self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
         if error is not None or self.has_setback:
-            self._all.setbacks.note_seen(self.name if error is None else error.step)
+            self._operations.setbacks.note_seen(self.name if error is None else error.step)
         self._remove()
 
     async def request(self, function: Callable[..., T], /, *args: Any) -> T:
@@ -319,23 +317,22 @@ class Operation:
         return await in_thread(function, *args) if self.is_async else function(*args)
 
     async def change(self, function: Callable[..., Record], /, *args: Any) -> Record:
-        """Change the step, and keep its new record. A cancellation waits for the response, so requests stay in order.
-        """
+        """Change the step, and keep its new record. A cancellation waits for the response, so requests stay in order."""
 
         if not self.is_async:
-            return self._all.records.note(function(*args))
+            return self._operations.records.note(function(*args))
         # A wait is stored before the code beside it, so that later attempts can tell that the two were concurrent.
-        answered, earlier = threading.Event(), self._all.beginning.copy() if self._has_code else ()
+        answered, earlier = threading.Event(), self._operations.beginning.copy() if self._has_code else ()
         if self.kind in ("sleep", "signal"):
-            self._all.beginning.add(answered)
+            self._operations.beginning.add(answered)
 
         def send() -> Record:
             try:
                 for request in earlier:
                     request.wait()
-                return self._all.records.note(function(*args))
+                return self._operations.records.note(function(*args))
             finally:
-                self._all.beginning.discard(answered)
+                self._operations.beginning.discard(answered)
                 answered.set()
 
         answer, self.is_sending = in_thread(send), True
@@ -350,7 +347,7 @@ class Operation:
             raise
         finally:
             self.is_sending = False
-            self._all.changed.notify()
+            self._operations.changed.notify()
         return answer.result()
 
     async def pass_gate(self) -> None:
@@ -359,28 +356,27 @@ class Operation:
             self.is_at_gate = True
             await self._until_released()
         # If the function has returned, the code of the steps that it has left behind still runs.
-        if self._all.has_failed or not self._has_code:
+        if self._operations.has_failed or not self._has_code:
             self.refuse_if_late()
 
     async def park(self, name: str) -> None:
         """Wait until a step is ready, or raise the ending of the attempt."""
         self.refuse_if_late()
         if not self.is_async:
-            raise self._all.suspension(name)
-        self._all.move(self, awaits=name)
-        await self.woken.until(lambda: self not in self._all.parked or self._state.ending.error is not None)
+            raise self._operations.suspension(name)
+        self._operations.move(self, awaits=name)
+        await self.woken.until(lambda: self not in self._operations.parked or self._state.ending.error is not None)
         self.refuse_if_late()
 
     def refuse_if_late(self) -> None:
-        """Raise an exception if the attempt has an ending or must stop, or if the function has left this branch behind.
-        """
-        self._all.refuse_after_ending()
-        self._all.refuse_after_stop()
+        """Raise an exception if the attempt has an ending or must stop, or if the function has left this branch behind."""
+        self._operations.refuse_after_ending()
+        self._operations.refuse_after_stop()
         if self._is_left_behind():
             raise _LeftBehind
 
     def _is_left_behind(self) -> bool:
-        return self._all.is_closed and self.task not in (None, self._state.steps.root)
+        return self._operations.is_closed and self.task not in (None, self._state.steps.root)
 
     def _enter(self) -> None:
         if self._outer:
@@ -389,18 +385,18 @@ class Operation:
             self._outer.mistake.unstored = self._outer.name
             raise self._outer.mistake
         if self._state.ending.stop_at is not None:
-            self._all.grace = min(self._all.grace, SHORT_GRACE)
+            self._operations.grace = min(self._operations.grace, SHORT_GRACE)
         self.refuse_if_late()
         if self._is_new:
-            self._all.claim(self.name)
-            self._all.refuse_after_timeout(self.name)
-        self._all.move(self, is_active=True)
+            self._operations.claim(self.name)
+            self._operations.refuse_after_timeout(self.name)
+        self._operations.move(self, is_active=True)
         if self._sequencer:
             self._sequencer.add(self)
 
     async def _await_turn(self) -> None:
         """Wait until the sequencer lets the operation return its outcome."""
-        if (order := self._all.records.orders.get(self.step or "")) is None:
+        if (order := self._operations.records.orders.get(self.step or "")) is None:
             self.step = None
         if self.is_async:
             self.awaits_turn = True
@@ -408,39 +404,39 @@ class Operation:
             if order == 0 and is_racing(self.task):
                 warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACES}")
         if order is not None:
-            self._all.is_ordered = order > 0
-            self._all.progress = self._all.progress.after(order, self.kind)
+            self._operations.is_ordered = order > 0
+            self._operations.progress = self._operations.progress.after(order, self.kind)
 
     async def _until_released(self) -> None:
-        self._all.changed.notify()
+        self._operations.changed.notify()
         await self.woken.until(lambda: not (self.is_at_gate or self.awaits_turn))
-        self._all.refuse_after_ending()
-        self._all.refuse_after_race()
+        self._operations.refuse_after_ending()
+        self._operations.refuse_after_race()
 
     async def _leave(self, error: BaseException) -> None:
         """End an operation that has no outcome."""
         try:
             if isinstance(error, asyncio.CancelledError):
                 self._judge_cancellation()
-            if self.is_cut_off and not (self.is_cancelled_in_order and self._all.is_ordered):
-                self._all.cut_off = self.name
+            if self.is_cut_off and not (self.is_cancelled_in_order and self._operations.is_ordered):
+                self._operations.cut_off = self.name
             # If the function has failed, its error is reported, whatever happens to the branches that it has left
             # behind.
-            if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._all.has_failed):
+            if not isinstance(error, _LeftBehind) and not (self._is_left_behind() and self._operations.has_failed):
                 self._end(error)
         finally:
             if self._state.ending.error is not None:
-                self._all.wake(*self._all.parked)
+                self._operations.wake(*self._operations.parked)
             self._remove()
             if self.task and not self._outer and not isinstance(error, (asyncio.CancelledError, GeneratorExit)):
                 # The attempt reports the ending, so asyncio need not log it.
                 self.task.add_done_callback(lambda task: task.cancelled() or task.exception())
-                await self._all.until_idle()
+                await self._operations.until_idle()
 
     def _remove(self) -> None:
         if self._sequencer:
             self._sequencer.discard(self)
-        self._all.move(self)
+        self._operations.move(self)
 
     def _end(self, error: BaseException) -> None:
         attempt, state = self._attempt, self._state
@@ -449,36 +445,35 @@ class Operation:
         elif error is not self.raised and isinstance(error, _WRONG_ARGUMENTS) and state.pauses_at_mistakes:
             mistake = Mistake(message_of(error))
             mistake.__cause__ = error
-            self._all.end(mistake)
+            self._operations.end(mistake)
         else:
-            self._all.end(error)
+            self._operations.end(error)
 
     def _judge_cancellation(self) -> None:
         if self._sequencer and not self._is_finishing_request:
             self.is_cancelled_in_order |= self._sequencer.is_reacting
 
     def _note_cancellation(self) -> None:
-        """Accept the cancellation of this operation if every attempt repeats it. Otherwise the attempt cannot continue.
-        """
-        has_lost, self._all.has_cut_short = self._all.last_return >= self.began, True
-        if has_lost and not self._all.is_ordered:
-            self._all.loser = self.name
-        elif self.is_cancelled_in_order or self._all.is_closed:
+        """Accept the cancellation of this operation if every attempt repeats it. Otherwise the attempt cannot continue."""
+        has_lost, self._operations.has_cut_short = self._operations.last_return >= self.began, True
+        if has_lost and not self._operations.is_ordered:
+            self._operations.loser = self.name
+        elif self.is_cancelled_in_order or self._operations.is_closed:
             if self._sequencer:
                 self._sequencer.note_loser(self)
                 self._sequencer.is_reacting = True  # A `TaskGroup` raises its error only now.
         elif not self._has_code:
             why = f"a timeout or other work outside of steps has cancelled the wait `{self.name}`"
-            self._end_for(Suspended("", f"{why}, which the next attempt cannot repeat; {RIGHT_WAYS}"))
+            self._end_for(Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}"))
         elif has_lost:
-            self._all.loser = self.name
+            self._operations.loser = self.name
         else:
             remedy = "for a time limit, use `with_options(timeout=…)`, or the `timeout` of a wait"
             self._end_for(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
 
     def _end_for(self, cancellation: BaseException) -> None:
-        self._all.cancellation = cancellation
-        self._all.end(cancellation)
+        self._operations.cancellation = cancellation
+        self._operations.end(cancellation)
 
 
 class _LeftBehind(asyncio.CancelledError):
@@ -490,7 +485,7 @@ def _cancels_of(task: Any) -> int:
 
 
 #: The end of a message about work beside a wait.
-RIGHT_WAYS = "give the wait its own `timeout`, use `first`, or put the work into a step"
+TIMEOUT_ADVICE = "give the wait its own `timeout`, use `first`, or put the work into a step"
 
 #: The time in seconds from an ending until the worker stops the function. The shorter one applies if the function
 #: tries further steps.

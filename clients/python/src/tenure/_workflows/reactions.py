@@ -31,7 +31,7 @@ class Runner(NamedTuple):
     #: The number of the last outcome that the function had received when the operation began.
     after: int
     #: A stored step that other outcomes have overtaken, and to which this added operation may lead.
-    hides: Record | None
+    overtaken_step: Record | None
     #: The step with that last outcome, if it is in the same branch.
     follows: str | None
 
@@ -71,8 +71,8 @@ class Reaction:
         elif not record and (other.follows or other.after > self.winner.after):
             # The other branch may have ended where it has an added step.
             yield records[other.follows or self.winner.name]
-        if other.hides:
-            yield other.hides
+        if other.overtaken_step:
+            yield other.overtaken_step
         for marker in records.markers:
             if not min(self.winner.after, other.after) < marker["end_order"] < self.highest:
                 continue  # The race has not been open across this deployment.

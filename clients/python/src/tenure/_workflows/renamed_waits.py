@@ -36,7 +36,7 @@ def check_new_wait(
     """Pause the task if a wait that has opened at this point replaces another. Call this after the withdrawals."""
     if records.has_checkpoint or name in records.discarded_waits:
         return
-    unreached = records.ended_beside(reached)
+    unreached = records.ended_but_unreached(reached)
     next_end = min((it["end_order"] for it in unreached if it["end_order"] > progress.after_step), default=None)
 
     def is_replaced(wait: Record) -> bool:

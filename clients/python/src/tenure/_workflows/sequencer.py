@@ -53,7 +53,7 @@ class Sequencer:
     """Orders the operations of one attempt in one event loop. Its own asyncio task runs while any of them is open."""
 
     def __init__(self, operations: Operations, records: Records) -> None:
-        self._all = operations
+        self._operations = operations
         self._records = records
         self._open: set[Operation] = set()
         self._task: asyncio.Task[None] | None = None
@@ -86,18 +86,18 @@ class Sequencer:
 
     def check(self, reaction: Reaction | None, *, is_last: bool = False) -> None:
         """Pause the task if a reaction may contradict an earlier attempt."""
-        pause = reaction and reaction.contradiction(self._records, self._all.names)
+        pause = reaction and reaction.contradiction(self._records, self._operations.names)
         # Work outside of steps may still lead to the step that is left out.
-        is_last |= self._all.is_closed
-        if pause and (is_last or not has_foreign_work(self._all.attempt, self._all.tasks())):
-            self._all.abort(pause)
+        is_last |= self._operations.is_closed
+        if pause and (is_last or not has_foreign_work(self._operations.attempt, self._operations.tasks())):
+            self._operations.abort(pause)
 
     async def _run(self) -> None:
         while True:
             await self._until_rest()
             if not self._open:
                 return
-            await self._act()
+            await self._take_action()
 
     async def _until_rest(self) -> None:
         """Yield to the event loop until the function has nothing ready to run."""
@@ -105,7 +105,7 @@ class Sequencer:
             if sys.version_info < (3, 11) and self.is_reacting:
                 for operation in self._open:
                     operation.look_for_cancellation()
-            activity = activity_of(self._all.attempt, turn)
+            activity = activity_of(self._operations.attempt, turn)
             if activity is Activity.TIMEOUT:
                 self.is_reacting = False
             elif activity is Activity.NONE or (activity is Activity.STEP and turn >= TURNS):
@@ -116,10 +116,10 @@ class Sequencer:
                 operation.is_cancelled_in_order |= operation.is_cancelling
         self.is_reacting = False
 
-    async def _act(self) -> None:
+    async def _take_action(self) -> None:
         """Take one action while the function is at rest: give a turn, open the gates, or wait for something."""
-        if self._all.state.ending.error is not None:
-            self._all.release(*self._open)
+        if self._operations.state.ending.error is not None:
+            self._operations.release(*self._open)
             await self._until_change()
             return
         candidates = self._candidates()
@@ -129,7 +129,7 @@ class Sequencer:
         if order == inf and not gated:
             await (self._idle() if candidates is self._open else self._await_added())
         elif self._awaits_cancellation() or self._awaits_earlier_step(order):
-            await self._until_change(LOOK_INTERVAL)
+            await self._until_change(CHECK_INTERVAL)
         elif gated:
             await self._open_gates(gated)
         elif self._records.complete_through < order and any(self._rank(it)[0] == inf for it in self._open):
@@ -141,8 +141,8 @@ class Sequencer:
         """Return the open operations, or only the added ones if the next outcome would overtake a stored step."""
         candidates: Collection[Operation] = self._open
         while (first := min(candidates, key=self._rank)).step in self._records.orders:
-            skipped = self._all.deployments.skipped_by(first.step)
-            if not (added := skipped and self._all.deployments.added_since(skipped, candidates)):
+            skipped = self._operations.deployments.skipped_by(first.step)
+            if not (added := skipped and self._operations.deployments.added_since(skipped, candidates)):
                 break
             candidates = added
         return candidates
@@ -151,12 +151,14 @@ class Sequencer:
         if not (gated := {*gated} - self._queued_waits()):
             await self._until_change()
             return
-        if self._all.deployments.is_ahead(self._open) and not has_busy_branch(self._all.attempt, self._all.tasks()):
-            self._all.deployments.needs_marker = True
+        if self._operations.deployments.is_ahead(self._open) and not has_busy_branch(
+            self._operations.attempt, self._operations.tasks()
+        ):
+            self._operations.deployments.needs_marker = True
         for operation in gated:
             if operation.name not in self._records.reopened:
                 self.check(operation.reaction)
-        self._all.release(*sorted(gated, key=lambda it: it.began))
+        self._operations.release(*sorted(gated, key=lambda it: it.began))
         await asyncio.sleep(0)
 
     def _queued_waits(self) -> set[Operation]:
@@ -172,36 +174,41 @@ class Sequencer:
 
     async def _await_added(self) -> None:
         """Wait for the added operations. If they are parked, the task sleeps, and holds the other outcomes back."""
-        if not self._all.parked or not all(it.awaits_turn or it.is_at_gate for it in self._all.active.copy()):
+        if not self._operations.parked or not all(
+            it.awaits_turn or it.is_at_gate for it in self._operations.active.copy()
+        ):
             await self._until_change()
-        elif has_foreign_work(self._all.attempt, self._all.tasks()):
-            await self._until_change(LOOK_INTERVAL)
+        elif has_foreign_work(self._operations.attempt, self._operations.tasks()):
+            await self._until_change(CHECK_INTERVAL)
         else:
-            self._all.abort(self._all.suspension())
+            self._operations.abort(self._operations.suspension())
 
     async def _idle(self) -> None:
         """Wait for a change, and notice a timeout of the function that expires meanwhile."""
-        if [operation.task for operation in self._open] == [self._all.state.steps.root]:
+        if [operation.task for operation in self._open] == [self._operations.state.steps.root]:
             await self._until_change()  # A timeout can only cancel that operation, which has its own check.
             return
-        if self._idle_since[0] != self._all.changes:
-            self._idle_since = self._all.changes, now()
+        if self._idle_since[0] != self._operations.changes:
+            self._idle_since = self._operations.changes, now()
         loop = asyncio.get_running_loop()
-        looks = [loop.call_at(it.when() - LEAD, self._note_timeout, it) for it in timeouts_of(self._all.attempt)]
+        looks = [
+            loop.call_at(it.when() - TIMEOUT_CHECK_LEAD, self._note_timeout, it)
+            for it in timeouts_of(self._operations.attempt)
+        ]
         try:
             # A busy branch may set a timeout later. Each search covers the whole loop, so the intervals double.
-            await self._until_change(max(now() - self._idle_since[1], LOOK_INTERVAL))
+            await self._until_change(max(now() - self._idle_since[1], CHECK_INTERVAL))
         finally:
             for look in looks:
                 look.cancel()
 
     def _note_timeout(self, timer: asyncio.TimerHandle) -> None:
-        attempt = self._all.attempt
+        attempt = self._operations.attempt
         if not self._open or timer.cancelled() or limits_foreign_future(attempt, timer):
             return
         # A timeout beside a busy branch may belong to the work of that branch.
-        if not has_busy_branch(attempt, self._all.tasks()):
-            self._all.timed_out = min(self._open, key=lambda it: it.began).name
+        if not has_busy_branch(attempt, self._operations.tasks()):
+            self._operations.timed_out = min(self._open, key=lambda it: it.began).name
 
     def _rank(self, operation: Operation) -> tuple[float, str, int]:
         """Return the sort key that decides the operation's turn. Operations without an outcome come last."""
@@ -213,69 +220,75 @@ class Sequencer:
 
     async def _give_turn(self, operation: Operation) -> None:
         if operation.awaits_turn:
-            self.is_reacting, self._all.timed_out = True, None
+            self.is_reacting, self._operations.timed_out = True, None
             if operation.step is not None:
                 self._begin_reaction(operation, operation.step)
-        elif not operation.is_at_gate and operation not in self._all.parked:
+        elif not operation.is_at_gate and operation not in self._operations.parked:
             await self._until_change()  # It still reads its outcome.
             return
-        self._all.release(operation)
+        self._operations.release(operation)
         await asyncio.sleep(0)
 
     def _begin_reaction(self, winner: Operation, step: str) -> None:
-        self._all.deployments.pass_over(step, self._open)
+        self._operations.deployments.pass_over(step, self._open)
         self._last_order = self._records.orders[step]
         highest = max(self._last_order, self.reaction.highest if self.reaction else 0)
         self.reaction = Reaction(winner.runner._replace(name=step), winner.task, highest)
         orders, markers = self._records.orders, self._records.markers
-        rivals = [it for it in self._open - {winner} if it.is_at_gate or it.hides or markers or it.name in orders]
+        rivals = [
+            it for it in self._open - {winner} if it.is_at_gate or it.overtaken_step or markers or it.name in orders
+        ]
         if rivals and is_racing(winner.task):
             self.reaction.rivals = [it.runner for it in rivals]
 
     def _awaits_cancellation(self) -> bool:
         """Return true while a cancelled step cleans up. In a later attempt, that step ends immediately."""
         unwinding = (it for it in self._open if it.is_cancelled_in_order and it.is_cancelling)
-        return any([self._may_delay(it, PATIENCE) for it in unwinding])
+        return any([self._may_delay(it, DELAY_MAX) for it in unwinding])
 
     def _awaits_earlier_step(self, order: float) -> bool:
         """Return true while a busy branch may still reach a stored step that has ended before this number."""
-        names = [record["name"] for record in self._records.unreached(self._all.names, before=order)]
-        if not names or self._all.is_closed or not has_busy_branch(self._all.attempt, self._all.tasks()):
+        names = [record["name"] for record in self._records.unreached(self._operations.names, before=order)]
+        if (
+            not names
+            or self._operations.is_closed
+            or not has_busy_branch(self._operations.attempt, self._operations.tasks())
+        ):
             return False
-        if self._may_delay(name := names[0], PATIENCE):
+        if self._may_delay(name := names[0], DELAY_MAX):
             return True
         self._records.stop_expecting({*names})
-        text = f"the function has not reached the stored step `{name}` in {PATIENCE:g} s, so later steps return first"
-        warn(self._all.attempt, f"{text}; put slow work into a step")
+        text = f"the function has not reached the stored step `{name}` in {DELAY_MAX:g} s, so later steps return first"
+        warn(self._operations.attempt, f"{text}; put slow work into a step")
         return False
 
     async def _learn_lower_numbers(self) -> None:
         missing = self._records.complete_through + 1
-        if any(it.is_sending for it in self._open) and self._may_delay(missing, ANSWER_PATIENCE):
-            await self._until_change(ANSWER_PATIENCE)
+        if any(it.is_sending for it in self._open) and self._may_delay(missing, RESPONSE_DELAY_MAX):
+            await self._until_change(RESPONSE_DELAY_MAX)
             return
         try:
             await in_thread(self._records.refresh, ())
         except (Exception, Suspended) as error:
-            self._all.abort(error)
+            self._operations.abort(error)
 
     def _may_delay(self, reason: Operation | str | int, seconds: float) -> bool:
         """Return true until so much time has passed since the first delay for this reason."""
         return now() < self._delays.setdefault(reason, now() + seconds)
 
     async def _until_change(self, seconds: float | None = None) -> None:
-        await self._all.changed.next(seconds)
+        await self._operations.changed.next(seconds)
 
 
 #: The number of turns of the loop after which a function that keeps yielding counts as at rest.
 TURNS_MAX = 256
 
 #: The time in seconds for which a busy branch or a cancelled step delays the others, and the time between two checks.
-PATIENCE = 10.0
-LOOK_INTERVAL = 0.05
+DELAY_MAX = 10.0
+CHECK_INTERVAL = 0.05
 
 #: The time in seconds by which a timeout is checked before it expires. Afterwards, it looks like a cancelled one.
-LEAD = 1e-6
+TIMEOUT_CHECK_LEAD = 1e-6
 
 #: The time in seconds for which a response in flight may bring a missing number, before the steps are read.
-ANSWER_PATIENCE = 0.25
+RESPONSE_DELAY_MAX = 0.25

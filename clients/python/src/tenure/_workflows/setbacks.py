@@ -20,7 +20,7 @@ class Setbacks:
         self._last: list[str] = []
         #: True if no step has run its code since the last setback. The next one is announced to the cluster first, to
         #: show that the task has continued.
-        self.is_unmarked = False
+        self.needs_announcement = False
 
     def note_failure(self, name: str, began: int, ended: int) -> None:
         self._failures[name] = began, ended
@@ -28,7 +28,7 @@ class Setbacks:
     def note_seen(self, name: str) -> None:
         """Note that the function gets an error, a timeout or failed children from this step."""
         self._last.append(name)
-        self.is_unmarked = True
+        self.needs_announcement = True
 
     def note_new_step(self) -> None:
         self._last = []

@@ -35,13 +35,13 @@ class TaskRequests:
         path = with_query(f"/v1/tasks/{escape(task)}/steps", {"name": name})
         return next(iter(self._send("GET", path, None, f"the step `{name}` of {task} cannot be read")["steps"]), None)
 
-    def _insist(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
+    def _send_until_answered(self, method: str, path: str, body: dict[str, Any] | None) -> Any:
         """Send a request until a node responds, and return the response."""
         raise NotImplementedError
 
     def _send(self, method: str, path: str, body: dict[str, Any] | None, trouble: str) -> Any:
         try:
-            return self._insist(method, path, body)
+            return self._send_until_answered(method, path, body)
         except (Lost, Stopped):
             raise Stopped from None
         except TenureError as error:

@@ -22,7 +22,7 @@ from ..steps._coroutines import TURNS, in_thread, pass_turns
 from ..steps.errors import Suspended
 from .abandoned import AbandonedWaits
 from .event_loop import Activity, activity_of, has_foreign_work
-from .operations import RIGHT_WAYS, Operations
+from .operations import TIMEOUT_ADVICE, Operations
 from .records import Records, is_ready
 
 
@@ -30,7 +30,7 @@ class Watcher:
     """Runs one asyncio task in each event loop that has a parked operation."""
 
     def __init__(self, operations: Operations, records: Records, abandoned: AbandonedWaits) -> None:
-        self._all = operations
+        self._operations = operations
         self._attempt = operations.attempt
         self._records = records
         self._abandoned = abandoned
@@ -47,53 +47,60 @@ class Watcher:
         self._read_at = now()
         await asyncio.sleep(0)  # With eager tasks, this runs before the operation has parked.
         try:
-            while self._all.parked:
-                if not self._all.active:
+            while self._operations.parked:
+                if not self._operations.active:
                     await self._suspend_at_rest()
                 elif (left := self._read_at + READ_INTERVAL - now()) > 0:
-                    await self._all.idle.next(left)
+                    await self._operations.idle.next(left)
                 else:
                     await self._wake_ready()
         except (Exception, Suspended) as error:
-            self._all.abort(error)
+            self._operations.abort(error)
 
     async def _wake_ready(self) -> None:
         """Read the steps from the store, and wake the parked operations whose steps are ready."""
         # An operation that parks during the read may know a newer record.
-        parked = self._all.parked.copy()
-        await in_thread(self._all.state.host.pass_time, self._all.awaited(), now() - self._read_at)
+        parked = self._operations.parked.copy()
+        await in_thread(self._operations.state.host.pass_time, self._operations.awaited(), now() - self._read_at)
         with suppress(Exception, Suspended):  # The next read or the next attempt finds them.
             await in_thread(self._records.refresh, {*parked.values()})
         self._read_at = now()
         # An operation that was cancelled during the read may have no record any more.
-        self._all.wake(*(it for it, name in parked.items() if (record := self._records.get(name)) and is_ready(record)))
+        self._operations.wake(
+            *(it for it, name in parked.items() if (record := self._records.get(name)) and is_ready(record))
+        )
 
     async def _suspend_at_rest(self) -> None:
         """Suspend the attempt or pause the task, unless one of the operations changes first."""
-        changes = self._all.changes
+        changes = self._operations.changes
         # The pause must come before the time limit, which would fail the attempt and name no cause.
-        limit = min(BUSY_MAX, max(self._all.state.assignment.deadline - now(), 0) / 2)
+        limit = min(BUSY_MAX, max(self._operations.state.assignment.deadline - now(), 0) / 2)
         if self._abandoned.has_cancelled:
             await in_thread(self._abandoned.withdraw_cancelled)
         is_busy = await self._lingers(changes) or await self._stays_busy(changes, limit)
         # Only now is it certain that the function has caught up.
-        if not is_busy and self._abandoned and self._all.changes == changes:
+        if not is_busy and self._abandoned and self._operations.changes == changes:
             await in_thread(self._abandoned.withdraw)
-        if self._all.changes != changes:
+        if self._operations.changes != changes:
             return
-        root = self._all.state.steps.root
-        if not self._all.is_closed or root in self._all.tasks():
+        root = self._operations.state.steps.root
+        if not self._operations.is_closed or root in self._operations.tasks():
             self._suspend(limit if is_busy else None)
-        self._all.wake(*self._all.parked)
-        if root and not is_busy and root.get_loop() is asyncio.get_running_loop() and root not in self._all.tasks():
+        self._operations.wake(*self._operations.parked)
+        if (
+            root
+            and not is_busy
+            and root.get_loop() is asyncio.get_running_loop()
+            and root not in self._operations.tasks()
+        ):
             await self._cancel_if_stranded(root)
 
     async def _cancel_if_stranded(self, root: asyncio.Task[Any]) -> None:
         """Cancel a function that awaits something, such as an event, that only its suspended branches could provide."""
         awaited = getattr(root, "_fut_waiter", None)
-        await self._all.until_idle()
+        await self._operations.until_idle()
         await pass_turns()
-        if awaited is None or awaited.done() or self._all.is_closed:
+        if awaited is None or awaited.done() or self._operations.is_closed:
             return
         # A branch that still cleans up keeps the usual time for that.
         if activity_of(self._attempt, TURNS) <= Activity.STEP and not has_foreign_work(self._attempt, {root}):
@@ -101,23 +108,23 @@ class Watcher:
 
     async def _lingers(self, changes: int) -> bool:
         """Wait for children while that is cheaper than a new attempt. Returns true if an operation has changed."""
-        state, steps = self._all.state, len(self._all.names)
-        awaited = filter(None, map(self._records.get, self._all.awaited()))
+        state, steps = self._operations.state, len(self._operations.names)
+        awaited = filter(None, map(self._records.get, self._operations.awaited()))
         if steps < LINGER_STEPS or not any(record["kind"] == "children" for record in awaited):
             return False
         await pass_turns()  # The function may be on its way to the next step.
-        if self._all.changes != changes:
+        if self._operations.changes != changes:
             return True
         # The attempt keeps most of its time limit for its own work.
         since, last = now(), self._began + (state.assignment.deadline - self._began) * LINGER_SHARE
         with Wait(attempt=self._attempt):  # The children may need the slot.
-            while self._all.changes == changes and now() < min(since + steps * LINGER_PER_STEP, last):
-                if self._all.is_closed or self._records.is_draining or state.host.is_draining():
+            while self._operations.changes == changes and now() < min(since + steps * LINGER_PER_STEP, last):
+                if self._operations.is_closed or self._records.is_draining or state.host.is_draining():
                     break
-                await self._all.changed.next(min(max(now() - since, LOOK_INTERVAL), READ_INTERVAL))
-                if self._all.changes == changes:
+                await self._operations.changed.next(min(max(now() - since, CHECK_INTERVAL), READ_INTERVAL))
+                if self._operations.changes == changes:
                     await self._wake_ready()
-        return self._all.changes != changes
+        return self._operations.changes != changes
 
     async def _stays_busy(self, changes: int, seconds: float) -> bool:
         """Return true if the function stays busy for this many seconds, or until an operation changes."""
@@ -125,35 +132,35 @@ class Watcher:
         with ExitStack() as stack:
             # Work that ends just before the first check has reached its next operation by the second check.
             while await self._is_busy() or await self._is_busy():
-                if self._all.changes != changes or now() >= since + seconds:
+                if self._operations.changes != changes or now() >= since + seconds:
                     return True
                 if not is_lent and now() >= since + LEND_DELAY:
                     stack.enter_context(Wait(attempt=self._attempt))  # The awaited children may need the slot.
                     is_lent = True
-                await self._pause(now() - since)
+                await self._wait_before_next_check(now() - since)
         return False
 
-    async def _pause(self, elapsed: float) -> None:
+    async def _wait_before_next_check(self, elapsed: float) -> None:
         # Most work and most children are short, so the first checks and reads follow each other quickly.
-        interval = min(max(elapsed, LOOK_INTERVAL), READ_INTERVAL)
+        interval = min(max(elapsed, CHECK_INTERVAL), READ_INTERVAL)
         if now() >= self._read_at + max(interval, READ_INTERVAL_MIN):
             await self._wake_ready()
         else:
-            await self._all.changed.next(interval / 2)
+            await self._operations.changed.next(interval / 2)
 
     def _suspend(self, busy_for: float | None) -> None:
-        ending, root, is_busy = self._all.suspension(), self._all.state.steps.root, busy_for is not None
+        ending, root, is_busy = self._operations.suspension(), self._operations.state.steps.root, busy_for is not None
         if is_busy:
             why = f"a timeout or other work outside of steps has gone on for {busy_for:.2g} s beside the wait"
-            ending = Suspended("", f"{why} `{ending.step}`, so the task cannot sleep; {RIGHT_WAYS}")
-        self._all.state.ending.note(ending)
-        if is_busy and root and root.get_loop() is asyncio.get_running_loop() and root not in self._all.tasks():
+            ending = Suspended("", f"{why} `{ending.step}`, so the task cannot sleep; {TIMEOUT_ADVICE}")
+        self._operations.state.ending.note(ending)
+        if is_busy and root and root.get_loop() is asyncio.get_running_loop() and root not in self._operations.tasks():
             root.cancel()
 
     async def _is_busy(self) -> bool:
         await pass_turns()
         is_running = activity_of(self._attempt, TURNS) > Activity.STEP
-        return is_running or has_foreign_work(self._attempt, self._all.tasks())
+        return is_running or has_foreign_work(self._attempt, self._operations.tasks())
 
 
 #: The time in seconds between two reads of the steps, while some operations are parked and the attempt continues.
@@ -162,7 +169,7 @@ READ_INTERVAL_MIN = 0.2
 
 #: The time in seconds for which work outside of steps delays a suspension, and the least time between two checks.
 BUSY_MAX = 30.0
-LOOK_INTERVAL = 0.02
+CHECK_INTERVAL = 0.02
 
 #: The number of steps from which an attempt lingers, the time in seconds that it lingers for each of its steps, and the
 #: part of its time limit within which it does so.

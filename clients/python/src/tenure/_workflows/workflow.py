@@ -77,10 +77,10 @@ class Workflow:
         self, name: str, function: Any, args: Any, kwargs: Named, undo: Any, options: Named, *, is_async: bool = False
     ) -> Any:
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
-            record, run = await self._known(operation, "run"), None
+            record, run = await self._stored_record(operation, "run"), None
             while record is None or not has_ended(record):
                 if record and record.get("is_resting"):
-                    record = await self._ready(operation, name)
+                    record = await self._wait_until_ready(operation, name)
                     continue
                 code = partial(function, *args, **kwargs)
                 tries = Tries(**{"retry_on": self._retry_on, **options}) if options else None
@@ -89,7 +89,7 @@ class Workflow:
                 else:
                     operation.refuse_if_late()
                 await self._begin_work(operation)
-                if (record := await self._announce(operation, record, undo)) and has_ended(record):
+                if (record := await self._prepare_code(operation, record, undo)) and has_ended(record):
                     break
                 run = await self._run(operation, code, tries)
                 if run.error is not None and self._state.pauses_at_mistakes and is_wrong_call(code, run.error):
@@ -106,7 +106,7 @@ class Workflow:
         self._patches.add(name)
         async with Operation(self.operations, name, is_async, is_new=is_new, has_code=True) as operation:
             operation.step = None  # It comes before all outcomes, at least until its answer is known.
-            record = await self._known(operation, "run")
+            record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
                 await operation.pass_gate()
                 await self._begin_work(operation)
@@ -124,7 +124,7 @@ class Workflow:
             return True
         return tries is None and verdict(error, self._retry_on)[0]
 
-    async def _announce(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
+    async def _prepare_code(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
         """Prepare for the code of a step.
 
         Suspend the attempt if the worker is draining. Otherwise record the step's undo task, or announce a step that
@@ -135,9 +135,9 @@ class Workflow:
             raise Suspended(self._last_saved)  # That step has ended, so the task wakes immediately.
         if undo is not None:
             record = await self._change(operation, self._store.add_undo, checked(undo, "`undo`"))
-        elif self._setbacks.is_unmarked and record is None:
+        elif self._setbacks.needs_announcement and record is None:
             await operation.request(self._store.blame, operation.name)
-        self._setbacks.is_unmarked = False
+        self._setbacks.needs_announcement = False
         return record
 
     async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
@@ -190,7 +190,7 @@ class Workflow:
     async def sleep(self, name: str, end: Any, *, is_async: bool = False) -> None:
         async with Operation(self.operations, name, is_async) as operation:
             await self._begin_wait(operation, "sleep", end, {})
-            await self._ready(operation, name)
+            await self._wait_until_ready(operation, name)
 
     async def timer(self, name: str, end: Any, *, is_async: bool = False) -> Started[None]:
         async with Operation(self.operations, name, is_async, returns_handle=True) as operation:
@@ -203,7 +203,7 @@ class Workflow:
         with self._abandoned.noting(name):
             async with Operation(self.operations, name, is_async) as operation:
                 fields = {} if of is None or of == name else source_fields(name, [of], {})
-                record = await self._signalled(operation, timeout, fields)
+                record = await self._wait_for_signal(operation, timeout, fields)
                 return signal_value(record, wanted) if winner_of(record, [name, of or name]) else default
 
     async def first(
@@ -214,7 +214,7 @@ class Workflow:
                 names = [source.name if isinstance(source, Started) else source for source in sources]
                 fields = source_fields(name, names, types)
                 self._unawaited.difference_update(names)
-                record = await self._signalled(operation, timeout, fields)
+                record = await self._wait_for_signal(operation, timeout, fields)
                 if (winner := winner_of(record, names)) is None:
                     return First(None, None)
                 if isinstance(source := sources[names.index(winner)], Started):
@@ -230,15 +230,15 @@ class Workflow:
             operation.step = winner.name
         return await self._result(operation, winner)
 
-    async def _signalled(self, operation: Operation, timeout: Any, fields: Named) -> Record:
+    async def _wait_for_signal(self, operation: Operation, timeout: Any, fields: Named) -> Record:
         operation.sources = fields.get("of") or [operation.name]
         await self._begin_wait(operation, "signal", timeout, fields)
-        record = await self._ready(operation, operation.name)
+        record = await self._wait_until_ready(operation, operation.name)
         operation.has_setback = record["state"] == "elapsed"
         return record
 
     async def _begin_wait(self, operation: Operation, kind: str, end: Any, fields: Named) -> None:
-        known = await self._known(operation, kind)
+        known = await self._stored_record(operation, kind)
         if known is None or has_other_sources(known, fields):
             await self._begin_work(operation)
             if known is None and kind == "signal":
@@ -264,11 +264,11 @@ class Workflow:
     async def spawn(self, name: str, call: Call[Any], options: Named, *, is_async: bool = False) -> str:
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
             check_options(options, TaskOptions)
-            record = await self._known(operation, "run")
+            record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
                 await self._begin_work(operation)
                 self.operations.refuse_after_stop()
-                key = _bounded(self._attempt.key_of(name))
+                key = _shortened_key(self._attempt.key_of(name))
                 id = await operation.request(self._store.spawn, checked(call, "a child"), key, options)
                 record = await self._change(operation, self._store.save, {"output": dumps(id)})
             return str(_step_value(record, None, None))
@@ -284,7 +284,7 @@ class Workflow:
         async with Operation(self.operations, name, is_async) as operation:
             children = await operation.request(Children, self._store, name, kind, inputs)
             await self._submit(operation, children, undo, options)
-            outcomes = await operation.request(children.outcomes, await self._ready(operation, name))
+            outcomes = await operation.request(children.outcomes, await self._wait_until_ready(operation, name))
             operation.has_setback = any(isinstance(outcome, StepFailed) for outcome in outcomes)
             return outcomes
 
@@ -294,13 +294,13 @@ class Workflow:
         return Started(operation.name, self, children.result)
 
     async def _submit(self, operation: Operation, children: Children, undo: Any, options: Named) -> None:
-        known = await self._known(operation, "children")
+        known = await self._stored_record(operation, "children")
         if not (known and _is_submitted(known)):
             await self._begin_work(operation)
         await operation.change(children.submit, known, undo, options)
 
     async def _result(self, operation: Operation, started: Started[T]) -> T:
-        return await operation.request(started._read, await self._ready(operation, started.name))
+        return await operation.request(started._read, await self._wait_until_ready(operation, started.name))
 
     async def undone_value(self, default: Any, *, is_async: bool = False) -> Any:
         read = partial(undone_value, self._attempt, self._store, default)
@@ -367,16 +367,16 @@ class Workflow:
 
     def blame_for(self, error: BaseException) -> None:
         """Tell the store which steps a replay must repeat after this error. See ``setbacks.py``."""
-        for name in self._sources_of(error):
+        for name in self._steps_to_blame(error):
             self._store.blame(name)
 
     async def blame_for_async(self, error: BaseException) -> None:
-        if self._sources_of(error):
+        if self._steps_to_blame(error):
             # The error must be reported even if the attempt is stopped meanwhile.
             with suppress(asyncio.CancelledError):
                 await in_thread(self.blame_for, error)
 
-    def _sources_of(self, error: BaseException) -> list[str]:
+    def _steps_to_blame(self, error: BaseException) -> list[str]:
         causes = (it if isinstance(it, StepFailed) else it.__cause__ or it for it in members_of(error))
         names = {it.step for cause in causes for it in members_of(cause) if isinstance(it, StepFailed)}
         return sorted(self._setbacks.to_blame(names) & self.operations.names)
@@ -391,7 +391,7 @@ class Workflow:
 
     # ---- records ----
 
-    async def _known(self, operation: Operation, kind: str) -> Record | None:
+    async def _stored_record(self, operation: Operation, kind: str) -> Record | None:
         """Return the step of an operation, if an earlier attempt has reached it."""
         operation.kind = kind
         if not self._records.is_read:
@@ -410,7 +410,7 @@ class Workflow:
         if self.operations.deployments.needs_marker:
             await operation.request(self.operations.deployments.store_marker)
 
-    async def _ready(self, operation: Operation, name: str) -> Record:
+    async def _wait_until_ready(self, operation: Operation, name: str) -> Record:
         """Wait until the step with this name is ready, and return its record."""
         while not is_ready(self._records[name]):
             if operation.is_async:
@@ -421,7 +421,7 @@ class Workflow:
         return self._records[name]
 
 
-def _bounded(key: str) -> str:
+def _shortened_key(key: str) -> str:
     """Return an idempotency key, or its hash if it is too long. In a chain of spawns, each key contains the last."""
     text = key.encode("utf-8", "replace")
     return key if len(text) <= KEY_MAX else f"spawned-{hashlib.sha256(text).hexdigest()}"

@@ -75,7 +75,7 @@ class ResumingTask(LocalTask, Host):
                 return self._read(output)
             finally:
                 self._store.note_received()
-            self._go_on_after(attempt, ending)
+            self._prepare_next_attempt(attempt, ending)
         remedy = "give it the signal that ends it, or more `attempts`"
         raise Stuck(f"`{self.new['kind']}` has not ended after {self.attempts} attempts; {remedy}")
 
@@ -106,7 +106,7 @@ class ResumingTask(LocalTask, Host):
         self._previous = {"number": number, "skipped": skipped, "end": "failed", "message": message_of(error)}
         return not is_final
 
-    def _go_on_after(self, attempt: Attempt, ending: Suspended) -> None:
+    def _prepare_next_attempt(self, attempt: Attempt, ending: Suspended) -> None:
         """Prepare the next attempt after a suspension, or raise an error if the task would be stuck on a cluster."""
         if self.new.get("delivery") == "at-most-once":
             raise Fatal(f"{ending}, but it runs at most once")
