@@ -178,7 +178,7 @@ class ClusterStore(TaskRequests):
             raise _pause("", "the steps cannot be read", error) from None
 
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
-        """Send a change of one step, and return its record. Optional fields are dropped if an older node refuses them."""
+        """Send a change of one step, and return its record. Drop optional fields if an older node refuses them."""
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
             held = name if verb == "store" else None

@@ -24,7 +24,7 @@ def error_fields(error: Exception) -> dict[str, str]:
 
 
 def failure_of(record: Record, raised: BaseException | None = None) -> StepFailed:
-    """Return the error of a failed step. ``raised`` is the original error, from which only the tracebacks are copied."""
+    """Return the error of a failed step. ``raised`` is the original error, whose tracebacks are copied."""
     with reading(record["name"], f"the error of the step `{record['name']}`"):
         cause = load_error(record.get("error_detail"))
     failure = StepFailed(record["error"], step=record["name"])

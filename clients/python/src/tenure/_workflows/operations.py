@@ -8,7 +8,7 @@ An operation returns a stored outcome, or raises a stored failure. Any other exc
 suspension, becomes the *ending* of the attempt. These rules apply:
 
 * The first ending is reported, whatever the function does. No operation begins after it.
-* The exception is an ending that a cancellation has caused. An error of the function replaces it, because a
+* Only an ending that a cancellation has caused is replaced by an error of the function, because a
   ``TaskGroup`` cancels its other branches when one of them fails.
 * An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that
   sibling.
@@ -166,7 +166,7 @@ class Operations:
             raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACES}")
 
     def refuse_after_timeout(self, name: str) -> None:
-        """Pause the task before a new step that follows an expired timeout, which would not expire in a later attempt."""
+        """Pause the task before a new step that follows an expired timeout, which a later attempt would not see."""
         if self.timed_out is not None and self.records.get(name) is None:
             why = f"the step `{name}` follows a timeout of asyncio that has expired during the step `{self.timed_out}`"
             raise Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}")
@@ -186,7 +186,7 @@ class Operations:
             ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
 
     def check_last_race(self, left: Iterable[Operation]) -> None:
-        """Pause the task if its round ends after a race that may have a new winner. ``left`` are the open operations."""
+        """Pause the task if its round ends after a race that may have a new winner. ``left`` are still open."""
         try:
             sequencer = self.sequencer()
         except RuntimeError:
@@ -317,7 +317,7 @@ class Operation:
         return await in_thread(function, *args) if self.is_async else function(*args)
 
     async def change(self, function: Callable[..., Record], /, *args: Any) -> Record:
-        """Change the step, and keep its new record. A cancellation waits for the response, so requests stay in order."""
+        """Change the step, and keep its new record. A cancellation waits for the response, to keep the order."""
 
         if not self.is_async:
             return self._operations.records.note(function(*args))
@@ -369,7 +369,7 @@ class Operation:
         self.refuse_if_late()
 
     def refuse_if_late(self) -> None:
-        """Raise an exception if the attempt has an ending or must stop, or if the function has left this branch behind."""
+        """Raise if the attempt has an ending or must stop, or if the function has left this branch behind."""
         self._operations.refuse_after_ending()
         self._operations.refuse_after_stop()
         if self._is_left_behind():
@@ -454,7 +454,7 @@ class Operation:
             self.is_cancelled_in_order |= self._sequencer.is_reacting
 
     def _note_cancellation(self) -> None:
-        """Accept the cancellation of this operation if every attempt repeats it. Otherwise the attempt cannot continue."""
+        """Accept this cancellation if every attempt repeats it. Otherwise the attempt fails or pauses."""
         has_lost, self._operations.has_cut_short = self._operations.last_return >= self.began, True
         if has_lost and not self._operations.is_ordered:
             self._operations.loser = self.name

@@ -60,7 +60,7 @@ class Store(Protocol):
 
 
 class Records:
-    """The records of the steps that attempts have reached, as this attempt has last seen them. Any thread may use it."""
+    """The records of the reached steps, as this attempt has last seen them. Any thread may use it."""
 
     def __init__(self, attempt: Attempt, store: Store) -> None:
         self._attempt = attempt
@@ -119,7 +119,7 @@ class Records:
                 self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:
-        """Read the records of all finished steps and of these steps. For the others, a response in flight may be newer."""
+        """Read all finished steps, and these steps. For the others, a response in flight may be newer."""
         with self._reading:
             # A list with several pages is no snapshot, so it may lack an end that has happened during the read.
             highest = max(self._numbers.copy(), default=0)
@@ -161,13 +161,13 @@ class Records:
         return any(record["name"] not in reached for record in self._earlier)
 
     def left_out(self, reached: Container[str]) -> list[Record]:
-        """Return the steps of earlier attempts that are not ``reached``, unless a replay or a checkpoint explains that."""
+        """Return the earlier steps that are not ``reached``, unless a replay or a checkpoint explains that."""
         if self.has_checkpoint:
             return []
         return [it for it in self._earlier if it["name"] not in reached and it.get("attempt")]
 
     def ended_but_unreached(self, reached: Container[str]) -> list[Record]:
-        """Return the steps of earlier attempts that have end numbers and are not ``reached``, except withdrawn waits."""
+        """Return the earlier steps that have end numbers and are not ``reached``, except withdrawn waits."""
         with self._changing:
             names = (it["name"] for it in self._earlier if it["name"] not in reached)
             return [self._by_name[name] for name in names if self.orders.get(name)]
