@@ -44,6 +44,14 @@ impl Laptop {
         }
     }
 
+    fn date(&self, name: &str, time: SystemTime) {
+        File::open(self.path(name)).unwrap().set_modified(time).unwrap();
+    }
+
+    fn time_of(&self, name: &str) -> SystemTime {
+        self.path(name).metadata().unwrap().modified().unwrap()
+    }
+
     pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap()
     }
@@ -268,6 +276,7 @@ fn a_retry_replaces_only_files_that_its_job_sends() {
         laptop.ok(&cluster, "task get", &[&laptop.ok(&cluster, "job tasks j -o name", &[])]).contains("sends: src")
     );
     laptop.write("src/s", "new");
+    assert!(!err(&laptop.run(&cluster, "job retry j 1 --send none", &[])).contains("is added"));
     let retried = laptop.run(&cluster, "job retry j 1 --send new --send", &[laptop.path("src/s").to_str().unwrap()]);
     let said = err(&retried);
     assert!(said.contains("`new` replaces nothing") && said.matches("replaces nothing").count() == 1, "{said}");
@@ -280,7 +289,7 @@ fn an_attach_reverts_no_edit_and_fetches_missing_files_again() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "1\n2\n3\n"), ("out/1", "local")]));
     let script = "echo $0 | tee out/$0 > out/all; echo same > out/same; mkdir out/__pycache__; : > out/__pycache__/c";
     let said = err(&laptop.run(&cluster, "map --job j --input lines --return out/ -- sh -c", &[script]));
-    assert!(said.contains("replaced 1 local file: `out/1`"), "{said}");
+    assert!(said.contains("saved as `.tenure-replaced/1/out/1`"), "{said}");
     assert!(said.contains("versions of 1 file, and only the last line's is kept: `out/all`"), "{said}");
     assert!(!laptop.path("out/__pycache__").exists());
     laptop.write("out/1", "edited");
@@ -358,12 +367,12 @@ fn a_local_change_is_saved_before_a_returned_file_replaces_it() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("d/edited", "old"), ("d/plain", "old"), ("lines", "1\n")]));
     let script = "for f in edited plain created; do printf new > d/$f; done";
     laptop.ok(&cluster, "map --job j --detach --input lines --send d --return d -- sh -c", &[script]);
-    laptop.await_later_time();
     laptop.write("d/edited", "mine");
     laptop.write("d/created", "mine too");
+    laptop.date("d/created", UNIX_EPOCH);
     let said = err(&laptop.run(&cluster, "job attach j", &[]));
     assert!(said.contains("saved as `.tenure-replaced/1/d/created`, `.tenure-replaced/1/d/edited`"), "{said}");
-    assert!(said.contains("replaced 1 local file: `d/plain`") && !said.contains("dated before"), "{said}");
+    assert!(said.contains("replaced 1 local file: `d/plain`") && !said.contains("touched"), "{said}");
     let names = ["d/edited", ".tenure-replaced/1/d/edited", ".tenure-replaced/1/d/created"];
     assert_eq!(names.map(|name| laptop.read(name)), ["new", "mine", "mine too"]);
 }
@@ -376,7 +385,7 @@ fn a_result_is_older_than_an_edit_of_a_source_in_another_directory() {
     other.await_later_time();
     other.write("in", "edited");
     let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
-    assert!(said.contains("in` has changed since the files were sent"), "{said}");
+    assert!(said.contains("touched 1 file"), "{said}");
     let times = [laptop.path("out"), other.path("in")].map(|path| path.metadata().unwrap().modified().unwrap());
     assert!(times[0] < times[1], "{times:?}");
 }
@@ -386,7 +395,7 @@ fn a_link_that_would_have_changed_the_result_is_named() {
     let (cluster, laptop) = (one_node(), Laptop::with(&[("v", "old")]));
     symlink("v", laptop.path("current")).unwrap();
     let said = |script: &str| err(&laptop.run(&cluster, "run -n --send . --return . -- sh -c", &[script]));
-    assert_eq!(said("cat current > out"), "");
+    assert_eq!(said("cat current > out; rm current"), "");
     let split = said("echo new > v");
     assert!(split.contains("change to `v` did not reach `current`"), "{split}");
     let replaced = said("echo newer > current");
@@ -401,4 +410,69 @@ fn a_retry_names_the_changes_of_an_earlier_run_that_it_leaves_in_place() {
     laptop.ok(&cluster, "job retry j 1 --send s", &[]);
     let said = err(&laptop.run(&cluster, "job attach j", &[]));
     assert!(said.contains("the earlier run's version stays: `f`"), "{said}");
+}
+
+#[test]
+fn an_older_job_loses_no_edit_that_a_newer_job_has_returned() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("f", "one"), ("lines", "f\n")]));
+    let format = |job: &str| {
+        let map = format!("map --job {job} --input lines --send f --return f -- sh -c");
+        laptop.ok(&cluster, &map, &["printf . >> f"]);
+    };
+    format("detached --detach");
+    format("attached");
+    laptop.write("f", "two");
+    format("newer");
+    laptop.ok(&cluster, "job attach attached", &[]);
+    assert_eq!(laptop.read("f"), "two.");
+    laptop.ok(&cluster, "job attach detached", &[]);
+    assert_eq!(["f", ".tenure-replaced/1/f"].map(|name| laptop.read(name)), ["one.", "two."]);
+
+    format("renamed --detach");
+    fs::rename(laptop.path("f"), laptop.path("g")).unwrap();
+    let said = err(&laptop.run(&cluster, "job attach renamed", &[]));
+    assert!(said.contains("did not have any more: `f`"), "{said}");
+}
+
+#[test]
+fn each_run_of_a_schedule_is_newer_than_the_last_and_older_than_an_edit() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("source", "old"), ("ahead", ""), ("status", "")]));
+    laptop.date("ahead", SystemTime::now() + Duration::from_secs(1800));
+    let script = "echo $TENURE_ATTEMPT | tee status new > log-$TENURE_ATTEMPT";
+    laptop.ok(&cluster, "schedule add s --every 24h --queue --send . --return . -- sh -c", &[script]);
+    laptop.write("source", "edited");
+    for _ in 0..2 {
+        let before = laptop.time_of("source");
+        laptop.await_later_time();
+        let task = laptop.ok(&cluster, "schedule run s", &[]);
+        let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
+        assert!(said.contains("touched 1 file") && !said.contains(".tenure-replaced"), "{said}");
+        let times = [before, laptop.time_of("status"), laptop.time_of("source")];
+        assert!(times.is_sorted_by(|a, b| a < b), "{times:?}");
+    }
+}
+
+#[test]
+fn an_edit_of_a_result_is_newer_than_the_results_of_a_retry() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("src/f", "old"), ("lines", "src/f\nout\n")]));
+    laptop.ok(&cluster, "map --job j --input lines --send src --return . -- sh -c", &["echo new > $0"]);
+    let retry = || {
+        laptop.await_later_time();
+        laptop.ok(&cluster, "job retry j 2", &[]);
+        laptop.ok(&cluster, "job attach j", &[]);
+        laptop.time_of("out") < laptop.time_of("src/f")
+    };
+    assert!(!retry());
+    laptop.write("src/f", "edited");
+    assert!(retry());
+}
+
+#[test]
+fn a_file_behind_a_linked_directory_is_saved_and_the_link_is_named() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("releases/1/f", "old")]));
+    symlink("releases/1", laptop.path("current")).unwrap();
+    let script = "mkdir releases/2; echo new > releases/2/f; rm -r current; ln -s releases/2 current";
+    let said = err(&laptop.run(&cluster, "run -n --send . --return . -- sh -c", &[script]));
+    assert!(said.contains("written through 1 symbolic link") && !said.contains("touched"), "{said}");
+    assert_eq!(laptop.read(".tenure-replaced/1/current/f"), "old");
 }

@@ -71,14 +71,14 @@ impl Twins {
     /// Builds both copies, and edits them before the cluster's results are fetched. Then builds them again, and returns
     /// the targets that this has built in the cluster and locally.
     fn edit_meanwhile(&mut self, cluster: &TestCluster) -> (String, String) {
-        self.edit(true);
+        self.edit(ANY_EDITS);
         // This edit makes sure that the report is returned.
         let settings = self.random.random::<u64>().to_string();
         [&self.local, &self.sent].iter().for_each(|copy| copy.write("settings", &settings));
         self.local.await_later_time();
         let task = self.sent.ok(cluster, "submit exec --send . --return . -- make -s", &[]);
         let built = self.make_locally();
-        self.edit(false);
+        self.edit(CURRENT_EDITS);
         let is_overwritten = self.random.random();
         if is_overwritten {
             self.sent.write("report", "by hand");
@@ -95,7 +95,7 @@ impl Twins {
 
     /// Edits the project, and builds it with `tenure run`, either as `.` or with a flag for each of its parts.
     fn run(&mut self, cluster: &TestCluster, is_in_parts: bool) -> String {
-        self.edit(true);
+        self.edit(ANY_EDITS);
         let targets = self.targets;
         let report = if self.sent.path("report").exists() { " --send report" } else { "" };
         let parts = format!(
@@ -112,20 +112,20 @@ impl Twins {
         let rest = [lines.path("lines").display().to_string(), "--".into(), "sh".into(), "-c".into()];
         let rest = Vec::from_iter(rest.iter().map(String::as_str).chain(["test -e src/ready && make -s"]));
         assert_eq!(self.sent.run(cluster, &map, &rest).status.code(), Some(1));
-        self.edit(is_whole);
+        self.edit(if is_whole { ANY_EDITS } else { SOURCE_EDITS });
         self.sent.write("src/ready", "");
         self.sent.ok(cluster, &format!("job retry {job} --send"), &[if is_whole { "." } else { "src" }]);
         fs::remove_file(self.sent.path("src/ready")).unwrap();
         self.sent.ok(cluster, "job attach", &[job])
     }
 
-    /// Changes up to four files in both copies: only sources, or else any files.
-    fn edit(&mut self, is_anywhere: bool) {
+    /// Changes up to four files in both copies, with edits of the first `kinds` kinds.
+    fn edit(&mut self, kinds: u32) {
         self.local.await_later_time();
         for _ in 0..self.random.random_range(0..5) {
             let name = ["a", "z", "lib/m", "lib/deep/ü", "lib/deep/z"][self.random.random_range(0..5)];
             let (source, text) = (format!("src/{name}"), self.random.random_range(0..10).to_string());
-            let choice = self.random.random_range(0..if is_anywhere { 9 } else { 6 });
+            let choice = self.random.random_range(0..kinds);
             for copy in [&self.local, &self.sent] {
                 let path = copy.path(&source);
                 match choice {
@@ -165,3 +165,10 @@ fn files_of(root: &Path) -> BTreeMap<PathBuf, (String, bool)> {
     }
     files
 }
+
+/// The edits of sources that do not date a file back. A fetch notices such a file, although a local make does not.
+const CURRENT_EDITS: u32 = 5;
+
+const SOURCE_EDITS: u32 = 6;
+
+const ANY_EDITS: u32 = 9;

@@ -1,60 +1,78 @@
-//! Chooses the modification time of returned files, by which `make` decides whether they are up to date.
+//! The modification times of edited sources, by which make decides whether the results are up to date.
 //!
-//! A result is dated at its arrival, so it is newer than its sources, and newer than anything that was made from its
-//! previous version. But suppose that the user edits `main.c` while the cluster compiles it. If a sent file has changed
-//! in the meantime, the result is dated just before that change, as if the command had run locally before it.
+//! A result is dated at its arrival, so it is newer than anything that was made from its previous version. That also
+//! makes it newer than a source that was edited while the command ran. So such sources are touched after the results
+//! have arrived. They keep their order among themselves.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use sdk::handler::tarball::Staging;
+use sdk::handler::tarball::{ChangedFile, SentTree, StagedFile, Staging, modified_ns, touch_after};
 
-/// The recent searches for changed files, by the path and the newest time of the sent tree.
+use super::NAMES_MAX;
+
+/// The sent trees whose results have arrived since the last search for changed files.
 #[derive(Default)]
-pub(super) struct Dating(HashMap<(PathBuf, u64), Search>);
-
-/// The modification time for the file that a command wrote last.
-pub(super) struct Date {
-    pub(super) time_ns: u64,
-    /// The changed file that the results must be older than.
-    pub(super) before: Option<PathBuf>,
+pub(super) struct Dating {
+    trees: HashSet<SentTree>,
+    /// The time of the newest result, in nanoseconds since 1970.
+    newest_ns: u64,
+    /// The files that this process has written. They are recognized under any name, and without being read.
+    written: HashSet<FileVersion>,
+    /// Many lines may share a large tree, so the searches pause until this time.
+    paused_until: Option<Instant>,
 }
 
-/// The changed files of a sent tree. Many lines may share a large tree, so a search is reused for a while.
-struct Search {
-    files: Vec<(u64, PathBuf)>,
-    /// A time before the search. No result that relies on the search is dated later, so no later edit is missed.
-    began_ns: u64,
-    expires: Instant,
-}
+/// The device, the inode and the modification time of a file.
+type FileVersion = (u64, u64, u64);
 
 impl Dating {
-    /// Returns the date for the files of an archive. `is_result` is true for the files that earlier archives have
-    /// written. Neither those nor the files of this archive count as edits.
-    pub(super) fn date_for(&mut self, staging: &Staging, root: &Path, is_result: impl Fn(&Path) -> bool) -> Date {
-        let now = Instant::now();
-        self.0.retain(|_, search| search.expires > now);
-        let own = HashSet::<&Path>::from_iter(staging.files().iter().map(|file| file.name.as_path()));
-        let mut date = Date { time_ns: staging.arrival_ns(), before: None };
-        for tree in staging.sent_trees() {
-            let search = self.0.entry((tree.path().to_owned(), tree.newest_ns)).or_insert_with(|| {
-                let began = Instant::now();
-                let mut files = tree.changed_files(root);
-                files.retain(|(_, path)| !is_result(path));
-                Search { files, began_ns: staging.arrival_ns(), expires: began + began.elapsed() * REUSE_FACTOR }
-            });
-            date.time_ns = date.time_ns.min(search.began_ns);
-            let is_edit = |time: u64, path: &Path| !own.contains(path) && staging.is_newer_than_sent(path, time);
-            if let Some((time, path)) = search.files.iter().find(|(time, path)| is_edit(*time, path))
-                && *time <= date.time_ns
-            {
-                date = Date { time_ns: staging.just_before(*time), before: Some(path.clone()) };
+    /// Notes that these files of an archive have been written.
+    pub(super) fn add<'a>(&mut self, staging: &Staging, root: &Path, files: impl Iterator<Item = &'a StagedFile>) {
+        self.trees.extend(staging.sent_trees().iter().cloned());
+        self.newest_ns = self.newest_ns.max(staging.arrival_ns());
+        if self.written.len() >= NAMES_MAX {
+            self.written.clear();
+        }
+        self.written.extend(files.filter_map(|file| version_of(&root.join(&file.name))));
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.paused_until.is_none_or(|time| time <= Instant::now())
+    }
+
+    /// Makes the changed files newer than the results, except for those that are results themselves. Returns the
+    /// outcome for each file, and for each tree that cannot be listed.
+    pub(super) fn touch_changed(
+        &mut self,
+        root: &Path,
+        is_result: impl Fn(&ChangedFile) -> bool,
+    ) -> Vec<(PathBuf, io::Result<()>)> {
+        let (began, mut changed, mut outcomes) = (Instant::now(), BTreeSet::<ChangedFile>::new(), Vec::new());
+        for tree in self.trees.drain() {
+            match tree.changed_files(root) {
+                Ok(files) => changed.extend(files),
+                Err(error) => outcomes.push((tree.path().join("."), Err(error))),
             }
         }
-        date
+        let mut time_ns = self.newest_ns;
+        for file in changed.into_iter().filter(|file| file.modified_ns <= self.newest_ns) {
+            let path = root.join(&file.path);
+            if version_of(&path).is_some_and(|version| !self.written.contains(&version)) && !is_result(&file) {
+                outcomes.push((file.path, touch_after(&path, time_ns).map(|new_ns| time_ns = new_ns)));
+            }
+        }
+        self.paused_until = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
+        outcomes
     }
 }
 
-/// A search is reused for this multiple of its duration, which bounds the share of the time that searches take.
-const REUSE_FACTOR: u32 = 20;
+fn version_of(path: &Path) -> Option<FileVersion> {
+    path.metadata().ok().map(|found| (found.dev(), found.ino(), modified_ns(&found)))
+}
+
+/// The pause after a search is this multiple of its duration, which bounds the share of the time that searches take.
+const PAUSE_FACTOR: u32 = 20;

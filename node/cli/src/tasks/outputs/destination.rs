@@ -1,29 +1,28 @@
-//! The local directory that receives returned files. This module decides which files are written, and tells the user
-//! which local files they replace.
-//!
-//! For example, a user attaches to a job, edits a returned file, and attaches again. A *receipt* (see `receipts`) shows
-//! that the file's archive was unpacked before, so the edit is kept.
+//! The directory that gets the returned files: it decides which are written, and tells the user what they replace.
 //!
 //! # Invariants
 //!
 //! * If several lines return one name, the directory ends up with the file of the last line, in whatever order they
 //!   arrive.
-//! * A file of an archive that has a receipt is written again only if it is missing, or if another job has replaced
+//! * A local file is **disposable** if it has the content that the command was sent, or if it is an unedited result of a
+//!   command that was sent the same version of it, or likewise none. Any other file gets a backup before it is replaced.
+//! * A file of an archive that has a receipt is written again only if it is missing, or if such a result has replaced
 //!   it. So no edit is reverted. A file that stays although it differs is counted in a warning.
-//! * A file that has changed since it was sent or fetched is replaced only after a backup of it was made.
+//! * A file behind a symbolic link to a directory is never disposable, because the command did not see the link.
 //! * Each file whose content is replaced is counted in a message, which is printed when this is dropped.
 
-use std::cell::OnceCell;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::path::{Path, PathBuf};
 
 use api::text::counted;
-use sdk::handler::tarball::{StagedFile, Staging, modified_ns, sha256_of, short_hash};
+use sdk::handler::tarball::{ChangedFile, SentVersion, StagedFile, Staging, sha256_of, short_hash};
 use sdk::handler::word::Word;
 
+use super::NAMES_MAX;
 use super::dating::Dating;
+use super::known_results::KnownResults;
 use super::receipts::{Receipt, Receipts, ReceivedFile};
 use crate::shell::output::Output;
 use crate::tasks::sending::shown;
@@ -47,18 +46,23 @@ pub(super) struct Destination {
     links: ListedNames,
     /// The files of a line's earlier run that its retry has not returned.
     leftovers: ListedNames,
+    /// The symbolic links to directories through which files were written.
+    followed_links: ListedNames,
+    /// The sent files that were missing locally, and have come back.
+    restored: ListedNames,
+    /// The changed sources that were made newer than the results.
+    touched: ListedNames,
+    /// The sources that may have changed, and could not be made newer.
+    untouched: ListedNames,
     dating: Dating,
-    /// The first changed file before which returned files were dated.
-    dated_before: Option<PathBuf>,
-    /// The hashes of the names and contents that other jobs have returned. They are read when a file differs.
-    from_other_jobs: OnceCell<HashSet<u64>>,
+    results: KnownResults,
 }
 
 /// The decision about a returned file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileAction {
     Write,
-    /// The directory already has this file, or the version from a later line.
+    /// The directory has this file, or that of a later line.
     Skip,
     /// The local file has changed since it was fetched.
     KeepEdit,
@@ -68,7 +72,7 @@ enum FileAction {
 #[derive(Clone)]
 pub(super) struct FileOrigin {
     pub(super) line: u64,
-    /// A string that distinguishes the archive from all others of its job.
+    /// A text that tells the archive from all others of its job.
     pub(super) archive: String,
 }
 
@@ -79,7 +83,7 @@ struct DestinationWriter {
     content: u64,
 }
 
-/// The distinct file names for a message: their number, and the first few of them.
+/// The distinct names for a message.
 #[derive(Default)]
 struct ListedNames {
     hashes: HashSet<u64>,
@@ -104,8 +108,11 @@ impl Destination {
             links: ListedNames::default(),
             leftovers: ListedNames::default(),
             dating: Dating::default(),
-            dated_before: None,
-            from_other_jobs: OnceCell::new(),
+            followed_links: ListedNames::default(),
+            restored: ListedNames::default(),
+            touched: ListedNames::default(),
+            untouched: ListedNames::default(),
+            results: KnownResults::default(),
         }
     }
 
@@ -120,7 +127,8 @@ impl Destination {
             return false;
         };
         let writer = |file: &ReceivedFile| DestinationWriter { line: origin.line, content: file.content };
-        let actions = Vec::from_iter(receipt.files.iter().map(|file| self.action_for(file.name(), writer(file), true)));
+        let action = |file: &ReceivedFile| self.action_for(file.name(), writer(file), file.sent, true);
+        let actions = Vec::from_iter(receipt.files.iter().map(action));
         if actions.contains(&FileAction::Write) {
             return false;
         }
@@ -137,60 +145,113 @@ impl Destination {
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
             let incoming = DestinationWriter { line: origin.line, content: short_hash(staged.sha256) };
-            let action = self.action_for(&staged.name, incoming, is_received);
+            let sent = staged.sent_version();
+            let action = self.action_for(&staged.name, incoming, sent, is_received);
             let (is_clash, is_written) = (self.note_clash(&staged.name, incoming), action == FileAction::Write);
             self.note_edit(&staged.name, action);
             if is_written {
                 wanted.push((staged, is_clash));
             }
-            files.push(ReceivedFile { name: Word(staged.name.clone().into()), content: incoming.content, is_written });
+            files.push(ReceivedFile {
+                name: Word(staged.name.clone().into()),
+                content: incoming.content,
+                sent,
+                is_written,
+            });
         }
         self.write(staging, &wanted)?;
         let receipt = Receipt { archive: origin.archive.clone(), line: origin.line, files };
         self.note_leftovers(&receipt);
         self.note_written(&receipt);
-        if let Some(Err(error)) = self.receipts.as_mut().map(|all| all.add(&receipt)) {
-            self.receipts = None;
-            self.note_no_receipts(&error);
+        self.store(&receipt);
+        if !wanted.is_empty() {
+            self.dating.add(staging, &self.root, wanted.iter().map(|(file, _)| *file));
+        }
+        if self.dating.is_due() {
+            self.touch_changed_sources();
         }
         Ok(())
     }
 
-    /// Writes files, and notes what they replace. The flag of each file is true if another line has returned a
-    /// different version of it.
+    /// Writes files, and notes what they replace. Each comes with true if another line has returned another version.
     fn write(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<()> {
-        let is_result = |name: &Path| self.writers.contains_key(&self.hasher.hash_one(name));
-        let date = self.dating.date_for(staging, &self.root, is_result);
-        let (mut links, mut replaced) = (Vec::new(), Vec::new());
+        let (mut links, mut followed, mut replaced, mut restored) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for &(file, is_clash) in files {
-            if self.root.join(&file.name).is_symlink() {
-                links.push(file.name.as_path());
+            let (name, path) = (file.name.as_path(), self.root.join(&file.name));
+            let linked_parent = self.linked_parent(name);
+            followed.extend(linked_parent);
+            if path.is_symlink() {
+                links.push(name);
+            } else if !path.is_file() {
+                restored.extend(matches!(file.sent_version(), SentVersion::Content(_)).then_some(name));
             } else if staging.would_change(file) {
-                if self.has_local_change(staging, file) {
+                if linked_parent.is_some() || !self.is_disposable(name, file.sent_version()) {
                     let backup = staging.back_up(file)?;
                     self.backups.add(self.hasher.hash_one(&backup), &backup);
                 } else if !is_clash {
-                    replaced.push(file.name.as_path());
+                    replaced.push(name);
                 }
             }
         }
-        staging.commit(&Vec::from_iter(files.iter().map(|(file, _)| *file)), date.time_ns)?;
-        links.into_iter().for_each(|name| self.links.add(self.hasher.hash_one(name), name));
-        replaced.into_iter().for_each(|name| self.replaced.add(self.hasher.hash_one(name), name));
-        if !files.is_empty() && self.dated_before.is_none() {
-            self.dated_before = date.before;
+        staging.commit(&Vec::from_iter(files.iter().map(|(file, _)| *file)))?;
+        for (names, listed) in [
+            (links, &mut self.links),
+            (followed, &mut self.followed_links),
+            (replaced, &mut self.replaced),
+            (restored, &mut self.restored),
+        ] {
+            names.into_iter().for_each(|name| listed.add(self.hasher.hash_one(name), name));
         }
         Ok(())
     }
 
-    /// Returns true if the local file was changed after it was sent or fetched, and no job has written that version.
-    fn has_local_change(&self, staging: &Staging, file: &StagedFile) -> bool {
-        let (name, path) = (file.name.as_path(), self.root.join(&file.name));
-        let Some(local) = path.metadata().ok().filter(|found| found.is_file()) else { return false };
-        let known = [file.sent_version(), self.writers.get(&self.hasher.hash_one(name)).map(|writer| writer.content)];
-        let is_known = |content: u64| known.contains(&Some(content)) || self.is_from_other_job(name, content);
-        (known != [None, None] || staging.is_newer_than_sent(name, modified_ns(&local)))
-            && !sha256_of(&path).map(short_hash).is_some_and(is_known)
+    /// Returns a parent of a name that is a symbolic link.
+    fn linked_parent<'a>(&self, name: &'a Path) -> Option<&'a Path> {
+        name.ancestors().skip(1).find(|parent| !parent.as_os_str().is_empty() && self.root.join(parent).is_symlink())
+    }
+
+    /// Returns true if a local file needs no backup before the result of a command with this version replaces it.
+    fn is_disposable(&self, name: &Path, sent: SentVersion) -> bool {
+        self.content_of(name)
+            .is_some_and(|content| sent == SentVersion::Content(content) || self.results.contains(name, content, sent))
+    }
+
+    fn content_of(&self, name: &Path) -> Option<u64> {
+        sha256_of(&self.root.join(name)).map(short_hash)
+    }
+
+    /// Makes the sources that have changed since the sending newer than the results that have arrived.
+    fn touch_changed_sources(&mut self) {
+        let mut dating = std::mem::take(&mut self.dating);
+        let outcomes = dating.touch_changed(&self.root, |file| self.is_unedited_result(file));
+        self.dating = dating;
+        for (name, outcome) in outcomes {
+            let listed = if outcome.is_ok() { &mut self.touched } else { &mut self.untouched };
+            listed.add(self.hasher.hash_one(&name), &name);
+        }
+    }
+
+    /// Returns true if this job has written a changed file, or if any command has created an added file.
+    fn is_unedited_result(&self, file: &ChangedFile) -> bool {
+        let writer = self.writers.get(&self.hasher.hash_one(&file.path));
+        (writer.is_some() || file.is_added)
+            && self.content_of(&file.path).is_some_and(|content| {
+                writer.is_some_and(|writer| writer.content == content)
+                    || (file.is_added && self.results.contains(&file.path, content, SentVersion::NotSent))
+            })
+    }
+
+    fn store(&mut self, receipt: &Receipt) {
+        self.results.add(receipt);
+        if let Some(receipts) = &mut self.receipts {
+            if let Err(error) = receipts.add(receipt) {
+                self.receipts = None;
+                self.note_no_receipts(&error);
+            }
+        } else if let Some(path) = &self.results.receipts_path {
+            // The lack of this receipt costs only a needless backup.
+            let _ = Receipts::append(path, receipt);
+        }
     }
 
     /// Notes the files that an earlier run of a line has written, and that its new archive does not replace.
@@ -198,7 +259,7 @@ impl Destination {
         let Some(earlier) = self.receipts.as_ref().and_then(|all| all.last_of(new.line)) else { return };
         let returned = HashSet::<&Path>::from_iter(new.files.iter().map(ReceivedFile::name));
         for file in earlier.files.iter().filter(|file| file.is_written && !returned.contains(file.name())) {
-            if sha256_of(&self.root.join(file.name())).map(short_hash) == Some(file.content) {
+            if self.content_of(file.name()) == Some(file.content) {
                 self.leftovers.add(self.hasher.hash_one(file.name()), file.name());
             }
         }
@@ -210,45 +271,34 @@ impl Destination {
             return;
         }
         Staging::remove_abandoned(&self.root);
-        if let Some(job) = self.job.take() {
-            match Receipts::path_for(&job, &self.root)
-                .and_then(|path| Receipts::open(&path, |it| self.note_written(it)))
-            {
-                Ok(receipts) => self.receipts = Some(receipts),
-                Err(error) => self.note_no_receipts(&error),
-            }
+        let path = Receipts::path_for(self.job.as_deref(), &self.root);
+        if self.job.is_none() {
+            self.results.receipts_path = path.ok();
+        } else if let Err(error) = path.and_then(|path| self.open_receipts(path)) {
+            self.note_no_receipts(&error);
         }
     }
 
+    fn open_receipts(&mut self, path: PathBuf) -> io::Result<()> {
+        self.receipts = Some(Receipts::open(&path, |receipt| self.note_written(receipt))?);
+        self.results.receipts_path = Some(path);
+        Ok(())
+    }
+
     /// Decides about a line's file. `is_received` is true if its archive has a receipt.
-    fn action_for(&self, name: &Path, incoming: DestinationWriter, is_received: bool) -> FileAction {
+    fn action_for(&self, name: &Path, incoming: DestinationWriter, sent: SentVersion, is_received: bool) -> FileAction {
         let path = self.root.join(name);
         match self.writers.get(&self.hasher.hash_one(name)) {
             _ if path.symlink_metadata().is_err() => FileAction::Write,
             Some(writer) if writer.line > incoming.line => FileAction::Skip,
             Some(writer) if writer.line < incoming.line => FileAction::Write,
             _ if !is_received => FileAction::Write,
-            _ => match sha256_of(&path).map(short_hash) {
+            _ => match self.content_of(name) {
                 Some(content) if content == incoming.content => FileAction::Skip,
-                Some(content) if self.is_from_other_job(name, content) => FileAction::Write,
+                Some(content) if self.results.contains(name, content, sent) => FileAction::Write,
                 _ => FileAction::KeepEdit,
             },
         }
-    }
-
-    /// Returns true if another job has written this content under this name.
-    fn is_from_other_job(&self, name: &Path, content: u64) -> bool {
-        let known = self.from_other_jobs.get_or_init(|| {
-            let mut known = HashSet::new();
-            if let Some(receipts) = &self.receipts {
-                receipts.visit_other_jobs(|receipt| {
-                    let written = receipt.files.iter().filter(|file| file.is_written);
-                    known.extend(written.map(|file| self.hasher.hash_one((file.name(), file.content))));
-                });
-            }
-            known
-        });
-        known.contains(&self.hasher.hash_one((name, content)))
     }
 
     fn note_edit(&mut self, name: &Path, action: FileAction) {
@@ -284,6 +334,7 @@ impl Destination {
 
 impl Drop for Destination {
     fn drop(&mut self) {
+        self.touch_changed_sources();
         if let Some((count, names)) = self.edited.summary("local file") {
             self.output.warning(&format!(
                 "the job's version differs from {count} that changed after an earlier fetch: {names}; remove a file \
@@ -295,8 +346,16 @@ impl Drop for Destination {
         }
         if let Some((count, names)) = self.backups.summary("local file") {
             self.output.warning(&format!(
-                "returned files have replaced {count} that had changed in the meantime; the local content is saved \
-                 as {names}"
+                "returned files have replaced {count} whose content may exist nowhere else; it is saved as {names}"
+            ));
+        }
+        if let Some((count, names)) = self.restored.summary("sent file") {
+            self.output.note(format!("the results include {count} that this directory did not have any more: {names}"));
+        }
+        if let Some((count, names)) = self.followed_links.summary("symbolic link") {
+            self.output.warning(&format!(
+                "returned files were written through {count}, so they have changed the directory that it points to, \
+                 and not the link: {names}"
             ));
         }
         if let Some((count, names)) = self.links.summary("symbolic link") {
@@ -308,10 +367,14 @@ impl Drop for Destination {
                 "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: {names}"
             ));
         }
-        if let Some(name) = &self.dated_before {
+        if let Some((count, names)) = self.touched.summary("file") {
             self.output.note(format!(
-                "`{}` has changed since the files were sent, so the returned files are dated before that change",
-                shown(name)
+                "touched {count} that changed after the sending, so that make takes the results for outdated: {names}"
+            ));
+        }
+        if let Some((count, names)) = self.untouched.summary("sent path") {
+            self.output.warning(&format!(
+                "cannot check or touch {count}, so make may miss the changes made after the sending: {names}"
             ));
         }
         if let Some((count, names)) = self.clashes.summary("file") {
@@ -338,10 +401,6 @@ impl ListedNames {
     }
 }
 
-/// Maximum number of names whose lines are remembered, because a run may be endless. For further names, the file that
-/// arrives last wins, and counts as replacing a local one.
-const NAMES_MAX: usize = 500_000;
-
 /// Maximum number of names in a message.
 const SHOWN_MAX: usize = 5;
 
@@ -354,13 +413,21 @@ mod tests {
     use super::*;
     use crate::shell::output::{Color, Format};
 
+    /// Returns the destination of a job whose receipts have this path.
+    fn destination_of(root: &Path, receipts: PathBuf) -> Destination {
+        let mut it = Destination::new(root, &Output::new(Format::Table, Color::Never, true, true));
+        it.is_prepared = true;
+        it.open_receipts(receipts).unwrap();
+        it
+    }
+
     /// Delivers one file of a line, unless the directory has it.
     fn deliver(destination: &mut Destination, line: u64, content: &str) {
         let (origin, source) = (FileOrigin { line, archive: content.to_owned() }, tempfile::tempdir().unwrap());
         if destination.has(&origin) {
             return;
         }
-        let (mut listing, mut archive) = (PackList::new(100), Vec::new());
+        let (mut listing, mut archive) = (PackList::new(100).with_times(), Vec::new());
         fs::write(source.path().join("f"), content).unwrap();
         listing.add(source.path(), Path::new("")).and_then(|()| listing.write(&mut archive)).unwrap();
         let staging = Staging::fill(&archive[..], &destination.root).unwrap();
@@ -371,11 +438,9 @@ mod tests {
     fn the_file_of_another_job_is_replaced_and_an_edit_is_reported() {
         let [root, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
         let attach = |job: &str| {
-            let mut it = Destination::new(root.path(), &Output::new(Format::Table, Color::Never, true, true));
-            let path = state.path().join(format!("directory.{job}"));
-            it.receipts = Receipts::open(&path, |receipt| it.note_written(receipt)).ok();
+            let mut it = destination_of(root.path(), state.path().join(format!("directory.{job}")));
             deliver(&mut it, 1, job);
-            (fs::read_to_string(root.path().join("f")).unwrap(), it.edited.count)
+            (fs::read_to_string(root.path().join("f")).unwrap(), it.edited.count + it.backups.count)
         };
         for job in ["a", "b", "a", "a", "b"] {
             assert_eq!(attach(job), (job.to_owned(), 0));
@@ -389,10 +454,9 @@ mod tests {
         for order in [[1, 2, 3], [3, 2, 1], [2, 3, 1], [1, 3, 2]] {
             let [root, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
             let run = || {
-                let mut it = Destination::new(root.path(), &Output::new(Format::Table, Color::Never, true, true));
-                it.receipts = Receipts::open(&state.path().join("job"), |receipt| it.note_written(receipt)).ok();
+                let mut it = destination_of(root.path(), state.path().join("job"));
                 order.into_iter().for_each(|line| deliver(&mut it, line, &line.to_string()));
-                (fs::read_to_string(root.path().join("f")).unwrap(), it.clashes.count, it.replaced.count)
+                (fs::read_to_string(root.path().join("f")).unwrap(), it.clashes.count, it.backups.count)
             };
             fs::write(root.path().join("f"), "local").unwrap();
             assert_eq!(run(), ("3".into(), 1, 1));

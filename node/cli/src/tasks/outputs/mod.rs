@@ -12,6 +12,7 @@ mod dating;
 mod destination;
 mod earlier_files;
 pub(crate) mod erase;
+mod known_results;
 mod receipts;
 mod results_directory;
 mod results_index;
@@ -234,6 +235,10 @@ impl From<OutputError> for Diagnostic {
         }
     }
 }
+
+/// Maximum number of returned files that a table in memory holds, because a run may be endless. Of further files with
+/// one name, the one that arrives last wins.
+const NAMES_MAX: usize = 500_000;
 
 const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beginning";
 

@@ -1,9 +1,8 @@
-//! A *receipt* records which files one archive of returned files has written into a local directory. When the user
-//! attaches to a job again, the receipts show which archives need not be fetched again.
+//! The receipts of a job in a directory: the files that each archive of returned files has brought there.
 //!
-//! Receipts are stored in the user's state directory, so that they do not clutter the results. There is one file for
-//! each job and directory, with a line of JSON for each receipt. A lost receipt only means that its archive is written
-//! again.
+//! They are in the user's state directory, so that nothing but results lies among the results. Each job has a file for
+//! each directory, with a line of JSON for each receipt. Without its receipt, an archive is only written again.
+//! Single tasks share one file for each day, so that their receipts expire too.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File};
@@ -16,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use protocol::text::hex;
+use sdk::handler::tarball::SentVersion;
 use sdk::handler::word::Word;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -28,8 +28,6 @@ pub(super) struct Receipts {
     /// The position of the last receipt of each line.
     lines: HashMap<u64, Range<u64>>,
     hasher: RandomState,
-    /// The path of the file. Its stem identifies the directory, and its extension the job.
-    path: PathBuf,
 }
 
 /// The files of one archive.
@@ -45,13 +43,17 @@ pub(super) struct ReceivedFile {
     pub(super) name: Word,
     /// The beginning of the hash of its content.
     pub(super) content: u64,
+    pub(super) sent: SentVersion,
     /// False if the directory has kept another file with this name.
     pub(super) is_written: bool,
 }
 
 impl Receipts {
-    /// Returns the path of a job's receipts in a directory. Removes the receipts that have long been unused.
-    pub(super) fn path_for(job: &str, root: &Path) -> io::Result<PathBuf> {
+    /// Returns the path of the receipts of a job, or else of single tasks, in a directory. Its stem stands for the
+    /// directory. Removes the receipts that have long been unused.
+    pub(super) fn path_for(job: Option<&str>, root: &Path) -> io::Result<PathBuf> {
+        let day = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 3600);
+        let owner = job.map_or_else(|| format!("day-{day}"), |job| hex(&Sha256::digest(job)[..16]));
         let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
         let state = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
         let receipts_directory =
@@ -68,7 +70,7 @@ impl Receipts {
             None => root.canonicalize()?.as_os_str().as_bytes().to_vec(),
         };
         let hash = Sha256::new().chain_update(found.ino().to_le_bytes()).chain_update(directory).finalize();
-        let path = receipts_directory.join(format!("{}.{}", hex(&hash[..16]), hex(&Sha256::digest(job)[..16])));
+        let path = receipts_directory.join(format!("{}.{owner}", hex(&hash[..16])));
         remove_unused(&receipts_directory, &path);
         Ok(path)
     }
@@ -76,7 +78,7 @@ impl Receipts {
     /// Opens or creates a file, and passes its receipts to `visit`.
     pub(super) fn open(path: &Path, mut visit: impl FnMut(&Receipt)) -> io::Result<Self> {
         let file = File::options().read(true).append(true).create(true).open(path).map_err(unwritable(path))?;
-        // The new time only delays the removal of unused receipts, so an error is ignored.
+        // This only delays the removal.
         let _ = file.set_modified(SystemTime::now());
         let (mut positions, mut lines, hasher, mut start) = (HashMap::new(), HashMap::new(), RandomState::new(), 0);
         for text in BufReader::new(&file).split(b'\n') {
@@ -90,14 +92,18 @@ impl Receipts {
             }
             start = end + 1;
         }
-        Ok(Self { file, positions, lines, hasher, path: path.to_owned() })
+        Ok(Self { file, positions, lines, hasher })
     }
 
-    /// Passes the receipts of the other jobs in the same directory to `visit`, as far as they can be read.
-    pub(super) fn visit_other_jobs(&self, mut visit: impl FnMut(&Receipt)) {
-        let Some(Ok(entries)) = self.path.parent().map(fs::read_dir) else { return };
-        let paths = entries.flatten().map(|entry| entry.path());
-        for path in paths.filter(|path| *path != self.path && path.file_stem() == self.path.file_stem()) {
+    /// Adds a receipt to a file without reading it.
+    pub(super) fn append(path: &Path, receipt: &Receipt) -> io::Result<()> {
+        File::options().append(true).create(true).open(path)?.write_all(&receipt.to_line()?)
+    }
+
+    /// Passes all receipts for the same directory as those in `own` to `visit`, as far as they can be read.
+    pub(super) fn visit_directory(own: &Path, mut visit: impl FnMut(&Receipt)) {
+        let Some(Ok(entries)) = own.parent().map(fs::read_dir) else { return };
+        for path in entries.flatten().map(|entry| entry.path()).filter(|path| path.file_stem() == own.file_stem()) {
             let Ok(file) = File::open(path) else { continue };
             for text in BufReader::new(file).split(b'\n').map_while(Result::ok) {
                 if let Ok(receipt) = serde_json::from_slice::<Receipt>(&text) {
@@ -128,14 +134,22 @@ impl Receipts {
     }
 
     pub(super) fn add(&mut self, receipt: &Receipt) -> io::Result<()> {
-        let mut text = vec![b'\n'];
-        serde_json::to_writer(&mut text, receipt)?;
+        let text = receipt.to_line()?;
         self.file.write_all(&text).map_err(unwritable(Path::new("tenure/receipts")))?;
         let end = self.file.stream_position()?;
         let position = end - text.len() as u64..end;
         self.positions.insert(self.hasher.hash_one(receipt.archive.as_str()), position.clone());
         self.lines.insert(receipt.line, position);
         Ok(())
+    }
+}
+
+impl Receipt {
+    /// Returns its JSON after a newline, which ends any line that a killed process has left incomplete.
+    fn to_line(&self) -> io::Result<Vec<u8>> {
+        let mut text = vec![b'\n'];
+        serde_json::to_writer(&mut text, self)?;
+        Ok(text)
     }
 }
 

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * No file is replaced before the whole archive has arrived and its hash was checked.
-//! * The files are durable when the fetch returns, so the cluster may then evict its copies.
+//! * The files are durable when the fetch returns, so the cluster may then give up its copies.
 //! * A fetch that is dropped, as after Ctrl-C, has either written all its files or none, and leaves no draft.
 
 use std::fs::File;
@@ -32,11 +32,11 @@ struct Unpacking {
 /// A guard that stops the unpacking, and waits until its staging directory is removed. The process may end right after.
 struct StopOnDrop(Arc<Unpacking>);
 
-/// A reader of an archive that fails once the fetch has been stopped.
+/// An archive that cannot be read any further when its fetch has stopped.
 struct Stoppable<'a>(File, &'a AtomicBool);
 
 impl OutputFetcher {
-    /// Lets later runs for a job know which files this one has written. `job` is a string that identifies the job.
+    /// Lets later runs for a job know which files this one has written. `job` tells the job from all others.
     pub(crate) fn keep_receipts(&self, job: String) {
         self.destination.lock().keep_receipts(job);
     }
@@ -46,11 +46,12 @@ impl OutputFetcher {
     pub(crate) async fn fetch_returned(&self, command: &CommandOutput, line: u64) -> Result<(), OutputError> {
         let Some(file) = &command.files.returned_file else { return Ok(()) };
         let failed = |error: io::Error| {
-            Diagnostic::new(
-                Code::TaskFailed,
-                format!("cannot write the files that {} has returned: {error}", command.task),
-            )
-            .hint(format!("`tenure task wait --fetch {}` fetches them into the current directory", command.task))
+            let task = &command.task;
+            let why = format!("cannot write the files that {task} has returned: {error}");
+            Diagnostic::new(Code::TaskFailed, why).hint(format!(
+                "remove the cause, such as a local file that is in the way; then `tenure task wait --fetch {task}` \
+                 fetches them into the current directory"
+            ))
         };
         let origin = FileOrigin { line, archive: format!("{}/{:.16}", command.task, file.sha256) };
         let (destination, asked) = (self.destination.clone(), origin.clone());

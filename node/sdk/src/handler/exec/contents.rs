@@ -101,11 +101,15 @@ impl DirectoryContents {
 
     /// Finds two names that are links to the same file on the client, of which the command has changed only one.
     /// Returns the changed name and the unchanged name. They can diverge because links are sent as separate copies.
+    /// Removed names do not count, because removing a link leaves its other names alone in a local run too.
     pub(super) fn first_split_link(&self) -> Option<(&Path, &Path)> {
         let is_changed = |name: &Path| self.linked[name] != stamp_at(&self.root.join(name));
         self.unpacked.link_groups.iter().find_map(|group| {
-            let (changed, unchanged): (Vec<&Path>, Vec<&Path>) =
-                group.iter().map(PathBuf::as_path).partition(|name| is_changed(name));
+            let (changed, unchanged): (Vec<&Path>, Vec<&Path>) = group
+                .iter()
+                .map(PathBuf::as_path)
+                .filter(|name| self.root.join(name).exists())
+                .partition(|name| is_changed(name));
             changed.first().copied().zip(unchanged.first().copied())
         })
     }

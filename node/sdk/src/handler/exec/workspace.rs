@@ -151,7 +151,9 @@ fn warning_about(contents: &DirectoryContents, has_no_result: bool) -> Option<St
     }
     let (changed, unchanged) = contents.first_split_link()?;
     let (changed, unchanged) = (shown(changed), shown(unchanged));
-    Some(format!("links are sent as copies, so the command's change to `{changed}` did not reach `{unchanged}`"))
+    Some(format!(
+        "links are sent as copies, so the command's change to `{changed}` did not reach `{unchanged}` on the node"
+    ))
 }
 
 fn shown(name: impl AsRef<OsStr>) -> String {

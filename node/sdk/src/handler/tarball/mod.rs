@@ -30,8 +30,8 @@ use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, UTIME_OMIT};
 
 pub use self::hashing::{HashingWriter, sha256_of, short_hash};
 pub use self::pack::PackList;
-pub use self::sent_tree::SentTree;
-pub use self::staging::{StagedFile, Staging};
+pub use self::sent_tree::{ChangedFile, SentTree};
+pub use self::staging::{SentVersion, StagedFile, Staging};
 pub(crate) use self::unpack::{Label, Unpacked, Unpacker};
 
 /// Returns a path without `.` components, or `None` if it is absolute or contains `..`.
@@ -54,6 +54,16 @@ pub fn modified_ns(file: &Metadata) -> u64 {
 
 fn nanoseconds(seconds: i64, fraction: i64) -> u64 {
     u64::try_from(seconds).map_or(0, |seconds| seconds.saturating_mul(SECOND_NS).saturating_add(fraction as u64))
+}
+
+/// Makes a file just newer than a time of its file system, and returns its new time. Both are in nanoseconds since 1970.
+///
+/// # Errors
+///
+/// If the time cannot be set, for example because the file belongs to another user.
+pub fn touch_after(path: &Path, earlier_ns: u64) -> io::Result<u64> {
+    let time_ns = earlier_ns.saturating_add(resolution_ns(earlier_ns));
+    set_modified(path, time_ns).map(|()| time_ns)
 }
 
 /// Sets the modification time of a file, which need not be readable.

@@ -98,9 +98,9 @@ impl PackList {
         self.entries.iter().any(|entry| entry.bytes.is_some())
     }
 
-    /// Returns the modification time and the name of each file.
-    pub(super) fn into_file_times(self) -> impl Iterator<Item = (u64, PathBuf)> {
-        self.entries.into_iter().filter(|entry| entry.bytes.is_some()).map(|entry| (entry.modified_ns, entry.name))
+    /// Returns the name, the length and the modification time of each file.
+    pub(super) fn into_files(self) -> impl Iterator<Item = (PathBuf, u64, u64)> {
+        self.entries.into_iter().filter_map(|entry| Some((entry.name, entry.bytes?, entry.modified_ns)))
     }
 
     /// Returns the modification time of its only entry, in nanoseconds since 1970, if that is a file.

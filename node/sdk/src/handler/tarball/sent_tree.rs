@@ -1,46 +1,96 @@
-//! The paths that a command has received, as a returned archive lists them. With this list, any client can tell which
-//! of its files have changed since they were sent.
+//! The files that a command has received, as a returned archive lists them. With this list, any client can tell which
+//! of its files have changed since they were sent, without comparing clocks.
 //!
 //! The list is JSON after the end of the archive, where tar and the clients of release 0.10.0 do not read.
 
 use std::io::{self, ErrorKind, Read};
+use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
 
-use super::{BLOCK, PackList};
+use super::{BLOCK, PackList, short_hash};
 use crate::handler::word::Word;
 
 /// A file or a directory that was sent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SentTree {
     /// Its path on the client. The path of `.` is empty.
-    pub path: Word,
-    /// The newest modification time in it, in nanoseconds since 1970. A file with a later time has changed since.
-    pub newest_ns: u64,
+    path: Word,
+    /// The sorted stamps of its files.
+    stamps: Vec<Stamp>,
 }
 
+/// A local file that was edited or added after its tree was sent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct ChangedFile {
+    /// Its modification time, in nanoseconds since 1970.
+    pub modified_ns: u64,
+    /// Its path on the client.
+    pub path: PathBuf,
+    /// True if the tree was sent without a file of this name.
+    pub is_added: bool,
+}
+
+/// The state of a file. The upper half is a hash of its path, and the lower half also covers its length and its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+struct Stamp(u64);
+
 impl SentTree {
+    /// Describes a tree by the name within it, the length and the modification time of each file.
+    pub(super) fn new<'a>(path: Word, files: impl Iterator<Item = (&'a Path, u64, u64)>) -> Self {
+        let top = Path::new(&path.0);
+        let mut stamps = Vec::from_iter(files.map(|(name, bytes, time)| Stamp::new(&top.join(name), bytes, time)));
+        stamps.sort_unstable();
+        Self { path, stamps }
+    }
+
     /// Returns its path on the client.
     #[must_use]
     pub fn path(&self) -> &Path {
         Path::new(&self.path.0)
     }
 
-    /// Returns the times and the paths of its files that have changed since it was sent, the earliest first. `root` is
-    /// the client's directory. A tree that cannot be listed counts as changed right after it was sent.
-    #[must_use]
-    pub fn changed_files(&self, root: &Path) -> Vec<(u64, PathBuf)> {
+    /// Returns its files that have been edited or added since it was sent. `root` is the client's directory.
+    ///
+    /// Added files count only if another file is unchanged. Otherwise this may be an unrelated directory, as when the
+    /// results of `--send .` are fetched somewhere else.
+    ///
+    /// # Errors
+    ///
+    /// If the tree exists, and cannot be listed.
+    pub fn changed_files(&self, root: &Path) -> io::Result<Vec<ChangedFile>> {
         let mut listing = PackList::new(u64::MAX);
         match listing.add(&root.join(self.path()), self.path()) {
-            Ok(()) => {}
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
-            Err(_) => return vec![(self.newest_ns.saturating_add(1), self.path().join("."))],
+            listed => listed?,
         }
-        let mut files = Vec::from_iter(listing.into_file_times().filter(|(time, _)| *time > self.newest_ns));
-        files.sort();
-        files
+        let (mut changed, mut is_same_tree) = (Vec::new(), false);
+        for (path, bytes, modified_ns) in listing.into_files() {
+            let stamp = Stamp::new(&path, bytes, modified_ns);
+            if self.stamps.binary_search(&stamp).is_ok() {
+                is_same_tree = true;
+            } else {
+                let is_added = self.stamps.binary_search_by_key(&stamp.path_hash(), |sent| sent.path_hash()).is_err();
+                changed.push(ChangedFile { modified_ns, path, is_added });
+            }
+        }
+        changed.retain(|file| is_same_tree || !file.is_added);
+        Ok(changed)
+    }
+}
+
+impl Stamp {
+    fn new(path: &Path, bytes: u64, modified_ns: u64) -> Self {
+        let name = path.iter().fold(Sha256::new(), |hash, part| hash.chain_update(part.as_bytes()).chain_update(b"/"));
+        let state = name.clone().chain_update(bytes.to_le_bytes()).chain_update(modified_ns.to_le_bytes());
+        Self((short_hash(name.finalize().into()) << 32) | (short_hash(state.finalize().into()) >> 32))
+    }
+
+    fn path_hash(self) -> u64 {
+        self.0 >> 32
     }
 }
 
@@ -59,5 +109,5 @@ pub(super) fn read_trailer(rest: impl Read) -> io::Result<Vec<SentTree>> {
     if text.is_empty() { Ok(Vec::new()) } else { Ok(serde_json::from_slice(&text)?) }
 }
 
-/// Maximum length of the list, in bytes. It suffices for 256 paths of 4 KiB, even if JSON escapes each byte.
-const TRAILER_MAX: u64 = 8 << 20;
+/// Maximum length of the list, in bytes. A file takes at most 21, so it suffices for 50 million sent files.
+const TRAILER_MAX: u64 = 1 << 30;

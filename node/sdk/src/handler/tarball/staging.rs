@@ -2,9 +2,9 @@
 //!
 //! # Invariants
 //!
-//! * No file is moved to its destination before all files of the archive are complete and durable.
-//! * A file gets the permissions that it would have if the command had run on this machine. The modification times of
-//!   the files are in the order in which the command wrote them, as build tools expect.
+//! * No file gets its name before all files of the archive are whole and durable.
+//! * A file gets the permissions that it would have if the command had run on this machine. The times of the files
+//!   have the order of the command's writes.
 //! * A staging directory is locked while it is in use, so another process can tell an abandoned one and remove it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use platform::files::sync_directory;
+use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
 use super::entries::{self, EntryContent, TarEntry, outside_error};
@@ -37,13 +38,12 @@ pub struct Staging {
     trees: Vec<SentTree>,
     /// The time at which the last file was written, by the clock of the file system.
     arrival_ns: u64,
-    /// The lock file. It is declared before `directory` so that it is closed first, because NFS cannot remove an open
-    /// file.
+    /// It is closed first, because NFS cannot remove an open file.
     _lock: File,
     directory: TempDir,
 }
 
-/// A file in a staging directory. Its *draft* is its temporary path there.
+/// A file in a staging directory.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct StagedFile {
@@ -58,6 +58,19 @@ pub struct StagedFile {
     note: Option<EntryNote>,
 }
 
+/// The version of a returned file that its command had received.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SentVersion {
+    /// The archive does not say, because it comes from a node of release 0.10.0.
+    Unknown,
+    /// The command has created the file.
+    NotSent,
+    /// The short hash of the content that was sent.
+    Content(u64),
+}
+
 /// A directory of an archive.
 #[derive(Debug)]
 struct StagedDirectory {
@@ -66,8 +79,7 @@ struct StagedDirectory {
     note: Option<EntryNote>,
 }
 
-/// A map from each time at which the command wrote something (by the node's clock) to the modification time that it
-/// gets on this machine, in nanoseconds since 1970.
+/// The local time for each time at which the command has written something, in nanoseconds since 1970.
 struct NewTimes(BTreeMap<u64, u64>);
 
 impl Staging {
@@ -77,8 +89,7 @@ impl Staging {
     ///
     /// If the archive is invalid, or cannot be written.
     pub fn fill(archive: impl Read, root: &Path) -> io::Result<Self> {
-        // The destination of a file may be a directory that other users cannot read, so the staging directory is
-        // private.
+        // A draft may belong in a directory that is closed to other users.
         let closed = Permissions::from_mode(OWNER_BITS);
         let directory = tempfile::Builder::new().prefix(STAGING_PREFIX).permissions(closed).tempdir_in(root)?;
         let lock = File::create(directory.path().join(LOCK))?;
@@ -130,19 +141,6 @@ impl Staging {
         self.arrival_ns
     }
 
-    /// Returns true if a local file with this modification time lies in a sent path, and has changed since the sending.
-    #[must_use]
-    pub fn is_newer_than_sent(&self, path: &Path, modified_ns: u64) -> bool {
-        let trees = self.trees.iter().filter(|tree| path.starts_with(tree.path()));
-        trees.map(|tree| tree.newest_ns).max().is_some_and(|newest_ns| modified_ns > newest_ns)
-    }
-
-    /// Returns the latest time that the file system can distinguish as earlier than `time_ns`.
-    #[must_use]
-    pub fn just_before(&self, time_ns: u64) -> u64 {
-        time_ns.saturating_sub(resolution_ns(self.arrival_ns))
-    }
-
     /// Keeps the local file that a returned one is about to replace. Returns the name of the backup.
     ///
     /// # Errors
@@ -172,14 +170,14 @@ impl Staging {
     }
 
     /// Creates the directories, and moves these files to their places. Existing files and symbolic links are replaced,
-    /// and existing directories keep their other files. The command's last write gets the time `newest_ns`.
+    /// and existing directories keep their other files. The command's last write gets the time of the arrival.
     ///
     /// # Errors
     ///
     /// If a name leads outside the directory, or cannot be written. No file is replaced then, unless the error comes
     /// from moving one.
-    pub fn commit(&self, files: &[&StagedFile], newest_ns: u64) -> io::Result<()> {
-        let new_times = self.new_times(newest_ns);
+    pub fn commit(&self, files: &[&StagedFile]) -> io::Result<()> {
+        let new_times = self.new_times();
         // Fetching some files again must not make a directory look newly built.
         let times = self.directory_times(&new_times, files.len() == self.files.len());
         let parents = files.iter().filter_map(|file| file.name.parent());
@@ -230,11 +228,12 @@ impl Staging {
         Ok(())
     }
 
-    /// Returns times up to `newest_ns` for the writes of the command, in their order.
-    fn new_times(&self, newest_ns: u64) -> NewTimes {
+    /// Returns times up to the arrival for the writes of the command, in their order.
+    fn new_times(&self) -> NewTimes {
         let notes = self.files.iter().map(|file| file.note).chain(self.directories.values().map(|it| it.note));
         let order = BTreeSet::from_iter(notes.flatten().filter(|note| note.is_new).map(|note| note.modified_ns));
-        let times = std::iter::successors(Some(newest_ns), |time| Some(self.just_before(*time)));
+        let step_ns = resolution_ns(self.arrival_ns);
+        let times = std::iter::successors(Some(self.arrival_ns), |time| Some(time.saturating_sub(step_ns)));
         NewTimes(order.into_iter().rev().zip(times).collect())
     }
 
@@ -261,14 +260,13 @@ impl NewTimes {
 }
 
 impl StagedFile {
-    /// Returns the short hash of the version that the command has received, if the file was sent.
+    /// Returns the version of the file that the command had received.
     #[must_use]
-    pub fn sent_version(&self) -> Option<u64> {
-        self.note?.sent
+    pub fn sent_version(&self) -> SentVersion {
+        self.note.map_or(SentVersion::Unknown, |note| note.sent.map_or(SentVersion::NotSent, SentVersion::Content))
     }
 
-    /// Gives the draft the permissions of the file that it replaces, and the group of its destination directory if that
-    /// has the setgid bit.
+    /// Gives the draft the permissions of the file that it replaces, and the group that its directory hands down.
     fn adapt_to(&self, destination: &Path) -> io::Result<()> {
         if let Some(Ok(parent)) = destination.parent().map(fs::metadata)
             && parent.mode() & SETGID != 0
@@ -316,7 +314,7 @@ fn wanted_mode(mode: u32, note: Option<EntryNote>) -> u32 {
 
 /// Returns the most permissions that a returned file or directory may get.
 fn mode_limit(mode: u32, note: Option<EntryNote>) -> u32 {
-    // Without a note, the umask of the node is unknown, so restrictive permissions may be intended.
+    // Without a note, the umask of the node is unknown, so a closed file may be meant to stay closed.
     let is_private = note.map_or(is_restricted(mode, COMMONLY_ALLOWED), |note| note.is_private);
     if is_private { mode | OWNER_BITS } else { MODE_BITS }
 }

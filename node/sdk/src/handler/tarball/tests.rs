@@ -42,7 +42,7 @@ fn unpack(archives: &[&[u8]], root: &Path) -> io::Result<Arc<Unpacked>> {
 /// Unpacks an archive as a client does.
 fn deliver(archive: impl Read, root: &Path) -> io::Result<()> {
     let staging = Staging::fill(archive, root)?;
-    staging.commit(&Vec::from_iter(staging.files()), staging.arrival_ns())
+    staging.commit(&Vec::from_iter(staging.files()))
 }
 
 fn time_of(root: &Path, name: &str) -> u64 {
@@ -354,11 +354,18 @@ fn a_returned_archive_tells_which_files_have_changed_since_they_were_sent() {
     let archive = pack_as(PackList::new(100).returned_from(Arc::new(unpacker.finish().unwrap())), node.path(), "kept");
     assert_eq!(tar::Archive::new(&archive[..]).entries().unwrap().map(Result::unwrap).count(), 1);
 
-    date("edited", sent + 4_000_000_000);
-    date("added/file", sent + 2_000_000_000);
+    date("edited", sent - 2_000_000_000);
+    date("added/file", sent - 4_000_000_000);
     let staging = Staging::fill(&archive[..], client.path()).unwrap();
-    let changed = staging.sent_trees()[0].changed_files(client.path());
-    assert_eq!(Vec::from_iter(changed.iter().map(|(_, name)| name)), ["added/file", "edited", "ahead"].map(Path::new));
+    let changed = || {
+        let files = staging.sent_trees()[0].changed_files(client.path()).unwrap();
+        Vec::from_iter(files.into_iter().map(|file| (file.path, file.is_added)))
+    };
+    assert_eq!(changed(), [(PathBuf::from("added/file"), true), (PathBuf::from("edited"), false)]);
+
+    // Without an unchanged file, the directory may be another one.
+    ["kept", "ahead"].iter().for_each(|name| fs::remove_file(client.path().join(name)).unwrap());
+    assert_eq!(changed(), [(PathBuf::from("edited"), false)]);
 }
 
 #[test]
@@ -368,7 +375,7 @@ fn a_backup_replaces_no_earlier_one_and_is_never_sent() {
         write(root.path(), "d/a", content, 0o644);
         let staging = Staging::fill(&forged(&[("d/a", EntryType::Regular)])[..], root.path()).unwrap();
         let backup = staging.back_up(&staging.files()[0]).unwrap();
-        staging.commit(&[&staging.files()[0]], staging.arrival_ns()).unwrap();
+        staging.commit(&[&staging.files()[0]]).unwrap();
         backup
     });
     assert_eq!(backups.map(|name| fs::read_to_string(root.path().join(name)).unwrap()), ["first", "second"]);

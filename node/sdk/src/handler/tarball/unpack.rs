@@ -17,7 +17,7 @@ use super::entries::{self, EntryContent, TarEntry};
 use super::hashing::HashingWriter;
 use super::note::EntryNote;
 use super::{
-    EXECUTE_BITS, MODE_BITS, OWNER_BITS, SECOND_NS, SentTree, close_everywhere, inner_name, modified_ns, resolution_ns,
+    EXECUTE_BITS, MODE_BITS, OWNER_BITS, SentTree, close_everywhere, inner_name, modified_ns, resolution_ns,
     set_modified, with_path,
 };
 use crate::handler::word::Word;
@@ -28,16 +28,15 @@ pub(crate) struct Unpacker<'a> {
     /// The names at or below which files are hashed.
     hashed: &'a [PathBuf],
     unpacked: Unpacked,
-    /// The top-level names that were sent separately, and not as a part of `.`. They stay when `.` is replaced by a
-    /// version without them.
+    /// The names at the top that were sent by themselves. They stay when `.` is replaced by a version without them.
     separately_sent: BTreeSet<OsString>,
     /// The directories that were sent with a modification time.
     directories: BTreeMap<PathBuf, u64>,
-    /// The sent paths whose times are known, by their names.
-    trees: BTreeMap<PathBuf, SentTree>,
+    /// The client's paths of the sent trees whose times are known, by their names.
+    trees: BTreeMap<PathBuf, Word>,
 }
 
-/// The information that a task's payload has about one of its archives.
+/// The facts that a command has about one of its archives.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Label<'a> {
     /// The name under which the sent path arrives.
@@ -48,7 +47,7 @@ pub(crate) struct Label<'a> {
     pub(crate) modified_ns: Option<u64>,
 }
 
-/// The description of a directory after all archives have been unpacked into it.
+/// The facts about a directory that is filled.
 #[derive(Debug, Default)]
 pub(crate) struct Unpacked {
     pub(crate) files: BTreeMap<PathBuf, UnpackedFile>,
@@ -66,8 +65,9 @@ pub(crate) struct Unpacked {
 /// A file as it was sent.
 #[derive(Debug)]
 pub(crate) struct UnpackedFile {
+    bytes: u64,
     modified_ns: u64,
-    /// The hash of its content, if the file is at or below one of the names to be hashed.
+    /// The hash of its content, if that was asked for.
     pub(crate) sha256: Option<[u8; 32]>,
 }
 
@@ -75,8 +75,8 @@ impl<'a> Unpacker<'a> {
     /// Begins to fill a directory that was just created, with all permissions that the umask allows. Hashes the
     /// files at or below the names in `hashed`.
     pub(crate) fn new(root: &'a Path, hashed: &'a [PathBuf]) -> io::Result<Self> {
-        let metadata = fs::metadata(root)?;
-        let (created_ns, allowed) = (modified_ns(&metadata), metadata.mode() & MODE_BITS);
+        let found = fs::metadata(root)?;
+        let (created_ns, allowed) = (modified_ns(&found), found.mode() & MODE_BITS);
         let unpacked = Unpacked { created_ns, allowed, ..Unpacked::default() };
         Ok(Self {
             root,
@@ -88,18 +88,14 @@ impl<'a> Unpacker<'a> {
         })
     }
 
-    /// Unpacks one archive. If it replaces a name, the earlier version of that name is removed first. Also records
-    /// which names are links to each other, and the newest modification time of the sent path.
+    /// Adds the files of an archive.
     pub(crate) fn add(&mut self, archive: impl Read, label: Label<'_>) -> io::Result<()> {
         let (mut replaced, mut top_level_names) = (None::<PathBuf>, BTreeSet::new());
-        let (mut newest_ns, mut link_groups) = (None, BTreeMap::<u64, Vec<PathBuf>>::new());
-        let (time_of, future_ns) = (
-            |note: Option<EntryNote>| note.map(|note| note.modified_ns).or(label.modified_ns),
-            self.unpacked.created_ns.saturating_add(SKEW_MAX_NS),
-        );
+        let (mut has_times, mut link_groups) = (false, BTreeMap::<u64, Vec<PathBuf>>::new());
+        let time_of = |note: Option<EntryNote>| note.map(|note| note.modified_ns).or(label.modified_ns);
         entries::for_each(archive, |entry| {
             if let TarEntry::Directory { name, note, .. } | TarEntry::File { name, note, .. } = &entry {
-                newest_ns = newest_ns.max(time_of(*note).filter(|time| *time < future_ns));
+                has_times |= time_of(*note).is_some();
                 if let Some(group) = note.and_then(|note| note.link_group) {
                     link_groups.entry(group).or_default().push(name.clone());
                 }
@@ -111,7 +107,7 @@ impl<'a> Unpacker<'a> {
                 }
             }
             match entry {
-                TarEntry::Replacement(name) => self.remove_earlier_version(replaced.insert(name)),
+                TarEntry::Replacement(name) => self.make_way(replaced.insert(name)),
                 TarEntry::Directory { name, mode, note } => {
                     self.create_directory(&name, mode)?;
                     self.directories.extend(note.map(|note| (name, note.modified_ns)));
@@ -124,15 +120,14 @@ impl<'a> Unpacker<'a> {
             self.separately_sent.extend(top_level_names);
         }
         self.unpacked.link_groups.extend(link_groups.into_values());
-        if let Some((name, newest_ns)) = replaced.or_else(|| inner_name(label.name?)).zip(newest_ns) {
+        if let Some(name) = replaced.or_else(|| inner_name(label.name?)).filter(|_| has_times) {
             let path = label.source.cloned().unwrap_or_else(|| Word(name.clone().into()));
-            self.trees.entry(name).or_insert(SentTree { path, newest_ns }).newest_ns = newest_ns;
+            self.trees.entry(name).or_insert(path);
         }
         Ok(())
     }
 
-    /// Sets the modification times of the files and directories. Times that are not before the creation of the
-    /// directory are moved back, in a way that keeps their order.
+    /// Gives the files and directories their times.
     pub(crate) fn finish(self) -> io::Result<Unpacked> {
         let Unpacked { files, created_ns, .. } = &self.unpacked;
         let (step, mut later) = (resolution_ns(*created_ns), *created_ns);
@@ -147,11 +142,19 @@ impl<'a> Unpacker<'a> {
         for (name, time) in sent_times {
             set_modified(&self.root.join(name), times[time]).map_err(with_path(name))?;
         }
-        Ok(Unpacked { trees: self.trees.into_values().collect(), ..self.unpacked })
+        let trees = self.trees.iter().map(|(name, path)| self.sent_tree(name, path)).collect();
+        Ok(Unpacked { trees, ..self.unpacked })
+    }
+
+    /// Describes the files at or below a name, which has this path on the client.
+    fn sent_tree(&self, top: &Path, path: &Word) -> SentTree {
+        let below = self.unpacked.files.range(top.to_owned()..);
+        let files = below.map_while(|(name, file)| Some((name.strip_prefix(top).ok()?, file.bytes, file.modified_ns)));
+        SentTree::new(path.clone(), files)
     }
 
     /// Removes the earlier version of a name. The empty name stands for `.`.
-    fn remove_earlier_version(&mut self, name: &Path) -> io::Result<()> {
+    fn make_way(&mut self, name: &Path) -> io::Result<()> {
         let Some(top) = name.iter().next() else {
             let names = fs::read_dir(self.root)?.map(|entry| Ok(entry?.file_name()));
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -177,7 +180,7 @@ impl<'a> Unpacker<'a> {
         match fs::metadata(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
             Err(error) => return Err(error),
-            Ok(metadata) if metadata.is_dir() => {
+            Ok(found) if found.is_dir() => {
                 fs::remove_dir_all(path)?;
                 self.directories.retain(|directory, _| !directory.starts_with(name));
             }
@@ -204,23 +207,17 @@ impl<'a> Unpacker<'a> {
             }
             File::create_new(&path)
         })?;
-        let sha256 = if self.hashed.iter().any(|hashed| name.starts_with(hashed)) {
+        let (bytes, sha256) = if self.hashed.iter().any(|hashed| name.starts_with(hashed)) {
             let mut out = HashingWriter::new(&mut file);
-            content.copy_to(&mut out)?;
-            Some(out.finish())
+            (content.copy_to(&mut out)?, Some(out.finish()))
         } else {
-            content.copy_to(&mut file)?;
-            None
+            (content.copy_to(&mut file)?, None)
         };
-        let time_ns = time_ns.map_or_else(|| file.metadata().map(|metadata| modified_ns(&metadata)), Ok)?;
+        let time_ns = time_ns.map_or_else(|| file.metadata().map(|found| modified_ns(&found)), Ok)?;
         if mode & EXECUTE_BITS != 0 {
             close_everywhere(file, &path)?;
         }
-        self.unpacked.files.insert(name, UnpackedFile { modified_ns: time_ns, sha256 });
+        self.unpacked.files.insert(name, UnpackedFile { bytes, modified_ns: time_ns, sha256 });
         fs::set_permissions(path, Permissions::from_mode(mode))
     }
 }
-
-/// Maximum time by which a client's clock is taken to be ahead, in nanoseconds. A later date is ignored when the newest
-/// time of a sent path is computed, because it would hide later edits to all other files.
-const SKEW_MAX_NS: u64 = 3600 * SECOND_NS;

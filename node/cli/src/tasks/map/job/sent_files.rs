@@ -55,7 +55,7 @@ pub(super) async fn upload_replacements(
     let names = BTreeSet::from_iter(names.filter_map(|sent| tarball::inner_name(Path::new(&sent.name.0))));
     let sources = files.send.iter().map(|path| source_of(path, &names)).collect::<Result<Vec<_>, _>>()?;
     if have_workspaces && commands.iter().all(|command| command.send.len() == command.send_names.len()) {
-        for source in sources.iter().filter(|source| !overlaps(&source.name(), &names)) {
+        for source in sources.iter().filter(|source| source.path().exists() && !overlaps(&source.name(), &names)) {
             job.output.warning(&replaces_nothing(source, &commands[0]));
         }
     }

@@ -1,0 +1,57 @@
+//! The files that commands have returned into a directory. They tell an unedited result from the user's own work.
+//!
+//! The result of a command that changes a file in place contains the user's work too. So a result is known only together
+//! with the version of the file that its command was sent.
+
+use std::cell::OnceCell;
+use std::collections::HashSet;
+use std::hash::{BuildHasher as _, RandomState};
+use std::path::{Path, PathBuf};
+
+use sdk::handler::tarball::SentVersion;
+
+use super::NAMES_MAX;
+use super::receipts::{Receipt, Receipts};
+
+/// The hashes of the name, the content and the sent version of each result.
+#[derive(Default)]
+pub(super) struct KnownResults {
+    /// The path of one file of receipts for the directory.
+    pub(super) receipts_path: Option<PathBuf>,
+    /// The results in all receipts for the directory. They are read when a local file first differs.
+    stored: OnceCell<HashSet<u64>>,
+    /// The results that this process has written.
+    own: HashSet<u64>,
+    hasher: RandomState,
+}
+
+impl KnownResults {
+    pub(super) fn add(&mut self, receipt: &Receipt) {
+        if self.own.len() >= NAMES_MAX {
+            self.own.clear();
+            self.stored.take();
+        }
+        self.own.extend(hashes(receipt, &self.hasher));
+    }
+
+    /// Returns true if a command that was sent this version of a file has returned this content.
+    pub(super) fn contains(&self, name: &Path, content: u64, sent: SentVersion) -> bool {
+        let hash = self.hasher.hash_one((name, content, sent));
+        self.own.contains(&hash) || (sent != SentVersion::Unknown && self.stored().contains(&hash))
+    }
+
+    fn stored(&self) -> &HashSet<u64> {
+        self.stored.get_or_init(|| {
+            let mut stored = HashSet::new();
+            if let Some(path) = &self.receipts_path {
+                Receipts::visit_directory(path, |receipt| stored.extend(hashes(receipt, &self.hasher)));
+            }
+            stored
+        })
+    }
+}
+
+fn hashes(receipt: &Receipt, hasher: &RandomState) -> Vec<u64> {
+    let written = receipt.files.iter().filter(|file| file.is_written);
+    written.map(|file| hasher.hash_one((file.name(), file.content, file.sent))).collect()
+}
