@@ -1,4 +1,4 @@
-"""An order as one task with steps. It goes on after any crash, and is refunded unless it reaches its end."""
+"""An order as one task with steps. It resumes after any crash, and is refunded unless it reaches its end."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Runs all patterns of this folder. Each is a program that starts a cluster of its own, and checks itself.
+"""Runs all patterns in this directory. Each is a program that starts a cluster of its own, and checks itself.
 
 Run it as `python3 examples/workflows`. Needs `tenure` in PATH or in TENURE_BINARY, and the Python package:
 `pip install ./clients/python`, or PYTHONPATH=clients/python/src.

@@ -7,7 +7,7 @@ import tenure
 from _checks import TIMEOUT
 from tenure import testing
 
-# Each of the three goes on only when the other two run as well.
+# Each of the three continues only when the other two run as well.
 TOGETHER = threading.Barrier(3, timeout=TIMEOUT)
 
 

@@ -1,4 +1,4 @@
-"""A deployment with a misspelt name. The order pauses without a refund, and goes on after the rollback."""
+"""A deployment with a misspelt name. The order pauses without a refund, and resumes after the rollback."""
 
 import subprocess
 import sys
@@ -48,6 +48,6 @@ if __name__ == "__main__":
             task.signal("address", "Rome")
             assert "adress" in status_when(task, lambda it: it.get("pause"))["pause"]["why"]
         with deployed(SHOP):
-            task.resume()  # Without this, it goes on within a minute.
+            task.resume()  # Without this, it resumes within a minute.
             assert task.result(TIMEOUT) == "shipped to Rome"
         assert client.counter("cents").value == 1900

@@ -1,4 +1,4 @@
-"""Steps with their own retries and time limit. The order catches their last errors, and goes on without them."""
+"""Steps with their own retries and time limit. The order catches their last errors, and continues without them."""
 
 import asyncio
 

@@ -52,7 +52,7 @@ def first_document(process: subprocess.Popen[str]) -> Any:
 
 @contextlib.contextmanager
 def started_nodes(binary: str, *flags: str) -> Iterator[list[Any]]:
-    """Start a cluster, and return its nodes, the master first. The programs in the block find it by themselves."""
+    """Start a cluster, and return its nodes, the master first. Programs in the block find it automatically."""
     for name in ("TENURE_NODES", "TENURE_TOKEN", "TENURE_CA"):
         os.environ.pop(name, None)
     with tempfile.TemporaryDirectory() as context:

@@ -1,4 +1,4 @@
-"""The functions for the tests of workers with processes. They leave their traces in the folder of the worker."""
+"""The functions for the tests of workers with processes. They leave their traces in the worker's directory."""
 
 import asyncio
 import contextlib

@@ -29,7 +29,7 @@ class RealCluster(unittest.TestCase):
         self.client = self.stack.enter_context(tenure.testing.cluster(*self.functions))
 
     def python(self, *words: str, wrapper: tuple[str, ...] = (), **options: Any) -> subprocess.Popen[bytes]:
-        """Start Python in the folder of the test."""
+        """Start Python in the test's directory."""
         return self.process([*wrapper, sys.executable, *words], **options)
 
     def process(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:

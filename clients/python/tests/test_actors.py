@@ -1,4 +1,4 @@
-"""Durable actors, with a real cluster that hosts those of the demo."""
+"""Durable actors, with a real cluster that hosts the demo's actors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Proxies that answer by themselves, silent nodes and slow lines."""
+"""Proxies that respond in place of a node, silent nodes and slow networks."""
 
 from __future__ import annotations
 

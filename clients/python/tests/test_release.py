@@ -1,4 +1,4 @@
-"""Callers and workers of earlier releases beside those of this one."""
+"""Callers and workers of earlier releases, together with this release."""
 
 from __future__ import annotations
 

@@ -56,7 +56,7 @@ class Shards(RealCluster):
             member.run(work)
         assert fences[0] < fences[1] and saved == [True] * 3 and shards.holders() == {}
 
-        # Shards that the application has not taken move at once.
+        # Shards that the application has not taken move immediately.
         large = self.client.shards("large", 4096)
         with large.join("a", ttl=60), large.join("b", ttl=60):
             assert any(sum(holder.value == "b" for holder in now.values()) == 2048 for now in large.watch(timeout=60))

@@ -196,7 +196,7 @@ def bounded_connections() -> Iterator[None]:
 
 @contextmanager
 def postgresql() -> Iterator[Callable[..., None]]:
-    """Run a server that listens only on a socket in its temporary folder, and yield its ``pg_ctl``."""
+    """Run a server that listens only on a socket in its temporary directory, and yield its ``pg_ctl``."""
     program = shutil.which("pg_ctl") or max(glob.glob("/usr/lib/postgresql/*/bin/pg_ctl"), default=None)
     assert program, "install the server of PostgreSQL"
     user = "nobody" if os.getuid() == 0 else None  # PostgreSQL does not run as root.

@@ -1,4 +1,4 @@
-"""A web service that hands work for the processor to workers. ``check.py`` runs it, and kills processes meanwhile.
+"""A web service that hands CPU-bound work to workers. ``check.py`` runs it, and kills processes meanwhile.
 
 tenure worker shop.py
 gunicorn --preload --workers 2 --threads 4 shop:application

@@ -1,4 +1,4 @@
-"""Facts for which released nodes and workers have no field, so that only a text or a number tells them."""
+"""Facts for which released nodes and workers have no field, so they are inferred from a message or a number."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from .errors import _UNKNOWN_PATH, TenureError
 
 
 def is_cluster_full(error: TenureError) -> bool:
-    """Return true if the cluster has reached its quota. A draining kind has the same code."""
+    """Return true if the cluster has reached its quota. A draining task type has the same error code."""
     return error.code == "quota" and "the cluster is full" in str(error)
 
 

@@ -1,7 +1,9 @@
-"""Waits for the ends of many tasks with few threads.
+"""Waits for many tasks to finish with few threads, and completes their futures.
 
-A request waits for the first end among a fixed group of tasks. New tasks get a request of their own at once, so their
-results do not wait for those of others. If that leaves many small groups, the smallest ones are merged.
+An executor may have 10,000 unfinished tasks, which is too many for one request each. So one long poll covers a *group*
+of up to ``GROUP_MAX`` tasks, and returns when any of them finishes. Newly added tasks get their own request
+immediately, so that their results need not wait for an earlier poll to return. If that leaves many small groups, the
+smallest ones are merged.
 """
 
 from __future__ import annotations
@@ -28,7 +30,7 @@ Group = dict[str, list["Future[Any]"]]
 
 
 class ReadFuture(Future[Any]):
-    """A future with its own way from the final status of a task to the result."""
+    """A future with its own function ``read``, which converts the final status of a task to the result."""
 
     def __init__(self, read: Callable[[Any], Any]) -> None:
         super().__init__()
@@ -44,7 +46,7 @@ class Ends:
         self._pinned: Ends | None = None
 
     def pinned(self) -> Ends:
-        """Return the ends for tasks of the present cluster: see :meth:`Transport.pinned`."""
+        """Return an instance that is pinned to the current cluster: see :meth:`Transport.pinned`."""
         http, pinned = self.http.pinned(), self._pinned
         if http is self.http:
             return self
@@ -58,18 +60,18 @@ class Ends:
 
 
 class _Watcher:
-    """The futures of one process. Its threads live only while there are any."""
+    """Polls for the tasks of one process. Its threads live only while there are unfinished futures."""
 
     def __init__(self, http: Transport) -> None:
         self.http = http
         self._changed = threading.Condition()
         #: The groups without a request, the most urgent one first.
         self._due: deque[Group] = deque()
-        #: The size of the group of each request, the oldest one first.
+        #: The requests in flight, the oldest first, each with the size of its group.
         self._asked: dict[Hangup, int] = {}
         self._threads = 0
         self._idle = 0
-        #: The time since which no node has answered.
+        #: The time since which no node has responded.
         self._failing: float | None = None
 
     def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
@@ -82,7 +84,7 @@ class _Watcher:
             self._thin_out()
 
     def _staff(self) -> None:
-        """Find a thread for the first group that is due."""
+        """Wake or start a thread for the first group that is due."""
         if self._idle:
             self._changed.notify()
         elif self._threads < THREADS_MAX:
@@ -90,7 +92,7 @@ class _Watcher:
             self._threads += 1
 
     def _thin_out(self) -> None:
-        """End some requests if there are too many. Their groups become due, and are merged."""
+        """Abort some requests if there are too many. Their groups become due again, and are merged."""
         small = sorted((one for one, size in self._asked.items() if size < GROUP_MAX // 4), key=self._asked.__getitem__)
         ended = small[: SMALL_MAX // 2] if len(small) >= SMALL_MAX else []
         if not ended and self._threads == THREADS_MAX and not self._idle:
@@ -119,7 +121,7 @@ class _Watcher:
             self._watch(group, wait, request)
 
     def _take(self) -> Group:
-        """Return the first groups that are due as one."""
+        """Remove the first groups that are due, and merge them into one of at most ``GROUP_MAX`` tasks."""
         group = self._due.popleft()
         while self._due and len(group) + len(self._due[0]) <= GROUP_MAX:
             for id, futures in self._due.popleft().items():
@@ -130,7 +132,7 @@ class _Watcher:
         return {id: futures for id, futures in group.items() if any(map(_is_open, futures))}
 
     def _watch(self, group: Group, wait: float, request: Hangup) -> None:
-        """Wait until tasks of a group have ended. End their futures, and remove them from the group."""
+        """Send one long poll for a group. Complete the futures of the finished tasks, and remove them from it."""
         begin, ends = time.monotonic(), {}
         try:
             ends = self._look(list(group), wait, request) if group else {}
@@ -140,7 +142,7 @@ class _Watcher:
         except Unavailable as error:
             failing = self._failing = self._failing or begin
             if time.monotonic() - failing < PATIENCE:
-                time.sleep(0.2)  # A node that restarts comes back, and the tasks go on without it.
+                time.sleep(0.2)  # A restarting node will come back, and the tasks continue without it.
             else:
                 ends = dict.fromkeys(group, error)
         with self._changed:
@@ -152,7 +154,7 @@ class _Watcher:
             time.sleep(len(group) * PAUSE_PER_TASK)
 
     def _look(self, ids: list[str], wait: float, request: Hangup) -> dict[str, Any]:
-        """Return the last view, or an error, of each of these tasks that has ended."""
+        """Return the final status, or an error, for each of these tasks that has finished."""
         try:
             path = f"/v1/tasks?ended={quote(','.join(ids), safe=',')}&wait={int(wait * 1000)}ms"
             page = self.http.send("GET", path, wait=wait, timeout=30.0, hangup=request).json()
@@ -174,11 +176,12 @@ def check_kind(view: Any, kind: str | None) -> None:
 
 
 def _is_open(future: Future[Any]) -> bool:
-    """Return true if a future has not ended. Each request asks this for a whole group, so it takes no lock."""
+    """Return true if a future is not done. Each request checks a whole group, so this takes no lock."""
     return future._state in (PENDING, RUNNING)
 
 
 def _settle(future: Future[Any], end: Any) -> None:
+    """Complete a future with the final status of its task, or with an error."""
     with suppress(InvalidStateError):  # It was cancelled.
         try:
             if isinstance(end, Exception):
@@ -190,13 +193,14 @@ def _settle(future: Future[Any], end: Any) -> None:
             future.set_result(result)
 
 
-#: Number of tasks in one request. It names them in its path.
+#: Maximum number of tasks in one request, which lists them in its URL.
 GROUP_MAX = 500
 
-#: Number of requests at the same time. A node waits for at most 65,536 tasks of all its clients.
+#: Maximum number of concurrent requests. A node waits for at most 65,536 tasks of all its clients.
 THREADS_MAX = 32
 
-#: Number of small groups at which some are merged, and the time in seconds in which their threads give them back.
+#: Number of small groups at which some are merged, and the time in seconds that their threads get to return them to the
+#: queue.
 SMALL_MAX = 8
 MERGE_PAUSE = 0.002
 
@@ -204,7 +208,7 @@ MERGE_PAUSE = 0.002
 WAIT = LONG_POLL
 TURN = 0.25
 
-#: Pause in seconds after an answer, for each task that is left. The next request costs the node work for each.
+#: Pause in seconds after a response, for each unfinished task. The next request costs the node work for each.
 PAUSE_PER_TASK = 0.00005
 
 #: Time in seconds for which a thread waits for new tasks. It keeps the connections of a dropped client open.

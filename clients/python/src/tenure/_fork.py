@@ -32,7 +32,7 @@ if hasattr(os, "register_at_fork"):
 
 
 def process() -> tuple[int, int]:
-    """Return a value that differs from that of every ancestor of this process.
+    """Return an identity of this process that differs from the identities of all its ancestors.
 
     The id alone may be used again. The count alone misses servers that fork in C, as uWSGI does.
     """
@@ -73,7 +73,7 @@ def ending_children() -> Iterator[None]:
 
 
 class OwnFuture(Future[T]):
-    """A future that a thread of this process ends. In a child, it has failed unless it had ended before the fork."""
+    """A future that only its own process can complete. After a fork, the child's copy fails unless it is done."""
 
     def __init__(self) -> None:
         self._process = process()
@@ -99,7 +99,7 @@ class OwnFuture(Future[T]):
         if self._process == process():
             return
         self._process = process()
-        # The waiters and the callbacks are those of the parent.
+        # The waiters and the callbacks belong to the parent.
         vars(self).update(_waiters=[], _done_callbacks=[])
         if self.cancelled():
             self._state = CANCELLED_AND_NOTIFIED

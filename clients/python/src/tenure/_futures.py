@@ -1,4 +1,4 @@
-"""Many tasks with the same options, for an executor and for ``Client.map``."""
+"""Submits many tasks with the same options and returns their futures, for an executor and for ``Client.map``."""
 
 from __future__ import annotations
 

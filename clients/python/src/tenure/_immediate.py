@@ -62,7 +62,7 @@ class LocalRunner:
         def finish(coroutine: Coroutine[Any, Any, Any]) -> Any:
             return asyncio.run_coroutine_threadsafe(coroutine, loop).result()
 
-        # Many runs at once would occupy all threads of the loop, which the code of their steps needs.
+        # Many concurrent runs would occupy all threads of the loop, which the code of their steps needs.
         thread = ThreadPoolExecutor(1, thread_name_prefix="tenure-test")
         running = thread.submit(copy_context().run, work, finish)
         thread.shutdown(wait=False)

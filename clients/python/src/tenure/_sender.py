@@ -1,4 +1,10 @@
-"""The futures of an executor, and the thread that submits their tasks and acknowledges their results."""
+"""The futures of an executor, and the thread that submits their tasks and acknowledges their results.
+
+``Executor.submit`` only queues a task here, and returns its future. A background thread sends the queued tasks in
+batches, and passes their ids to :mod:`._ends`, which waits for the results. The thread also *acknowledges* each
+received result, which allows the cluster to evict the task's record early. If the cluster is full, the thread waits and
+retries.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +38,7 @@ T = TypeVar("T")
 
 
 class TaskFuture(OwnFuture[T]):
-    """The future of a task. Only the cluster knows if it has begun, so ``cancel`` and ``running`` ask it."""
+    """The future of a task. Only the cluster knows if the task has started, so ``cancel`` and ``running`` ask it."""
 
     def __init__(self, sender: Sender, kind: str, function: TaskFunction[Any, Any] | None) -> None:
         super().__init__()
@@ -44,9 +50,10 @@ class TaskFuture(OwnFuture[T]):
         self._id: str | None = None
         #: True from the moment at which its submission may have reached a node.
         self._is_sent = False
-        #: True if it should be cancelled unless it has begun.
+        #: True if the task should be cancelled unless it has started.
         self._is_unwanted = False
-        # There are many ways to wait for a future, so a task lends its slot as long as it has open ones.
+        # If this code runs in a task, that task lends its slot while it has unfinished futures. There are too many ways
+        # to wait for a future to detect the wait itself.
         self._wait = Wait()
         if self._wait.is_reported:
             self.add_done_callback(self._wait.end)
@@ -97,7 +104,7 @@ class TaskFuture(OwnFuture[T]):
             self._sender.forget(self)  # A shutdown waits for the callbacks, too.
 
     def _drop(self) -> None:
-        """Note that the task will never run. This also wakes ``wait`` and ``as_completed``."""
+        """Mark the future as cancelled, since its task will never run. This wakes ``wait`` and ``as_completed``."""
         super().cancel()
         with self._condition:
             if self._state == CANCELLED:
@@ -105,25 +112,28 @@ class TaskFuture(OwnFuture[T]):
 
 
 class Sender:
-    """The tasks that one process has given to an executor."""
+    """Submits the tasks that one process has given to an executor, and tracks their futures."""
 
     def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
+        #: The waiter and the transport for new tasks. They follow ``tenure dev`` if it restarts as another cluster.
         self._for_new = ends
-        #: The ends and the transport for the tasks that are recorded, pinned to their cluster.
+        #: The same for the tasks that are already submitted. They stay with the cluster that has recorded these tasks.
         self._ends = ends
         self._unserved = Unserved()
         self._on_end = on_end
         self._is_forked = is_forked
         self._process = process()
         self._changed = threading.Condition()
+        #: The futures whose tasks wait to be submitted, each with the description of its task.
         self._new: deque[tuple[TaskFuture[Any], dict[str, Any]]] = deque()
-        #: The futures that have not ended, the oldest first.
+        #: All futures that are not done, the oldest first.
         self._open: dict[TaskFuture[Any], None] = {}
-        #: Those of them that are being submitted.
+        #: The futures whose tasks are being submitted.
         self._batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         #: The tasks whose results this process has, and has not acknowledged yet.
         self._received: list[str] = []
-        #: Those whose acknowledgement has failed, as before the end of an upgrade. It is repeated if room is short.
+        #: The tasks whose acknowledgement has failed, for example during an upgrade. It is retried if the cluster is
+        #: full.
         self._refused: deque[str] = deque(maxlen=REFUSED_MAX)
         self._acknowledge_at = 0.0
         self._warn_at = 0.0
@@ -156,7 +166,7 @@ class Sender:
         return future
 
     def withdraw(self, futures: Iterable[TaskFuture[Any]], *, wait: bool = False) -> None:
-        """Cancel those of these futures whose tasks have not begun.
+        """Cancel each of these futures whose task has not started.
 
         For a task that is being submitted, this happens afterwards, and ``wait`` waits for it.
         """
@@ -183,7 +193,7 @@ class Sender:
                 self._changed.notify_all()
 
     def acknowledge(self, id: str) -> None:
-        """Let the record of a task give way when the cluster is short of room."""
+        """Queue an acknowledgement, which lets the cluster evict the task's record when its quota is nearly full."""
         with self._changed:
             self._received.append(id)
             if len(self._received) == 1:
@@ -213,7 +223,7 @@ class Sender:
             self._changed.release()
 
     def stop_tasks(self) -> None:
-        """Cancel the tasks of all futures, also those that run."""
+        """Cancel the tasks of all futures, including the running ones."""
         with self._changed:
             ids = [future._id for future in self._open if future._id is not None]
         for id in ids:
@@ -295,7 +305,7 @@ class Sender:
             self._acknowledge_at = time.monotonic() + GATHERING
 
     def _acknowledge(self, ids: list[str]) -> list[str]:
-        """Send acknowledgements until one request fails, and return those that are left."""
+        """Send acknowledgements until a request fails, and return the ids that were not acknowledged."""
         for first in range(0, len(ids), GROUP_MAX):
             body = {"tasks": ids[first : first + GROUP_MAX]}
             try:
@@ -317,6 +327,7 @@ class Sender:
         time.sleep(min(max(now - begin, GATHERING), PAUSE_MAX))
 
     def _take(self) -> dict[TaskFuture[Any], dict[str, Any]]:
+        """Remove the next batch from the queue, and skip the cancelled futures."""
         batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         size = 0
         while self._new and len(batch) < GROUP_MAX:
@@ -331,6 +342,7 @@ class Sender:
         return batch
 
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
+        """Submit a batch, and retry for as long as the cluster is full."""
         http, begin = self._for_new.http, time.monotonic()
         while batch:
             body, parent = {"tasks": [*batch.values()]}, next(iter(batch))._parent
@@ -352,7 +364,7 @@ class Sender:
         return None
 
     def _pin(self) -> None:
-        """Use the cluster that has just answered. If it is a new one, the old results need no acknowledgement."""
+        """Switch to the cluster that has just responded. If it is new, the old results need no acknowledgement."""
         ends = self._for_new.pinned()
         if ends is not self._ends:
             with self._changed:
@@ -361,6 +373,7 @@ class Sender:
                 self._refused.clear()
 
     def _refuse(self, batch: dict[TaskFuture[Any], dict[str, Any]], error: Exception) -> None:
+        """Fail the futures of a batch, or submit their tasks one by one to find the task that has caused the error."""
         if isinstance(error, Unavailable) or len(batch) == 1:
             _fail(batch, error)
         else:  # The error may concern a single task.
@@ -368,6 +381,7 @@ class Sender:
                 self._submit({future: new})
 
     def _watch(self, futures: dict[str, TaskFuture[Any]]) -> None:
+        """Give the futures the ids of their recorded tasks, and start to wait for the results."""
         with self._changed:
             for id, future in futures.items():
                 future._id = id
@@ -414,10 +428,10 @@ REASON = "its future was cancelled"
 #: Size of the inputs and headers in one request above which no further task is added.
 BATCH_BYTES = 512 * 1024
 
-#: Seconds in which acknowledgements are gathered. Each request is an entry of the log.
+#: Time in seconds for which acknowledgements are collected, because each request is an entry in the log.
 GATHERING = 0.05
 
-#: Seconds for which the end of the program waits for them.
+#: Time in seconds for which the program waits for the last acknowledgements when it exits.
 LAST_ACKNOWLEDGEMENTS = 2.0
 
 #: Number of failed acknowledgements that are kept. The records of older ones stay until they expire.

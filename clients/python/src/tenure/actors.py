@@ -99,14 +99,14 @@ class Actor:
         timeout: float | timedelta | None,
     ) -> Any:
         timeout_ms = millis(self._http.timeout if timeout is None else timeout)
-        # A key must outlast the repetitions of this request. A random one is of no use after them.
+        # An idempotency key must outlast the retries of this request. A random key is of no use after them.
         keep_ms = min(timeout_ms + millis(LATE_REQUEST), millis(KEEP_MAX))
         if once is not None:
             keep_ms = max(keep_ms, millis(KEEP if keep is None else keep))
         elif keep is not None:
             raise Invalid("`keep` requires an idempotency key", code="usage", hint="give `once`, too")
         new = {"message": message, "once": uuid.uuid4().hex if once is None else once, "keep_ms": keep_ms}
-        # The cluster stores and limits this very text, so it is compact.
+        # The cluster stores exactly this JSON and limits its size, so it is compact.
         body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         path, headers = f"{self._path}/{verb}", {"Content-Type": "application/json"}
         # A random key stays after a failure, or a late copy of the request could still take effect.
@@ -231,7 +231,7 @@ def _part(what: str, name: str) -> str:
     return escape(name)
 
 
-#: The default and the longest time for which the cluster stores a once key.
+#: The default and the longest time for which the cluster stores an idempotency key.
 KEEP = timedelta(hours=1)
 KEEP_MAX = timedelta(days=30)
 

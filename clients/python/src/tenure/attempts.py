@@ -273,9 +273,11 @@ class Attempt(StepMethods):
 
 
 class Settling:
-    """Surrounds a function, and raises the ending of its attempt in place of any other outcome.
+    """A context manager around a task function that decides how its attempt ends.
 
-    A mistake becomes a pause. After an ending of the class ``absorbs``, the block ends without an error.
+    If a step has ended the attempt, for example with a suspension, that exception is raised in place of whatever the
+    function returns or raises. A programming mistake becomes a pause. After an exception of the class ``absorbs``, the
+    block ends without an error.
     """
 
     __slots__ = ("_absorbs", "_attempt")
@@ -285,7 +287,7 @@ class Settling:
         self._absorbs = absorbs
 
     def __enter__(self) -> None:
-        STEP.set(STEP.get(None))  # This tells the context of the function from that of a new thread.
+        STEP.set(STEP.get(None))  # This distinguishes the function's context from a new thread's.
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
         state = self._attempt._state
@@ -341,7 +343,7 @@ def current() -> Attempt:
 
 
 def _may_work_for_task() -> bool:
-    """Return true in a program that a worker has started, and in a thread beside a worker of the application."""
+    """Return true in a program that a worker has started, or in any non-main thread of a process with a worker."""
     return STARTED_BY in os.environ or (bool(RUNNERS) and threading.current_thread() is not threading.main_thread())
 
 
@@ -370,7 +372,7 @@ class Wait:
 
     @property
     def is_reported(self) -> bool:
-        """True if an attempt waits, which needs the name of the task from the start."""
+        """True if the wait belongs to an attempt, which must report the id of the awaited task from the start."""
         return self._state is not None
 
     def name(self, task: str) -> None:

@@ -204,8 +204,8 @@ class Client:
             client.signal_with_start(digest.with_args("ann"), "event", event, key="digest-ann")
 
         ``kind`` is a :class:`tenure.Call`, or a function or task type without arguments. Its arguments and the options,
-        which are those of :func:`tenure.task`, apply only if a task is started. ``name``, ``value`` and ``id`` are the
-        same as for :meth:`tenure.Task.send`. This needs cluster version 10.
+        which are the same as for :func:`tenure.task`, apply only if a task is started. ``name``, ``value`` and ``id``
+        are the same as for :meth:`tenure.Task.send`. This needs cluster version 10.
         """
         if not key:
             raise ValueError("`key` cannot be empty, because it identifies the task that gets the signal")

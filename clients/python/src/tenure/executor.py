@@ -53,7 +53,7 @@ class Executor(BaseExecutor):
         # Ctrl-C reaches no worker, so the tasks that wait would all run.
         self.shutdown(cancel_futures=isinstance(error, KeyboardInterrupt))
 
-    # The result of an `async` function is that of its coroutine.
+    # The result of an `async` function is the result of its coroutine.
     @overload
     def submit(self, fn: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Future[T]: ...
 

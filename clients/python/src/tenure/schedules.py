@@ -98,7 +98,7 @@ class Schedules:
 
     def run(self, name: str) -> Task:
         """Submit the schedule's task immediately."""
-        # Without an answer, the task may run. A second one could run beside it, so this is not repeated.
+        # This is not retried: without a response, the task may be running, and a second one could run beside it.
         return Task(self._ends, self._http.send("POST", f"{_path(name)}/run").json()["id"])
 
     def pause(self, name: str) -> Schedule:

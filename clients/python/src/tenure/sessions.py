@@ -39,7 +39,7 @@ class Session:
     ) -> None:
         self._on_end = on_end
         self._process = process()
-        # A session that nobody knows, because the answer was lost, expires.
+        # If the response is lost, the unused session simply expires.
         reply = http.send("POST", "/v1/sessions", {"ttl_ms": millis(ttl), "label": label}, repeatable=True)
         self._http = SessionTransport(http, reply)
         opened = reply.json()
@@ -92,7 +92,7 @@ class Session:
         self._on_end(self)
 
     def close(self) -> None:
-        """End the session. If no node responds, this goes on in the background until the session would have expired."""
+        """End the session. If no node responds, this is retried in the background until the session would expire."""
         if self._is_open():
             self._abandon()
             if not self._try_to_end():
@@ -113,7 +113,7 @@ class Session:
             time.sleep(RETRY_PAUSE)
 
     def _release(self, claim: str) -> None:
-        """Release the claim at this path. If no node responds, this goes on in the background."""
+        """Release the claim at this path. If no node responds, this is retried in the background."""
         request = partial(self._http.send, "DELETE", f"{claim}?session={self.id}", repeatable=True)
         try:
             if self._is_open():
@@ -176,7 +176,7 @@ class Session:
                     self._denial = error.message if error.code in ("unauthorized", "forbidden") else None
                     self._until = 0.0
                     break
-            except Exception:  # An answer that is not understood says nothing about the session.
+            except Exception:  # A response that is not understood says nothing about the session.
                 pass
             self._sleep(pause)
         self._ended.set()
@@ -194,7 +194,8 @@ class Guard:
     the option ``wait`` allows. Any other entry into a guard that is in use raises :class:`RuntimeError`.
     """
 
-    #: True if the holder is expected to go on until the loss, so that a reported loss is not an error.
+    #: True for a leadership or a membership, which is normally held until it is lost. A loss that the guard has already
+    #: reported is then not an error.
     _is_role = False
     #: False if a further claim would get something else, such as the next item of a queue.
     _is_reusable = True
@@ -209,6 +210,7 @@ class Guard:
         owns_session: bool = True,
     ) -> None:
         self._owns_session = owns_session
+        #: The kind and the name of the primitive, such as ``lock jobs``. The HTTP API calls a primitive a "right".
         self._right: str = claim["right"]
         kind, _, name = self._right.partition(" ")
         self._title = printable(f"the {kind} `{name}`")
@@ -316,7 +318,7 @@ class Guard:
         return self._is_released or not (self.session._is_open() if self._owns_session else self.session._is_own())
 
     def _was_held(self) -> bool:
-        """Return true if the right has lasted until now."""
+        """Return true if the primitive has been held until now."""
         is_valid = self._lease() > 0.0
         # An operator may have ended the session. And a session may outlast the time that is certain here.
         try:
@@ -432,7 +434,7 @@ def _watch(session: Session, claim: str, fence: int, ended: Flag) -> None:
 
 LOSS_HINT = "another program may have held it meanwhile; if your code holds the GIL for a long time, increase `ttl`"
 
-#: Time in seconds for which the end of a block waits for the word of the cluster.
+#: Time in seconds for which the end of a block waits for the cluster to confirm that the primitive is still held.
 CHECK_TIMEOUT = 2.0
 
 #: Time in seconds within which a thread that waits for its turn at a guard notices that the client was closed.

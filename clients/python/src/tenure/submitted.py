@@ -266,7 +266,7 @@ class Task(Generic[R_co]):
 
 
 def _obstacle(view: Mapping[str, Any]) -> str:
-    """Return the words for the step at which a task waits or pauses."""
+    """Describe the step at which a task waits or pauses, for an error message."""
     if view.get("pause"):
         return f": {printable(view['pause']['why'])}"
     return f" for `{printable(view['waits_for']['name'])}`" if view.get("waits_for") else ""

@@ -113,7 +113,7 @@ class TaskFunction(Generic[P, R_co]):
         # Like a function, it is pickled by its name.
         return self._origin.name
 
-    # The result of an `async` function is that of its coroutine.
+    # The result of an `async` function is the result of its coroutine.
     @overload
     def with_args(self: TaskFunction[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs) -> Call[T]: ...
 
@@ -386,7 +386,7 @@ class _Origin:
         return "<" not in self.name
 
     def is_rival(self, other: _Origin) -> bool:
-        """Return true if the other function is in another module or class, or has another name."""
+        """Return true if two different functions compete for a task type: their modules, classes or names differ."""
         return self.is_namesake(other) or (self.name != other.name and self.has_path and other.has_path)
 
     def is_namesake(self, other: _Origin) -> bool:

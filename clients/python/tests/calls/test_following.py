@@ -83,7 +83,7 @@ class Following(RealCluster):
             for other in (self.client.submit(call, at_most_once=True), self.client.submit("thumb", 1, 2, 3)):
                 self.assertRaisesRegex(tenure.TaskFailed, "does not fit", other.result, 60)
             self.until(lambda: task.status().get("pause"))
-        with suppress(tenure.Conflict):  # The pause also ends by itself.
+        with suppress(tenure.Conflict):  # The pause also ends automatically.
             task.resume()
         assert task.result(60) == Path("a/b5")
 

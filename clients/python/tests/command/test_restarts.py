@@ -1,4 +1,4 @@
-"""Clients and workers that have found ``tenure dev`` by themselves, when it restarts."""
+"""Clients and workers that have found ``tenure dev`` automatically, when it restarts."""
 
 from __future__ import annotations
 

@@ -100,7 +100,7 @@ def _draw(dice, leaves, depth):
 
 
 def described(value):
-    """Return a text that differs if two values or any of their types differ."""
+    """Return a string that differs if two values or any of their types differ."""
     if isinstance(value, (pandas.DataFrame, pandas.Series)):
         return f"{value!r} {value.dtypes!r} {value.index!r}"
     if isinstance(value, BaseModel):

@@ -1,4 +1,4 @@
-"""Annotated values between this package and that of release 0.9.0."""
+"""Annotated values between this package and release 0.9.0."""
 
 import os
 import subprocess

@@ -1,4 +1,4 @@
-"""Functions that use threads, programs and decorators. They leave their traces in the folder of the worker."""
+"""Functions that use threads, programs and decorators. They leave their traces in the worker's directory."""
 
 import asyncio
 import contextvars

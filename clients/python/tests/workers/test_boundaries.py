@@ -1,4 +1,4 @@
-"""A worker at the boundaries of steps: drains, leases, restarts, and functions that go on after a wait."""
+"""A worker at the boundaries of steps: drains, leases, restarts, and functions that continue after a wait."""
 
 from __future__ import annotations
 

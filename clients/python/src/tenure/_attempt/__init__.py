@@ -1,1 +1,1 @@
-"""The inside of an attempt, which the worker and the engine of steps share."""
+"""The internal state of an attempt, which the worker and the workflow engine share."""

@@ -1,4 +1,4 @@
-"""The attempt of the calling code."""
+"""The context variable that tells code which attempt it runs in."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The coroutines of step methods that a function has made, so that a forgotten ``await`` cannot skip a step."""
+"""Detects a forgotten ``await`` on a step method, which would otherwise skip the step silently."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from ..errors import Mistake
 
 
 class Coroutines:
-    """The coroutines that have not begun, each with a description of its call. Any thread may use it."""
+    """The step coroutines that have not started, each with a description of its call. Any thread may use this."""
 
     __slots__ = ("_calls", "_limit")
 
@@ -30,6 +30,7 @@ class Coroutines:
             self._prune()
 
     def refuse_unawaited(self) -> None:
+        """Raise :class:`Mistake` if a step coroutine was created, but was neither awaited nor scheduled."""
         if self and asyncio._get_running_loop():
             for scheduled in _scheduled():
                 self._calls.pop(scheduled, None)
@@ -44,7 +45,10 @@ class Coroutines:
 
 
 def _scheduled() -> Iterator[Any]:
-    """Yield the coroutines that asyncio tasks are about to begin, or have as arguments. A branch may be left behind."""
+    """Yield the coroutines that asyncio tasks are about to start, or have received as arguments.
+
+    These do not count as forgotten, because a workflow may finish without waiting for one of its branches.
+    """
     for task in asyncio.all_tasks():
         coroutine = task.get_coro()
         coroutine = getattr(coroutine, "_coroutine", coroutine)  # The loop of a worker wraps it.
@@ -53,5 +57,5 @@ def _scheduled() -> Iterator[Any]:
             yield from filter(inspect.iscoroutine, inspect.getcoroutinelocals(coroutine).values())
 
 
-#: The number of coroutines that are kept without a look at their states.
+#: The number of coroutines that are kept before the started ones are pruned.
 PRUNE_MIN = 16

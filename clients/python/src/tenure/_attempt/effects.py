@@ -1,4 +1,4 @@
-"""The changes that are written together with a result, or with the value of a step."""
+"""Effects: the changes to keys and counters that are committed together with a result or a step's value."""
 
 from __future__ import annotations
 
@@ -21,11 +21,14 @@ class Effects:
         self.of_result: list[dict[str, Any]] = []
         #: The keys that effects have named.
         self._keys: set[str] = set()
-        #: The process that may add effects. There is none once the result is made.
+        #: The process that may add effects, or ``None`` after :meth:`seal`.
         self._collector: tuple[int, int] | None = process()
 
     def add(self, effect: dict[str, Any], *, must_arrive: bool) -> bool:
-        """Add an effect to the present step, or else to the result. Return false if it must arrive, and cannot."""
+        """Add an effect to the current step, or else to the result.
+
+        With ``must_arrive``, returns false if the effect could not be committed: after :meth:`seal`, or in a fork.
+        """
         with self._lock.get():
             if must_arrive and self._collector != process():
                 return False

@@ -1,4 +1,4 @@
-"""The end of an attempt that a step has decided."""
+"""The early end of an attempt, for example when a step suspends its workflow or exceeds its time limit."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Ending:
     def __init__(self, lock: PerProcess[threading.Lock]) -> None:
         self._lock = lock
         self.error: BaseException | None = None
-        #: The time of the lease clock at which the worker stops a function that goes on.
+        #: The time, as a value of ``now()``, at which the worker stops the function if it is still running.
         self.stop_at: float | None = None
 
     def note(self, error: BaseException) -> None:
@@ -26,10 +26,10 @@ class Ending:
                 self.error = error
 
     def stop_within(self, seconds: float) -> None:
-        """Bound the time that the function has left, if the attempt ends."""
+        """Limit the time that the function has left, if the attempt is ending."""
         if self.error is not None:
             self.stop_at = min(self.stop_at or float("inf"), now() + seconds)
 
     def is_overdue(self) -> bool:
-        """Return true if that time has passed."""
+        """Return true if the function has used up the time that it had left."""
         return self.stop_at is not None and self.stop_at <= now()

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 class Host:
-    """A worker, or a test without a cluster. The defaults are those for a function that was called directly."""
+    """The interface to a worker, or to a test without a cluster. The defaults suit a direct call of a function."""
 
     def save(self, state: Any) -> None:
         """Store a checkpoint."""
@@ -34,7 +34,7 @@ class Host:
         return True
 
     def is_draining(self) -> bool:
-        """Return true if the task should go on at another worker."""
+        """Return true if the task should continue on another worker."""
         return False
 
     def has_retry(self, attempt: Attempt) -> bool:
@@ -42,14 +42,14 @@ class Host:
         return False
 
     async def prefetch_retry(self, attempt: Attempt) -> None:
-        """Fetch the answer of :meth:`has_retry`, so that it does not block the event loop."""
+        """Fetch the result of :meth:`has_retry` in advance, so that it does not block the event loop."""
 
     def open_steps(self, attempt: Attempt) -> Workflow | None:
         """Return the steps of the task. This is called at their first use, so that other tasks pay nothing."""
         return None
 
     def pass_time(self, names: Sequence[str], seconds: float) -> None:
-        """Let the events happen that these steps have awaited for so long. In a cluster, they happen by themselves."""
+        """Simulate the events that these steps have awaited for ``seconds``. A real cluster needs no simulation."""
 
     def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
         """Return the asyncio tasks that the function has started."""

@@ -29,13 +29,13 @@ class Assignment(NamedTuple):
     input: tuple[bytes, Header | None] = (b"", None)
     #: True if the task has steps already, or is the child or the undo task of a step.
     is_in_workflow: bool = False
-    #: The beginning of the keys of its steps, unless that is the once key.
+    #: The prefix of its steps' idempotency keys, unless that is the task's own idempotency key.
     steps_key: str | None = None
-    #: True if the task can go on at another worker.
+    #: True if the task may run again on another worker, which means that it is not at-most-once.
     may_repeat: bool = False
     #: True for the undo task of a step.
     undoes_step: bool = False
-    #: The ``task`` and the name of that ``step``. A cluster before version 10 does not tell them.
+    #: The ``task`` and the ``step`` that it undoes. A cluster before version 10 does not send them.
     undoes: Mapping[str, str] | None = None
     #: The end of the attempt's time limit, as a value of ``now()``.
     deadline: float = math.inf
@@ -59,7 +59,7 @@ class State:
         self.users: set[int] = set()
         #: True if the message of a failure has the import path of the error's class, which Django's results need.
         self.qualifies_errors = False
-        #: True if the record of the done task may go early when the cluster is short of room.
+        #: True if the cluster may evict the record of the done task early when its quota is nearly used up.
         self.gives_way = False
         self._arguments: tuple[list[Any], dict[str, Any]] | None = None
 
@@ -69,11 +69,11 @@ class State:
 
     @property
     def pauses_at_mistakes(self) -> bool:
-        """True if a failure could undo steps."""
+        """True if a :class:`Mistake` pauses the task instead of failing it, because a failure could undo steps."""
         return self.steps.are_stored or self.assignment.is_in_workflow
 
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """Return the arguments, or raise :class:`Fatal`. They are decoded late, since a hook may prepare that."""
+        """Return the arguments, or raise :class:`Fatal`. They are decoded lazily, as a hook may prepare for that."""
         if self._arguments is None:
             function = self.assignment.function
             self._arguments = function._arguments(*self.assignment.input) if function else ([], {})
@@ -89,7 +89,7 @@ class State:
             return (), {}
 
     def shown_result(self) -> Any:
-        """Return the result in the same way."""
+        """Return the result for hooks, without the envelope of a framework."""
         function = self.assignment.function
         unwrap = function._shown_result if function else None
         return unwrap(self.result) if unwrap and self.result is not None else self.result

@@ -1,4 +1,4 @@
-"""The steps of an attempt whose code runs, and the way to their engine."""
+"""Tracks which steps of an attempt are running, and holds the workflow engine that stores them."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class RunningStep:
     #: The thread that has begun it.
     thread: int = field(default_factory=threading.get_ident)
     effects: list[dict[str, Any]] = field(default_factory=list)
-    #: A rule that its code has broken. The step then stores nothing.
+    #: A rule of workflows that the step's code has broken. The step then stores nothing.
     mistake: Mistake | None = None
 
 
@@ -42,7 +42,7 @@ class Steps:
 
     __slots__ = ("_lock", "are_stored", "coroutines", "root", "running", "workflow")
 
-    #: Makes the engine for one operation, if the host has none.
+    #: Creates an engine for a single operation, if the host has no engine.
     single: ClassVar[Callable[[Attempt], Workflow]]
 
     def __init__(self, lock: PerProcess[threading.Lock]) -> None:
@@ -87,7 +87,10 @@ class Steps:
             STEP.reset(outer)
 
     def present(self) -> RunningStep | None:
-        """Return the step of the calling code. A thread without a context belongs to the only one that runs."""
+        """Return the step that the calling code runs in.
+
+        A thread without a context is taken to belong to the only running step. If several run, that is a mistake.
+        """
         try:
             return step if (step := STEP.get()) in self.running else None
         except LookupError:

@@ -38,5 +38,6 @@ class Waits:
         return tuple(f"t{number}" for number in numbers[:TASKS_MAX])
 
 
-#: Number of awaited tasks that a worker is told of, about once a second. Later ones are unlikely to have begun.
+#: Maximum number of awaited tasks that are reported to the worker, about once a second. Later ones are unlikely to have
+#: started.
 TASKS_MAX = 4096

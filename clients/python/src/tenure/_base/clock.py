@@ -9,5 +9,5 @@ _CLOCK: int | None = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTO
 
 
 def now() -> float:
-    """Return the time in seconds. It counts a suspend of the machine, and is the same in all of its processes."""
+    """Return the time in seconds. It advances during a suspend, and is the same in all processes of the machine."""
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)

@@ -1,4 +1,4 @@
-"""Looks through the decorators of a function."""
+"""Inspects decorators: finds the function inside a wrapper, and tells whether the wrapper changes its arguments."""
 
 from __future__ import annotations
 

@@ -53,7 +53,7 @@ class Flag(threading.Event):
 
 
 def spans(lease: Lease, timeout: float | None) -> Iterator[float]:
-    """Yield times to wait, in seconds, until a lease or the timeout has ended."""
+    """Yield the durations of successive waits, in seconds, until the lease or the timeout has ended."""
     end = math.inf if timeout is None else now() + timeout
     while (span := min(lease(), end - now(), SPAN_MAX)) > 0:
         yield span
@@ -72,7 +72,8 @@ class _Run:
 async def run_during(lease: Lease, ended: Flag, work: Awaitable[T], loss: Exception, held: object) -> T:
     """Return the result of ``work``. If the lease is about to end, cancel the work, wait for it, and raise ``loss``.
 
-    Work that has called :func:`give_up` for ``held`` has ended the lease itself, and is not cancelled.
+    ``held`` is the lock or other object that the lease protects. If the work itself releases it (see :func:`give_up`),
+    the work is not cancelled.
     """
     run = _Run(held)
     outer = _ENCLOSING.set((*_ENCLOSING.get(), run))
@@ -98,7 +99,7 @@ async def run_during(lease: Lease, ended: Flag, work: Awaitable[T], loss: Except
 
 
 def give_up(held: object) -> None:
-    """Note that the caller is about to release ``held``. This exempts only the work to which the caller belongs."""
+    """Record that the caller is about to release ``held``, so that the work that it belongs to is not cancelled."""
     runs = list(_ENCLOSING.get())
     with suppress(RuntimeError):  # This thread has no event loop.
         if (task := asyncio.current_task()) and task in _BY_TASK:
@@ -122,13 +123,14 @@ def is_work_of(owner: asyncio.Task[Any] | None, held: object) -> bool:
     return True
 
 
-#: The runs whose work includes the present code. Tasks that the work starts inherit them.
+#: The runs whose work includes the current code. Tasks that the work starts inherit them.
 _ENCLOSING: ContextVar[tuple[_Run, ...]] = ContextVar("tenure_runs", default=())
 
-#: The run of each work. A task that was created before its run does not have that run in its context.
+#: The run of each asyncio task that does the work. A task that was created before its run does not have that run in its
+#: context.
 _BY_TASK: dict[asyncio.Future[Any], _Run] = {}
 
-#: The longest wait without a look at the lease, in seconds. A wait does not count a suspend of the machine.
+#: The longest wait between two checks of the lease, in seconds. A wait does not count a suspend of the machine.
 SPAN_MAX = 1.0
 
 #: Time in seconds by which work is cancelled before its lease ends.

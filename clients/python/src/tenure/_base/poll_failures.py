@@ -1,4 +1,8 @@
-"""The failed polls of a worker, which tell it when repeating the poll is not enough."""
+"""Decides when a worker's polls have failed for so long that retrying is not enough.
+
+For example, a network that drops large packets lets heartbeats through, but no poll response with tasks. The worker
+then needs a *remedy*: it moves to another node, or hands its tasks back.
+"""
 
 from __future__ import annotations
 
@@ -6,7 +10,7 @@ from .clock import now
 
 
 class PollFailures:
-    """The present series of failed polls at one node. ``ttl`` is the duration of the worker's lease in seconds."""
+    """The current series of failed polls at one node. ``ttl`` is the duration of the worker's lease in seconds."""
 
     def __init__(self, ttl: float) -> None:
         self._ttl = ttl

@@ -1,4 +1,4 @@
-"""Text that others have written, as it may be shown or sent."""
+"""Makes untrusted strings safe to print or to send."""
 
 from __future__ import annotations
 
@@ -7,17 +7,17 @@ import re
 
 
 def printable(text: str, keep: str = "") -> str:
-    """Return a text whose control characters cannot command a terminal. Those in ``keep`` stay."""
+    """Escape the control characters in a string, except those in ``keep``, so that it cannot control a terminal."""
     return _CONTROL.sub(lambda sign: sign[0] if sign[0] in keep else sign[0].encode("unicode_escape").decode(), text)
 
 
 def sendable(text: str) -> str:
-    """Return a text that has a form in UTF-8. The name of a file may have parts that no node accepts."""
+    """Replace the characters that UTF-8 cannot encode. A file name may contain some, and nodes refuse them."""
     return text.encode("utf-8", "replace").decode()
 
 
 def json_text(data: object) -> str:
-    """Return JSON whose letters take their bytes in UTF-8. A surrogate has no such form, and becomes an escape."""
+    """Return JSON without escapes for non-ASCII characters. Only surrogates are escaped, as UTF-8 lacks them."""
     return _JSON.encode(data).encode("utf-8", "backslashreplace").decode()
 
 

@@ -6,7 +6,7 @@ import re
 
 
 class Hidden(str):
-    """A text that its ``repr`` does not show. Test runners and error trackers print the variables of each frame."""
+    """A string whose ``repr`` hides it. Test runners and error trackers print the variables of each frame."""
 
     __slots__ = ()
 
@@ -15,7 +15,7 @@ class Hidden(str):
 
 
 def masked(text: str) -> str:
-    """Return a text without the tokens, secrets and proofs in it."""
+    """Return a string with its tokens, secrets and proofs masked."""
     return _SECRET.sub(r"\1...", text)
 
 

@@ -1,1 +1,1 @@
-"""The parts of a call that both ends know: options, retries and results."""
+"""The parts of a call that both the client and the worker need: options, retries and results."""

@@ -135,7 +135,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "attached_to": lambda session: {"attached_to": session if isinstance(session, str) else SessionId.of(session)},
 }
 
-#: The options that give way to a parameter with their name, because release 0.7.0 passes them to the function.
+#: The options that go to the function instead if it has a parameter of that name, as they do in release 0.7.0.
 YIELDING = frozenset({"backoff", "backoff_max", "jitter", "headers", "attached_to", "survive_outage", "resources"})
 YIELDING_IN_SCHEDULES = YIELDING | {"start", "deadline"}
 

@@ -80,7 +80,7 @@ def effects_of(attempt: Attempt) -> list[Any]:
 
 
 def way_out(task: str) -> str:
-    """Return the end of the text of a pause at a mistake."""
+    """Return the advice that ends the message of a task that has paused because of a mistake."""
     return f"correct that and run `tenure task resume {task}`, or add `--result VALUE` to end the task"
 
 

@@ -1,4 +1,4 @@
-"""The errors after which a task is tried again, and the delay that it asks for."""
+"""Decides which errors lead to a retry of the task, and after what delay."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def _single_verdict(error: BaseException, retry_on: tuple[type[BaseException], .
         return False, None
     if isinstance(error, Retry):
         return True, None if error.after is None else millis(error.after)
-    # A stop is no error of the function.
+    # An attempt that was stopped may be retried whatever `retry_on` says, because the function has not failed.
     return retry_on is None or isinstance(error, (*retry_on, Stopped, asyncio.CancelledError)), None
 
 
@@ -120,7 +120,7 @@ def _header_seconds(text: str) -> float | None:
 #: The value of ``retries`` that sets no limit.
 FOREVER = 2**32 - 1
 
-#: Length of the reason of a failure, above which it is cut.
+#: Maximum length of a failure's message. A longer one is truncated.
 MESSAGE_MAX = 4096
 
 #: The longest delay of the cluster, in seconds.

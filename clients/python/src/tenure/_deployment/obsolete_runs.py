@@ -1,7 +1,11 @@
 """Cancels the runs of a schedule that the deployed code cannot run. Such a run would block all later ones.
 
+Suppose that a deployment renames the function of a nightly schedule while a run is waiting. No worker can ever take
+that run.
+
 A run is *obsolete* if this process has no function that accepts its input, or if it waits for a label or a resource
-that the schedule has given up. The decision rests only on the run and the new code, so a deployment can be repeated.
+that the schedule no longer requires. The decision depends only on the run and the new code, so a deployment can be
+repeated.
 
 Invariants:
 

@@ -1,1 +1,1 @@
-"""The forms in which values, arguments and text travel."""
+"""The encoding of values, arguments and results as JSON. The *form* of a value is its JSON representation."""

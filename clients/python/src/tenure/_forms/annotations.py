@@ -1,7 +1,8 @@
-"""The comparison of a stored value with the type that the code expects.
+"""Checks a stored value, such as the value of a step, against the type that the current code expects.
 
-A stored value names its own types. After a deployment, these may differ from the annotation, and the code would fail on
-the value. Only the outer types and those in containers are compared. An annotation that cannot be read accepts all.
+A stored value names its own types. Suppose that a deployment changes the return annotation of a step from ``int`` to a
+dataclass. The new code would then fail on the old value. Only the outer types and the item types of containers are
+compared. An annotation that cannot be evaluated accepts every value.
 """
 
 from __future__ import annotations
@@ -63,12 +64,12 @@ def _evaluated(annotation: str, module: str) -> Any:
 
 
 def _fitted_to_any(value: Any, union: Any) -> Any:
-    """Return a value as a member of a union. A member that it is already comes first."""
+    """Return a value as a member of a union. A member whose type the value already has is tried first."""
     converted = []
     for member in sorted(get_args(union), key=lambda member: plain_type(value) not in (member, get_origin(member))):
         with suppress(ValueError):
             fit = fitted(value, member)
-            # A list of texts also fits `list[date]`, if they look like dates.
+            # A list of strings also fits `list[date]`, if they look like dates.
             if get_origin(member) is plain_type(value) and (fit is value or fit == value):
                 return fit
             converted.append(fit)
@@ -83,7 +84,7 @@ def _is_unchecked(cls: type) -> bool:
 
 
 def _is_instance(value: Any, cls: type) -> bool:
-    """Return true if a value has a class, or the base as which that class travels."""
+    """Return true if a value is an instance of a class, or of the base class as which that class is encoded."""
     if issubclass(cls, Enum) or hasattr(cls, "_fields") or dataclasses.is_dataclass(cls):
         return isinstance(value, cls)
     if models.is_model(cls):
@@ -129,5 +130,5 @@ def _with_items(value: Any, arguments: tuple[Any, ...]) -> Any:
     return stable(plain_type(value)(map(fitted, value, [arguments[0]] * len(value) if is_uniform else arguments)))
 
 
-#: The types for which a text is ambiguous.
+#: The types that are never built from a string, because its meaning would be ambiguous.
 _NOT_FROM_TEXT = (bytes, bytearray, set, frozenset)

@@ -1,15 +1,17 @@
-"""The input of a task for the arguments of a function.
+"""Encodes the arguments of a call as the input of a task, and decodes them.
 
-No argument is ``null``, one argument is its value, and several are a list, as in Rust. Arguments that only a name can
-pass, and named ones of a decorated function, are ``{"$tenure": "call", "args": […], "kwargs": {…}}``.
+As in Rust, the input of ``f()`` is ``null``, the input of ``f(1)`` is ``1``, and the input of ``f(1, 2)`` is
+``[1, 2]``. Keyword-only arguments, and named arguments of a decorated function, need the longer form
+``{"$tenure": "call", "args": […], "kwargs": {…}}``.
 
-So a list can be one argument or several, and ``null`` one or none. The :mod:`.marks` tell the difference. A default is
-sent only because a worker of release 0.3.0 needs a value for each parameter.
+So ``f([1, 2])`` has the same JSON as ``f(1, 2)``, and ``f(None)`` the same as ``f()``. White space after the JSON tells
+them apart: see :mod:`.marks`. Default values are sent only because a worker of release 0.3.0 needs a value for each
+parameter.
 
-A named argument has the position of its parameter, and its name travels beside the input: see :mod:`.header`.
+Any other named argument is sent at the position of its parameter, and its name is in a header: see :mod:`.header`.
 
-An input without marks is from another language, or for a task that was given by its name. Such an object has the
-arguments by name if it cannot be the first argument, for example because that is an ``int``.
+An input without marks is from another language, or for a task that was submitted by its name. If it is a JSON object
+that cannot be the first argument, for example because that parameter is an ``int``, its keys name the arguments.
 """
 
 from __future__ import annotations
@@ -292,7 +294,7 @@ class Parameters:
         return dict(enumerate(self._unmarked(value))) if payload else {}
 
     def _split(self, given: Mapping[int, Any], names: Names) -> tuple[list[Any], dict[str, Any]]:
-        """Return the positional and the named arguments. A value behind a gap goes to the parameter at its position."""
+        """Return the positional and the named arguments. A value after a gap is passed by its parameter's name."""
         args: list[Any] = []
         kwargs = {}
         for place, value in given.items():

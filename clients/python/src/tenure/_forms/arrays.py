@@ -23,7 +23,7 @@ def form_of(value: Any) -> tuple[str, Any] | None:
 
 
 def cell(value: Any) -> Any:
-    """Return an object of an array in a form that keeps the class of a scalar of numpy or pandas."""
+    """Wrap the numpy and pandas scalars in an item of an object array, so that they keep their classes."""
     if isinstance(value, sys.modules["numpy"].generic):
         return _Cell("tenure:array-item", sys.modules["numpy"].asarray(value))
     if type(value) in (list, tuple):
@@ -47,7 +47,7 @@ def refusal(cause: str, remedy: str) -> TypeError:
 
 
 class _Cell:
-    """A scalar with its form. Outside of arrays and tables, it would travel as a number or a ``datetime``."""
+    """A scalar with its encoded form. Outside arrays and tables, it would be sent as a number or a ``datetime``."""
 
     def __init__(self, tag: str, parts: Any) -> None:
         self.tag, self.parts = tag, parts

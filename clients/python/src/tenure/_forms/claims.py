@@ -1,19 +1,23 @@
-"""The statements of a Python caller about the arguments of a call.
+"""Claims: the statements of a Python caller about how its arguments match its own annotations.
 
-A caller with claims has compared the arguments with its own annotations and classes. They match, apart from the listed
-exceptions. So if the receiver finds any other difference, it has another version of the code, and converts the value or
-refuses it. A program whose annotations are imprecise works as long as both sides have the same version.
+Suppose that a worker receives a string for a parameter that is annotated as ``int``. Either the annotation is merely
+imprecise, and the function works, or the caller runs another version of the code. Claims let the worker tell these
+cases apart.
 
-An input has no claims if it is from another language, from a release before 0.11.0, or for a task that was given by its
-name. That is ``None``, whereas empty claims say that everything matches.
+The caller compares the arguments with its own annotations and classes, and lists the mismatches. If the receiver finds
+any other mismatch, it has another version of the code, and converts the value or refuses it. So a program with
+imprecise annotations works as long as both sides have the same version.
+
+An input has no claims (``None``) if it is from another language, from a release before 0.11.0, or for a task that was
+submitted by its name. Empty claims, in contrast, say that everything matches.
 """
 
 from __future__ import annotations
 
 from typing import TypedDict
 
-#: The arguments and fields that may not match their annotations. An argument goes by its position or its name, and a
-#: field by ``Class.field``. The value is ``None`` for a misfit, or else the annotation that could not be resolved.
+#: The arguments and fields that may not match their annotations. The key is the position or the name of an argument, or
+#: ``Class.field``. The value is ``None`` for a mismatch, or else the annotation that could not be resolved.
 Unchecked = dict[str, "str | None"]
 
 
@@ -37,7 +41,7 @@ class TupleClaim(TypedDict):
 
 
 class Claims(TypedDict, total=False):
-    """The exceptions to a match, and the names behind positions. A class goes by ``module:Class``."""
+    """The known mismatches of a call, and the names in its enums and named tuples. Classes are ``module:Class``."""
 
     unchecked: Unchecked
     #: The attributes that are no fields, as ``Class.attribute``.
@@ -49,7 +53,10 @@ class Claims(TypedDict, total=False):
 
 
 def has_matched(claims: Claims | None, subject: str, annotation: str) -> bool:
-    """Return true if a misfit of an argument or a field proves that the receiver's annotation is not the caller's."""
+    """Return true if an argument or a field has matched the caller's annotation.
+
+    A mismatch at the receiver then proves that the two annotations differ.
+    """
     if claims is None:
         return False
     unchecked = claims.get("unchecked", {})
@@ -57,5 +64,5 @@ def has_matched(claims: Claims | None, subject: str, annotation: str) -> bool:
 
 
 def text_of(annotation: object) -> str:
-    """Return the text of an annotation, if it is one. Other annotations have no text that all processes share."""
+    """Return an annotation if it is a string, or else ``""``: no other one looks the same in all processes."""
     return annotation if isinstance(annotation, str) else ""

@@ -1,8 +1,9 @@
-"""The class of this process for the class name in a value.
+"""Finds the class that an encoded value names, after a deployment has moved it to another module.
 
-A class that is missing may have moved, and then an annotated class with the same qualified name takes its place. That
-would be wrong in two cases. The class may be in a module that exists but is not imported, which the receiver checks. Or
-the sender may have both classes, which only the sender can check: see :func:`with_namesakes`.
+Suppose that a waiting task has a ``shop.old:Order``, and the worker's function is annotated with ``shop.new:Order``.
+The annotated class with the same qualified name then replaces the missing one. That would be wrong in two cases. The
+old module may exist but not be imported, which the receiver checks. Or the sender may have both classes, which only the
+sender can check: see :func:`with_namesakes`.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""The values for the JSON forms of :mod:`.values`.
+"""Decodes the JSON forms that :mod:`.values` writes.
 
-A text from the network never imports a module that it names, and never calls such a function. It can only name a
-registered type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already. An array or a
-table imports numpy or pandas.
+Data from the network never causes the import of a module that it names, or a call of a function that it names. It can
+only name a registered type, or a dataclass, enum, named tuple or pydantic model of a module that is imported already.
+An array or a table imports numpy or pandas.
 
 A class that has moved is found by :mod:`.classes`. The constructor of a dataclass does not run again, and fields that
 the sender lacks get their defaults.
@@ -30,7 +30,8 @@ def from_json(
 ) -> Any:
     """Return the value of JSON data that was parsed from this text. Raises :class:`ValueError` if it is invalid.
 
-    ``shape`` only supplies the classes that have moved. Only an input has ``claims``, and is refused for a field.
+    ``shape`` only supplies the classes that have moved. Only the input of a task has ``claims``, and only an input is
+    refused for having an unknown field.
     """
     if _TAG not in text:
         return data

@@ -1,7 +1,7 @@
 """The JSON form of an exception: its classes, text, arguments, attributes and causes.
 
-As for values, a text can only name classes of imported modules, and no ``__init__`` runs. A class that cannot be found
-or instantiated gets a *stand-in*: a class of the same name below its nearest usable base.
+As for values, the JSON can only name classes of imported modules, and no ``__init__`` runs. A class that cannot be
+found or instantiated gets a *stand-in*: a new class of the same name, derived from its nearest usable base.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from .values import TAG, find_class, is_imported, name_of, to_json
 
 
 def dump_error(error: BaseException) -> str | None:
-    """Return the text for an error, in at most ``SIZE_MAX`` bytes. Large parts and remote causes give way first."""
+    """Return the JSON of an error, in at most ``SIZE_MAX`` bytes. Large parts and deep causes are dropped first."""
     for depth, part_max in ((5, 4096), (5, 256), (1, 256), (0, 256), (0, 0)):
         with suppress(Exception):  # The methods of the error are foreign code.
             text = masked(json_text({"python": _described(error, depth, part_max)}))
@@ -30,7 +30,7 @@ def dump_error(error: BaseException) -> str | None:
 
 
 def load_error(text: str | None) -> BaseException | None:
-    """Return the error in a text, or ``None`` if another language has written it. Raises :class:`ValueError`."""
+    """Decode an error, or return ``None`` if another language has written it. Raises :class:`ValueError`."""
     if not text or not text.startswith('{"python":'):
         return None
     try:

@@ -1,8 +1,8 @@
 """The types that the annotations of a function expect of its arguments and of its result.
 
-A value that its annotation does not describe, such as a text for an ``int``, arrives as it is, with a warning: many
+A value that does not match its annotation, such as a string for an ``int``, is passed on as it is, with a warning: many
 functions work although their annotations are imprecise. It is refused if it has matched the sender's annotation, which
-must then be from another version of the code. Invalid JSON for a class is always refused.
+must then be from another version of the code (see :mod:`.claims`). Invalid JSON for a class is always refused.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ class Expected:
     ``is_certain`` is false if a decorator may convert the value. Then only the types that JSON loses are restored.
     """
 
-    #: The text of the annotation of a parameter, if it is one.
+    #: The parameter's annotation, if that is a string.
     text = ""
     #: False if the annotation has a name that this process lacks, so that it cannot check a value.
     is_resolved = True
@@ -122,7 +122,7 @@ class ExpectedArguments:
         everything = (*self._by_place, *self._named.values(), self._more_positional, self._more_named)
         self.shapes = shapes = [it.shape for it in everything]
         self.is_resolved = all(it.is_resolved for it in everything)
-        #: True if any parameter has an annotation, and if any has that of a scalar.
+        #: True if any parameter has an annotation, and true if any is annotated as a scalar.
         self.is_annotated = any(shape is not ANY for shape in shapes)
         self._has_scalar = any(shape.is_scalar for shape in shapes)
         #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
@@ -131,7 +131,7 @@ class ExpectedArguments:
         self.first = (*self._by_place, self._more_positional)[0].shape
 
     def are_unchanged(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
-        """Return true if a look at the classes of the arguments shows that they need no further work."""
+        """Return true if the classes of the arguments alone show that they need no conversion."""
         if len(args) > len(self._unchanged) or self._may_shift:
             return False
         for name, value in kwargs.items():

@@ -1,4 +1,4 @@
-"""Fields of requests and answers: bytes, results, durations and dates."""
+"""Converts the fields of requests and responses: bytes, results, durations and dates."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def encoded(data: bytes, field: str) -> dict[str, str]:
 
 
 def state_of(view: Mapping[str, Any]) -> str:
-    """Return the state of a task as people call it."""
+    """Return the state of a task in the manual's terms: ``waiting`` and ``running``."""
     state: str = view["state"]
     return {"pending": "waiting", "assigned": "running"}.get(state, state)
 
@@ -92,7 +92,7 @@ def millis(span: float | timedelta) -> int:
 
 
 def moment(name: str, when: datetime | timedelta | float | None) -> dict[str, Any]:
-    """Return the field for a date, or for a time from now. A date without a zone is in that of this machine."""
+    """Return the field for a date, or for a time from now. A date without a time zone is in local time."""
     if when is None:
         return {}
     if isinstance(when, datetime):
@@ -107,12 +107,12 @@ def moment(name: str, when: datetime | timedelta | float | None) -> dict[str, An
 
 
 def span_of(ms: int | None) -> timedelta | None:
-    """Return the duration in a field of an answer."""
+    """Return the duration in a field of a response."""
     return None if ms is None else timedelta(milliseconds=ms)
 
 
 def date_of(text: str | None) -> datetime | None:
-    """Return the date in a field of an answer (RFC 3339)."""
+    """Return the date in a field of a response (RFC 3339)."""
     if not text:
         return None
     # Python before 3.11 reads no `Z`, and only three or six decimals.

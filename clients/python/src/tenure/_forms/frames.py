@@ -194,7 +194,7 @@ def _zone(form: list[Any]) -> Any:
 
 
 def _scalar_form(value: Any) -> tuple[str, Any] | None:
-    """Return the form of a scalar of pandas among objects or as a name: that of a column which has only this value."""
+    """Return the form of a pandas scalar in an object array or a name. It is encoded as a column with one value."""
     if (pandas := sys.modules.get("pandas")) is None:
         return None
     if value is pandas.NA or value is pandas.NaT:

@@ -1,13 +1,14 @@
-"""The header with the facts about a call that its input cannot have.
+"""The task header ``tenure-names``, which holds the facts about a call that cannot be part of its input.
 
-Workers of other languages read the input as a list, and its bytes identify a task of a job and the once key of a child.
-So the names of the arguments that the input has by position travel in a header, such as ``purge(-, -, dry_run)``. The
-header has the kind, because a hook in a worker of release 0.8.0 may copy it to other tasks.
+The input cannot be extended: workers of other languages read it as a list, and its bytes identify a task of a job and
+are part of a child's idempotency key. So ``purge(a, b, dry_run=True)`` is sent as a list of three values, with the
+header ``purge(-, -, dry_run)``. The header names the task type, because a hook in a worker of release 0.8.0 may copy it
+to other tasks.
 
 A *seal* may follow the names. It is a JSON object with the :mod:`.claims` of the caller, and a checksum of the input,
-because an operator can replace the input but not the header. It has no header of its own, because released workers hide
-only this one from the application, and need it to recognise a call from Python. They take the seal for the name of an
-argument that the call lacks.
+because an operator can replace the input but not the header. The seal has no header of its own, because released
+workers hide only this header from the application, and need it to recognise a call from Python. They take the seal for
+the name of an argument that the call lacks.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Header(NamedTuple):
     """The header of a task."""
 
     names: Names
-    #: The text of the seal, or an empty one.
+    #: The JSON of the seal, or an empty string.
     seal: str
 
     def contents(self, payload: bytes) -> tuple[Names | None, Claims | None]:
@@ -52,7 +53,7 @@ def seal_for(payload: bytes, claims: Claims) -> str:
 
 
 def checksum(data: bytes) -> str:
-    """Return a short text that changes with the data."""
+    """Return a short checksum of the data."""
     return f"{zlib.crc32(data):x}"
 
 
@@ -65,7 +66,7 @@ def headers_for(kind: str, names: Names, seal: str = "", seal_place: int = 0) ->
 
 
 def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
-    """Return the header among those of a task of this kind."""
+    """Find and parse this header among the headers of a task of the type ``kind``."""
     if HEADER not in headers:
         return None
     owner, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
@@ -75,7 +76,7 @@ def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
 
 
 def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str]:
-    """Return the application's headers with that of a new task. The seal is left out if the limits leave no room."""
+    """Add the header of a new task to the application's headers. The seal is dropped if it exceeds the limits."""
     headers = {**own, **new.get("headers", {})}
     if "headers" not in new or (not own and len(headers[HEADER]) < HEADER_BYTES_MAX // 4):
         return headers

@@ -1,4 +1,4 @@
-"""The evaluation of annotations that are texts, as under ``from __future__ import annotations``.
+"""Evaluates annotations that are strings, as under ``from __future__ import annotations``.
 
 ``typing.get_type_hints`` fails as a whole for a name that only a type checker imports, and in Python 3.9 for
 ``int | None``. Here, only the part that cannot be evaluated becomes ``Any``.
@@ -20,7 +20,7 @@ Scope = dict[str, Any]
 
 
 def evaluated(annotation: Any, scope: Scope, unresolved: list[ast.expr] | None = None) -> Any:
-    """Return the type for an annotation that may be a text or a forward reference, and note the parts that fail."""
+    """Evaluate an annotation that may be a string or a forward reference. Failed parts go to ``unresolved``."""
     if isinstance(annotation, ForwardRef):
         module = getattr(annotation, "__forward_module__", None)
         annotation, scope = annotation.__forward_arg__, _scope_of_module(module) if module else scope

@@ -3,7 +3,7 @@
 An object travels as its attributes, and no constructor or validator runs again. After a deployment, the receiver's
 class may lack one of them or give it another type. The sender makes the same comparison for its :mod:`.claims`.
 
-A field is converted only if something proves that the code has changed. Otherwise its value is the one that the
+A field is converted only if the claims prove that the code has changed. Otherwise it keeps the value that the
 application has put there, whatever the annotation says.
 """
 
@@ -27,7 +27,7 @@ from .values import Objects, parts_of
 
 
 class Layout:
-    """The fields of a dataclass or a model."""
+    """The fields of a dataclass or a model, with the shapes of their annotations."""
 
     def __init__(self, cls: Any) -> None:
         self._cls, self._is_model = cls, models.is_model(cls)
@@ -38,7 +38,7 @@ class Layout:
             fields, hints = {field.name: field for field in dataclasses.fields(cls)}, fields_of(cls)
             config = getattr(cls, "__pydantic_config__", {} if hasattr(cls, "__pydantic_validator__") else _STRICT)
         self.shapes: dict[str, Shape] = {}
-        #: The texts of the annotations, and the fields for which this process cannot resolve them.
+        #: The annotations as strings, and the fields for which this process cannot resolve them.
         self._texts: dict[str, str] = {}
         self._unresolved: set[str] = set()
         for name in fields:
@@ -68,7 +68,7 @@ class Layout:
         return is_kept
 
     def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
-        """Return a field of a received object. Raises :class:`ValueError` for a misfit that the claims rule out."""
+        """Return a received field as annotated. Raises :class:`ValueError` for a mismatch that the claims rule out."""
         is_strict = has_matched(claims, self._subject(name), self._texts[name])
         try:
             annotated = self._annotated(name, value)
@@ -83,7 +83,7 @@ class Layout:
         return value
 
     def claim(self, attributes: Mapping[str, Any], claims: Claims, objects: Objects) -> None:
-        """Add to the claims of a call what this class does not describe about the attributes of an instance."""
+        """Add the attributes of an instance that do not match this class to the claims of a call."""
         for name, value in attributes.items():
             if name not in self.shapes:
                 if self._extra != "allow":
@@ -138,7 +138,7 @@ class Layout:
 
 
 class _Doubt(ValueError):
-    """A misfit that can also arise within one version of the code."""
+    """A mismatch that can also arise when both sides have the same version of the code."""
 
 
 @lru_cache(maxsize=1024)

@@ -1,4 +1,8 @@
-"""The types that a value loses as plain JSON: tuples, keys, enums of texts or numbers, and kinds of dictionaries."""
+"""Finds the types that a value loses as plain JSON.
+
+For example, a tuple arrives as a list, an ``int`` key as a string, a ``StrEnum`` as its value, and a ``Counter`` as a
+plain dictionary.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,7 @@ def key_text(key: Any) -> str:
 
 
 def loss_in(value: Any) -> str | None:
-    """Return the words for the first part of a value that loses its type, if there is one."""
+    """Describe the first part of a value that loses its type, if there is one."""
     cls = type(value)
     if cls is list:
         return _first_loss(value)

@@ -1,14 +1,15 @@
-"""The marks by which an input shows that it was written for a Python function.
+"""Marks: white space that shows that an input was written for a Python function, and how to read it.
 
-Released workers and those of other languages must read the same JSON, so the marks are white space around it:
+For example, ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. Released workers and workers in other
+languages must still read the same JSON, so the difference is encoded in white space around it:
 
 * ``MARK`` follows the JSON, and then ``GIVEN`` or ``DEFAULT`` for each value. They tell a list that is one argument
   from several arguments, and ``null`` from no argument.
 * A space before the JSON stands for empty :mod:`.claims`. Any other claims travel in the :mod:`.header`.
 
-The bytes of an input identify a task of a job, and are part of the once key of a child, so they must stay the same in
-every release. Such an input has ``MARK`` only if its JSON is ambiguous, and its claims always travel in the header. The
-same holds for an input that has no room for the marks.
+The bytes of an input identify a task of a job, and are part of the idempotency key of a child, so they must stay the
+same in every release. Such an input has ``MARK`` only if its JSON is ambiguous, and its claims are always in the
+header. The same holds for an input that would be too large with the marks.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Input(NamedTuple):
     ending: str
     claims: Claims | None
     names: Names
-    #: A position that no argument or parameter has.
+    #: A position that no argument or parameter has. The header puts the seal there.
     free_place: int
 
     def sent(self, kind: str, *, keeps_bytes: bool = False) -> tuple[str, dict[str, str]]:

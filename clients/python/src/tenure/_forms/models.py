@@ -1,4 +1,4 @@
-"""The parts in which a model of pydantic 2 travels. Only the application imports that package.
+"""Encodes and restores the models of pydantic 2. This module never imports pydantic; only the application does.
 
 A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. That
 JSON has all fields, so the names of those that were set travel beside it.
@@ -28,7 +28,7 @@ def is_model(cls: type) -> bool:
 
 
 def is_instance(value: Any, cls: type) -> bool:
-    """Return true for an instance of a model. That of a generic one may have lost its type arguments."""
+    """Return true for an instance of a model. An instance of a generic model may have lost its type arguments."""
     return isinstance(value, vars(cls).get("__pydantic_generic_metadata__", {}).get("origin") or cls)
 
 
@@ -89,7 +89,7 @@ def field_names(cls: Any, sent: Sequence[str]) -> dict[str, str]:
 
 
 def parsed_fields(cls: Any, texts: dict[str, str]) -> dict[str, Any]:
-    """Return the fields for the texts of :func:`split_state_of`. One that the class lacks is plain JSON."""
+    """Parse the JSON fields of :func:`split_state_of`. A field that the class lacks stays plain JSON."""
     return {
         name: with_stable_sets(_adapter(cls, name).validate_json(text))
         if name in cls.model_fields
@@ -167,7 +167,7 @@ def error_args(error: Any) -> tuple[Any, ...]:
 
 
 def validation_error(cls: Any, title: str = "", *entries: Any) -> Any:
-    """Return the error for a result of :func:`error_args`, without the entries that were cut to a text."""
+    """Return the error for a result of :func:`error_args`, without the entries that were truncated to a string."""
     custom = sys.modules["pydantic_core"].PydanticCustomError
     details = [{"type": custom(*it[:2]), "loc": tuple(it[2:]), "input": None} for it in entries if type(it) is list]
     return cls.from_exception_data(title, details)

@@ -1,8 +1,9 @@
-"""The names behind the values that travel by position: the fields of named tuples, and the members of numeric enums.
+"""Detects changed named tuples and numeric enums, whose values are sent by position or number instead of by name.
 
-An inserted field shifts the later ones, and so does an inserted member with ``auto()``. The input cannot show that, so
-the :mod:`.claims` have the names, and the receiver refuses a call whose positions mean something else in its code. A
-name that has only been replaced by a new one gets a remark.
+Suppose that a deployment inserts a field into a named tuple, or a member into an enum that uses ``auto()``. The later
+ones shift, and the input of a waiting task silently means something else. So the :mod:`.claims` carry the names, and
+the receiver refuses a call whose positions mean something else in its code. A field or member that has only been
+renamed causes a warning.
 """
 
 from __future__ import annotations
@@ -44,7 +45,7 @@ def check_positions(claims: Claims, annotated: Collection[type], remarks: Remark
 
 
 def _numbered(member: Enum) -> dict[str, int]:
-    """Return the name and the number of a member, or those of each bit of a flag."""
+    """Return the name and the number of a member. For a flag, return them for each bit that is set."""
     members, value = type(member).__members__, member.value
     if type(value) is not int:
         return {}
@@ -69,7 +70,7 @@ def _counterparts(
     claimed: Collection[str],
     names_of: Callable[[Any], Collection[str]],
 ) -> list[type]:
-    """Return the classes that may stand for one of the caller, which may have been moved or renamed."""
+    """Return the classes of this process that may be the caller's class ``name``, perhaps moved or renamed."""
     alike = [cls for cls in annotated if names_of(cls)]
     if same := [cls for cls in alike if name_of(cls) == name]:
         return same

@@ -1,7 +1,7 @@
-"""Inputs as release 0.9.0 has written them. A job that it has begun can only be resumed with the same bytes.
+"""Rewrites an input as release 0.9.0 wrote it. A job from that release can only be resumed with the same bytes.
 
 That release has no exact form for a member of a union, no mark for a dictionary that could be read as named arguments,
-and no set fields beside the JSON of a model.
+and no list of the set fields beside the JSON of a model.
 """
 
 from __future__ import annotations

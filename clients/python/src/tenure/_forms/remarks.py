@@ -1,4 +1,4 @@
-"""Warnings about values."""
+"""Remarks: warnings about the values of a call, such as an argument that does not match its annotation."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import sys
 import warnings
 from collections.abc import Iterable
 
-#: The texts of the warnings about one call or result.
+#: The warning messages about one call or result.
 Remarks = list[str]
 
 

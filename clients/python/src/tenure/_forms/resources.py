@@ -8,7 +8,7 @@ from fractions import Fraction
 from numbers import Real
 from typing import Any, Union
 
-#: Whole amounts by name. ``memory`` is a number of bytes, or a text such as ``8GiB``.
+#: Whole amounts by name. ``memory`` is a number of bytes, or a string such as ``8GiB``.
 Resources = Mapping[str, Union[int, str]]
 
 

@@ -1,4 +1,4 @@
-"""The types that a stored value loses as JSON, and that a given type brings back."""
+"""Restores the types that a stored value has lost as JSON, from the type that the caller expects."""
 
 from __future__ import annotations
 
@@ -28,5 +28,5 @@ def shape_of(wanted: Any) -> Shape:
 
 @lru_cache(maxsize=1024)
 def _shape_of(wanted: Any, _text: str) -> Shape:
-    """Return the shape of a type. Unions with another order of their members are equal, but have another text."""
+    """Cache the shape of a type. The key has its ``repr``, since unions in different orders compare as equal."""
     return Reader().shape_of(wanted, {})

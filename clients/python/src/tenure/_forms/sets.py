@@ -1,7 +1,8 @@
 """Sets that have the same order in every process.
 
-Python salts the hash of a text in each process, so a loop over a plain set would number its steps differently in each
-attempt. The hash of a number has no salt. A set of numbers stays plain, since stored steps rely on that order.
+Python salts the hash of a string in each process, so a workflow that loops over a plain set would number its steps
+differently in each attempt. The hash of a number has no salt. A set of numbers stays plain, since stored steps rely on
+that order.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ def stable(value: Any) -> Any:
 
 
 def sort_by(text_of: Callable[[Any], str]) -> None:
-    """Set the sort key for members other than texts. It raises :class:`TypeError` for one that it cannot encode."""
+    """Set the sort key for members other than strings. It raises :class:`TypeError` if it cannot encode one."""
     global _text_of
     _text_of = text_of
 

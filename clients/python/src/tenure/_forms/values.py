@@ -3,7 +3,7 @@
 A value that has a JSON form of its own stays plain. Any other one becomes ``{"$tenure": TYPE, "value": …}``. Inside
 such a value, tuples, enums and the keys of dictionaries keep their types, too.
 
-The way back is in :mod:`.decoding`.
+:mod:`.decoding` converts the JSON back.
 """
 
 from __future__ import annotations
@@ -145,7 +145,7 @@ def without_set_fields(data: dict[str, Any]) -> dict[str, Any]:
 
 
 def canonical(value: Any) -> str:
-    """Return a text for a value that is the same in every process. Raises :class:`TypeError` if it has none."""
+    """Return JSON for a value that is the same in every process. Raises :class:`TypeError` if it has none."""
     return with_sorted_sets(json_text(to_json(value, is_exact=True)))
 
 
@@ -274,7 +274,7 @@ def _is_instance(value: object, module: str, class_name: str) -> bool:
 
 
 def _has_json_keys(value: dict[Any, Any]) -> bool:
-    """Return true if each key has a text of its own in JSON. ``1`` and ``"1"`` have the same."""
+    """Return true if the keys remain distinct in JSON. For example, ``1`` and ``"1"`` do not."""
     if not all(isinstance(key, SCALARS) for key in value):
         return False
     return len(json.loads(json.dumps(dict.fromkeys(value)))) == len(value)
@@ -430,7 +430,7 @@ _BY_CLASS: dict[type, _Type] = {
 }
 _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 
-#: The names that stand for no single class. ``call`` is that of the arguments of a task.
+#: The tags that do not belong to a single class. ``call`` is the tag for the arguments of a task.
 _RESERVED = {"tuple", "namedtuple", "dict", "dataclass", "enum", "tenure:model", "tenure:model-fields", "call"}
 _RESERVED |= {*arrays.DECODERS, *frames.DECODERS}
 

@@ -58,7 +58,7 @@ def newest_dev(directory: str) -> Dev | None:
 
 
 class Follower:
-    """Knows the present ``tenure dev`` and the id of its cluster. Threads can share it."""
+    """Tracks the current ``tenure dev`` and the id of its cluster. Threads can share it."""
 
     def __init__(self, directory: str, dev: Dev | None) -> None:
         self._directory = directory
@@ -71,7 +71,7 @@ class Follower:
         return self._known[0]
 
     def cluster_id(self) -> str | None:
-        """Return the id of the cluster that has answered the last request, unless another may have replaced it."""
+        """Return the id of the cluster that responded to the last request, unless another may have replaced it."""
         dev, id = self._known
         return id if dev and (now() < self._confirmed_at + ANSWER_MAX or dev.runs()) else None
 
@@ -87,7 +87,7 @@ class Follower:
             newest = newest_dev(self._directory)
             if newest and newest.runs() and (dev is None or (not dev.runs() and newest.written >= dev.written)):
                 dev = newest
-            # With fixed ports, the next cluster answers before it writes its file.
+            # With fixed ports, the next cluster responds before it writes its file.
             id = ask_for_id(dev.nodes) if dev else None
             if id is None:
                 return None
@@ -96,8 +96,9 @@ class Follower:
         return id
 
 
-#: Time in seconds in which no ``tenure dev`` is replaced. Requests within it save the system calls of a check.
+#: No ``tenure dev`` restarts faster than this, in seconds. Requests within this time skip the check.
 RESTART_MIN = 0.02
 
-#: Time in seconds after a request in which a new handle counts as its answer, even if ``tenure dev`` has ended.
+#: Time in seconds after a request in which a new handle is assumed to come from its response, even if ``tenure dev``
+#: has ended.
 ANSWER_MAX = 0.5

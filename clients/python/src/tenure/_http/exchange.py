@@ -1,7 +1,7 @@
-"""One request and its answer in HTTP/1.1, on a connected socket.
+"""One HTTP/1.1 request and its response, on a connected socket.
 
-``http.client`` makes the connections, but its requests cost more processor time than all the rest of a task: it reads
-headers with the parser for mails, and sends the head and the body of a request apart.
+``http.client`` makes the connections, but its requests cost more CPU time than all the rest of a task: it reads headers
+with the email parser, and sends the head and the body of a request separately.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ class Response(NamedTuple):
 
 
 def exchange(connection: Line, method: str, path: str, headers: Mapping[str, str], body: bytes) -> Response:
-    """Send a request and read its answer. Raises :class:`OSError` if that is missing or is no HTTP."""
+    """Send a request and read its response. Raises :class:`OSError` if that is missing or is not HTTP."""
     try:
         connection.sendall(_head(method, path, headers, len(body)) + body)
     except (BrokenPipeError, ConnectionResetError):
-        # A server that refuses a large body may answer before it has read it.
+        # A server that refuses a large body may respond before it has read it.
         return _Reader(connection).response()._replace(is_reusable=False)
     return _Reader(connection).response()
 
@@ -121,7 +121,7 @@ _NAME_AND_VALUE = methodcaller("partition", ":")
 _STATUS = re.compile(r"HTTP/1\.[01] [0-9]{3}")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 
-#: Sizes in bytes: of one read, and the limits of the head and of the body of an answer.
+#: Sizes in bytes: of one read, and the limits of the head and of the body of a response.
 READ_MAX = 64 * 1024
 HEAD_MAX = 64 * 1024
 BODY_MAX = 256 * 1024 * 1024

@@ -31,9 +31,9 @@ class Place:
 
     nodes: tuple[str, ...]
     token: str | None = None
-    #: The authorities of the nodes, in PEM format.
+    #: The CA certificates that verify the nodes, in PEM format.
     authority: str | None = None
-    #: The file from which the authorities come. It is read again for each new connection.
+    #: The file with those certificates. It is read again for each new connection.
     authority_file: Path | None = None
     #: True if nothing names a cluster, so that ``nodes`` has only the default address.
     is_guess: bool = False

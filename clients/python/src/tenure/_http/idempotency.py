@@ -1,4 +1,4 @@
-"""Writes that are repeated at another node under a random idempotency key.
+"""Makes it safe to retry a write at another node, by giving it a random idempotency key.
 
 Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the transport first asks each
 node for a recent revision, which only a node that supports the key returns. The command line has the same rules.
@@ -61,7 +61,7 @@ class WriteIdentity:
 #: The beginnings of the paths at which every write gets an idempotency key.
 KEY_PATHS = ("/v1/kv/", "/v1/txn")
 
-#: The errors that come from the replicated state after it has looked the key up, so they hold for all tries.
+#: The errors that the replicated state returns after it has looked up the idempotency key, so they hold for all tries.
 VERDICTS = ("conflict", "not-found", "held", "fenced", "settled")
 
 #: Time in seconds for which a revision is used. A busy cluster forgets keys, and then refuses older revisions.

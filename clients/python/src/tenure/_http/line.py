@@ -1,8 +1,9 @@
-"""The time limit of one exchange, which tells a slow line from a frozen node.
+"""A socket with a time limit that distinguishes a slow network from a frozen node.
 
-The limit counts from the last progress. Progress is a byte that arrives at either end. A proxy or a tunnel may accept a
-large request at once, and pass it on slowly. So for such a request, a sign of life on another connection counts, too.
-The command line has the same rules.
+A large upload over a slow connection may take minutes, whereas a frozen node should be given up after seconds. So the
+limit counts from the last progress, which is a byte that arrives at either end. A proxy or a tunnel may accept a large
+request immediately, and forward it slowly. For such a request, a sign of life on another connection counts, too. The
+command line has the same rules.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ R = TypeVar("R")
 class Line:
     """A socket whose calls fail after ``limit`` seconds without progress.
 
-    ``is_alive`` asks the node for a sign of life, for at most so many seconds. The limit begins again, up to a total
-    of ``longest`` seconds, each time that ``has_master`` finds in the same way that the node reaches the master.
+    ``is_alive(timeout)`` probes the node on another connection. ``has_master(timeout)`` checks in the same way that the
+    node reaches the master. Each time that it does, the limit restarts, up to a total of ``longest`` seconds.
     """
 
     def __init__(
@@ -38,7 +39,7 @@ class Line:
         longest: float = 0.0,
     ) -> None:
         self._has_master, self._longest = has_master, longest
-        #: The end of the limit that the last contact with the master has begun, since the beginning.
+        #: The deadline after the last contact with the master, in seconds since the start of the exchange.
         self._extended_to = 0.0
         self._connection = connection
         self._limit = limit
@@ -46,12 +47,12 @@ class Line:
         self._begin = time.monotonic()
         self._size = self._received = 0
         self._queued: int | None = None
-        #: The times of the last byte and of the last sign of life, since the beginning.
+        #: The times of the last byte and of the last sign of life, in seconds since the start of the exchange.
         self._moved_at = self._alive_at = 0.0
 
     @property
     def gained(self) -> float:
-        """The time that the transfer has taken, and that no time limit counts."""
+        """The time in seconds for which the transfer has made progress. It does not count towards any timeout."""
         return min(max(self._moved_at, self._alive_at), (self._size + self._received) // RATE_MIN)
 
     def sendall(self, data: bytes) -> None:
@@ -67,7 +68,7 @@ class Line:
         return data
 
     def _call(self, function: Callable[[A], R], argument: A) -> R:
-        # The last call is short. It finds an answer that has arrived while this thread did not run.
+        # The last call is short. It finds a response that has arrived while this thread was not running.
         while True:
             left = self._left()
             timeout = max(0.001, round(min(left, self._limit / LOOKS, LOOK_MAX), 3))
@@ -76,7 +77,7 @@ class Line:
             try:
                 result = function(argument)
             except socket.timeout as error:
-                if left <= 0 or error.errno:  # With a number, the kernel has given the connection up.
+                if left <= 0 or error.errno:  # An error number means that the kernel has dropped the connection.
                     raise
                 self._look()
             else:
@@ -84,7 +85,7 @@ class Line:
                 return result
 
     def _look(self) -> None:
-        """Look for progress that no call of the socket shows."""
+        """Check for progress that the socket calls do not show: a shrinking send queue, or a sign of life."""
         before, self._queued = self._queued, _unacknowledged(self._connection)
         if before not in (None, self._queued):
             self._moved_at = self._age()
@@ -114,14 +115,15 @@ def _unacknowledged(connection: socket.socket) -> int:
     return 0
 
 
-#: The slowest transfer that counts as progress, in bytes per second. Many transfers may share one line.
+#: The slowest transfer that counts as progress, in bytes per second. Many transfers may share the bandwidth.
 RATE_MIN = 1024
 
-#: The slowest line behind a buffer, in bytes per second, and the longest stay in the buffer in seconds.
+#: The slowest rate at which a proxy forwards a request, in bytes per second, and the longest time in seconds for which
+#: it buffers one.
 BUFFERED_RATE_MIN = 8 * 1024
 BUFFERED_MAX = 60.0
 
-#: Number of looks within a time limit, and the longest time between two in seconds.
+#: Number of progress checks within a time limit, and the longest time between two in seconds.
 LOOKS = 8
 LOOK_MAX = 1.0
 

@@ -1,7 +1,7 @@
 """Long waits, as generators of short steps.
 
-Such a generator yields ``PENDING`` between two requests. Blocking code skips these. A coroutine runs each step in a
-thread, so a wait neither keeps a thread to itself nor goes on after it is cancelled.
+Such a generator yields ``PENDING`` between two requests. Blocking code skips these values. A coroutine runs each step
+in a pooled thread, so a wait neither occupies a thread for its whole duration nor continues after it is cancelled.
 """
 
 from __future__ import annotations
@@ -59,14 +59,14 @@ def poll(
     failing: float | None = None
     while True:
         left = max(0.0, end - time.monotonic())
-        # Only a cluster that has answered gets more than one request, so the first answer must come at once.
+        # Requests are retried only once the cluster has responded, so the first request must not wait.
         wait = min(left, MOMENT if soon else WAIT) if http.has_answered else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:
-            # Without a master, the node gives no answer. The caller gets the error soon after its own limit.
+            # Without a master, the node does not respond. The caller gets the error soon after its own limit.
             document = http.send("GET", target, wait=wait, timeout=min(30.0, left - wait + 2.0)).json()
         except Unavailable:
-            # A node that restarts comes back, and the tasks go on without it.
+            # A restarting node will come back, and the tasks continue without it.
             now = time.monotonic()
             failing = failing or now
             if not http.has_answered or now - failing > PATIENCE or now >= end:
@@ -85,5 +85,5 @@ WAIT = LONG_POLL
 #: The shortest wait in seconds. A node gathers results into larger pages only for a request that waits.
 MOMENT = 0.005
 
-#: Time in seconds after which a wait fails if no node answers.
+#: Time in seconds after which a wait fails if no node responds.
 PATIENCE = 60.0

@@ -1,7 +1,7 @@
-"""Answers that do not come from a node: redirects, login pages and errors of proxies.
+"""Recognises responses that do not come from a node: redirects, login pages and errors of proxies.
 
-A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the schema
-of a document, the type of a problem, or the header of a raw value. The command line does the same.
+A status code says nothing about its sender. So the client looks for something that the nodes of all releases send: the
+schema of a document, the type of a problem, or the header of a raw value. The command line does the same.
 """
 
 from __future__ import annotations
@@ -13,24 +13,24 @@ from .exchange import Response
 
 
 class Unreached(Exception):
-    """A node gave no answer."""
+    """A node did not respond."""
 
     def __init__(self, why: str, *, sent: bool, hint: str | None = None, gained: float = 0.0) -> None:
         super().__init__(why)
         #: True if the request may have arrived.
         self.sent = sent
-        #: The remedy, if a server answers that this client does not accept as a node.
+        #: The remedy, if a server responds that this client does not accept as a node.
         self.hint = hint
         #: The time in seconds in which the transfer made progress.
         self.gained = gained
 
 
 class NotANode(Unreached):
-    """Another server has answered in place of a node, and would do so again."""
+    """Another server has responded in place of a node, and would do so again."""
 
 
 def is_from_node(path: str, answer: Response) -> bool:
-    """Return true if an answer is that of a node, in the encoding in which the node has sent it."""
+    """Return true if a response comes from a node, in the encoding in which the node has sent it."""
     if _coding(answer) or 300 <= answer.status < 400:
         return False
     if answer.status >= 400:
@@ -42,14 +42,14 @@ def is_from_node(path: str, answer: Response) -> bool:
 
 
 def failure(node: str, answer: Response) -> Unreached | TenureError:
-    """Return the meaning of an answer that is not from a node."""
+    """Return the error for a response that is not from a node."""
     status = answer.status
     if status in (401, 403, 407, 511):
         return NotANode(_in_words(answer), sent=False, hint=REMEDY)
     if status == 408 or status >= 500:
         return Unreached(_in_words(answer), sent=True)
     if status != 429 and status not in TOO_LARGE:
-        # A proxy may also answer like this after it has passed the request on, and lost the node.
+        # A proxy may also respond like this after it has forwarded the request, and lost the node.
         return NotANode(_in_words(answer), sent=True, hint=REMEDY)
     why = f"{node} answered {status}: {_quoted(answer.body[:1000].decode('utf-8', 'replace'))}"
     return Unavailable(why, code="busy") if status == 429 else TenureError(why)

@@ -1,4 +1,4 @@
-"""Blocking requests as coroutines.
+"""Runs blocking requests for ``async`` code, in threads.
 
 Short requests share a pool. A wait without a bound gets its own thread, so that it delays no other request. If its
 coroutine is cancelled, the request that was sent with :func:`own_hangup` raises ``HungUp``, which ends the thread.
@@ -43,7 +43,7 @@ class Pool:
         self._executor = PerProcess(self._make)
         #: The unfinished calls of :meth:`start_first`.
         self._first: PerProcess[set[Future[Any]]] = PerProcess(set)
-        #: The time at which the cluster has last answered a call.
+        #: The time at which the cluster last responded to a call.
         self._answered_at = 0.0
 
     def get(self) -> ThreadPoolExecutor:
@@ -65,8 +65,8 @@ class Pool:
     async def call(self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
         """Call a function in one of the threads.
 
-        The wait for that thread counts towards its timeout from the last call that was answered. So all calls fail in
-        time during an outage, and a burst that the cluster is working off loses none.
+        The wait for a free thread counts towards the call's timeout, but only since the cluster's last response to any
+        call. So all calls fail in time during an outage, whereas none fails in a burst that the cluster is working off.
         """
         return await asyncio.wrap_future(self._queue(partial(function, *args, **kwargs), excuses_progress=True))
 
@@ -97,12 +97,12 @@ class Pool:
                 result = function()
             except TenureError as error:
                 if not isinstance(error, Unavailable):
-                    self._answered_at = time.monotonic()  # A refusal is an answer, too.
+                    self._answered_at = time.monotonic()  # A refusal is a response, too.
                 raise
             self._answered_at = time.monotonic()
             return result
 
-        # The threads are not those of the loop, which other code may need meanwhile.
+        # This does not use the event loop's default executor, which other code may need meanwhile.
         return self.get().submit(copy_context().run, call)
 
 

@@ -1,4 +1,4 @@
-"""Requests to a cluster through any node that answers.
+"""Sends requests to a cluster through any node that responds.
 
 A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with an
 idempotency key.
@@ -43,15 +43,15 @@ from .proxies import Unreached
 
 
 class Reply(NamedTuple):
-    """A successful answer of a node."""
+    """A successful response of a node."""
 
     status: int
     #: The names are in lower case.
     headers: Mapping[str, str]
     body: bytes
-    #: The address of the node that answered.
+    #: The address of the node that responded.
     node: str
-    #: The beginning of the try that got this answer. A lease counts from then, however long earlier tries have taken.
+    #: The time at which the successful try was sent. A lease counts from then, however long earlier tries have taken.
     asked: float
 
     def json(self) -> Any:
@@ -62,7 +62,7 @@ class Reply(NamedTuple):
 
 
 class _NoJson(TenureError, ValueError):
-    """An answer is no JSON."""
+    """A response is not valid JSON."""
 
 
 class HungUp(Exception):
@@ -83,17 +83,18 @@ class Hangup:
         with self._lock, suppress(OSError):
             self._has_hung_up = True
             if self._socket is not None:
-                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)  # That of TLS is not safe between threads.
+                # The method of the TLS socket is not thread-safe.
+                socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
     def withdraw(self) -> None:
-        """Let the node drop the request. An answer that it has sent is still read."""
+        """Ask the node to drop the request. A response that it has already sent is still read."""
         with self._lock, suppress(OSError):
             self.is_withdrawn = True
             if self._socket is not None:
                 socket.socket.shutdown(self._socket, socket.SHUT_WR)
 
     def use(self, used: socket.socket | None) -> None:
-        """Note the socket on which the request waits, or that it has none."""
+        """Record the socket on which the request waits, if any. Raises :class:`HungUp` after a hang-up."""
         with self._lock:
             self._socket = used
             if self._has_hung_up or (self.is_withdrawn and used is not None):
@@ -116,7 +117,7 @@ class _UnixConnection(http.client.HTTPConnection):
 #: The method, the path, the body and the headers of a request.
 _Request = tuple[str, str, Union[bytes, dict[str, Any], None], Mapping[str, str]]
 
-#: The connections to each node, each with the time of its last answer, the oldest first.
+#: The idle connections to each node, each with the time of its last response, the oldest first.
 _Idle = dict[str, list[tuple[http.client.HTTPConnection, float]]]
 
 
@@ -140,7 +141,7 @@ class _Connections:
                     idle.pop(0)[0].close()
 
     def follow_authority(self) -> None:
-        """Trust the authorities that their file has now. They change when the secret of the cluster is replaced."""
+        """Reload the CA certificates from their file. They change when the secret of the cluster is replaced."""
         with suppress(OSError, ValueError):  # The last usable text stays in use.
             text = self._file.read_text("utf-8-sig") if self._file and self._file.is_file() else ""
             if text and text != self._authority:
@@ -160,13 +161,13 @@ class Transport:
         #: True if the application has named no cluster.
         self.is_default = is_default
         self.timeout = timeout
-        #: The place of the node that is asked first: usually the one that answered last.
+        #: The index of the node that is tried first: usually the one that responded last.
         self._first = 0
-        #: The node that has answered the last request.
+        #: The node that responded to the last request.
         self._answering: str | None = None
         #: The revisions that nodes have returned for idempotency keys, each with the time of its request.
         self._revisions: dict[str, tuple[int | None, float]] = {}
-        #: True if any node has ever answered. Then the addresses and the authority are right.
+        #: True if any node has ever responded. The addresses and the CA certificate are then known to be correct.
         self.has_answered = False
         self._connect_timeout = CONNECT_TIMEOUT
         self._connections = PerProcess(lambda: _Connections(place))
@@ -187,7 +188,7 @@ class Transport:
         return self._place
 
     def pinned(self) -> Transport:
-        """Return the transport for a handle that holds an id of the present cluster, such as a task or a session.
+        """Return the transport for a handle that holds an id of the current cluster, such as a task or a session.
 
         If ``tenure dev`` restarts as another cluster, this transport moves on to it, but the pinned one raises
         :class:`OtherCluster`. For a cluster that the application has named, both are the same.
@@ -204,7 +205,7 @@ class Transport:
         return pinned
 
     def close(self) -> None:
-        """End the running watches. Close the connections that nobody uses, and later the others."""
+        """End the running watches. Close the idle connections now, and the others after their requests."""
         own = self._connections.get()
         with own.lock:
             self._is_closed = True
@@ -242,10 +243,10 @@ class Transport:
         hangup: Hangup | None = None,
         identity: WriteIdentity | None = None,
     ) -> Reply:
-        """Send a request to one node after the other until one answers.
+        """Send a request to one node after the other until one responds.
 
-        ``wait`` is the time that a good answer may take because the node waits for something. With ``node``, only that
-        node is asked. ``first`` is the place of the node to begin with. With ``once``, no node is asked again.
+        ``wait`` is the time that a normal response may take because the node waits for something. With ``node``, only
+        that node is tried. ``first`` is the index of the node to begin with. With ``once``, no node is tried twice.
         With ``identity``, which writes of keys get by default, a write is repeated under an idempotency key.
 
         The request is repeated until the timeout, which does not count the time of a transfer that makes progress.
@@ -268,6 +269,8 @@ class Transport:
             headers = {**parent_header(), **(headers or {})}
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
+        # Each pass of this loop is one round over all nodes, followed by a growing pause. `reached` says that some node
+        # has received the request in this round, and `may_return` that the silent nodes may only be restarting.
         while True:
             is_right_cluster = self._follow_dev(end)
             nodes = (node,) if node else self.place.nodes
@@ -389,7 +392,7 @@ class Transport:
             raise
 
     def _ask_patiently(self, node: str, request: _Request, end: float, nodes: int, hangup: Hangup) -> Reply:
-        """Repeat a write whose last try may only have needed more time. A node that reaches the master gets it all."""
+        """Retry a write that may only have needed more time. A node that reaches the master gets all that is left."""
         self._revisions.pop(node, None)
         try:
             has_master = self._recent_revision(node, _share(end - time.monotonic(), 0.0, nodes), hangup) is not None
@@ -401,7 +404,7 @@ class Transport:
         return self._ask(node, *request, _share(left, 0.0, nodes), 0.0, hangup, left if has_master else 0.0)
 
     def _has_master(self, node: str, span: float) -> bool:
-        """Return true if a node answers a read, which needs the master but no disk."""
+        """Return true if a node responds to a read, which needs the master but no disk."""
         try:
             self._ask(node, "GET", "/v1/idempotency", None, {}, span, 0.0, Hangup())
         except (Unreached, TenureError):
@@ -460,7 +463,7 @@ class Transport:
         hangup: Hangup,
         longest: float = 0.0,
     ) -> Reply:
-        """Ask one node once. Raises ``Unreached``, or the error that it has answered.
+        """Send a request to one node, once. Raises ``Unreached``, or the error in the node's response.
 
         A node that reaches the master may take ``longest`` seconds instead of ``span``, because its disks may be slow.
         """
@@ -497,7 +500,7 @@ class Transport:
                 self._connections.get().drop_idle(None if isinstance(error, socket.timeout) else node, asked)
             raise Unreached(str(error) or type(error).__name__, sent=True, gained=line.gained) from None
         except BaseException:
-            connection.close()  # Its answer would be taken for that of another request.
+            connection.close()  # Its response would be mistaken for the response to the next request.
             raise
         own, is_from_node = self._connections.get(), proxies.is_from_node(path, response)
         with own.lock:
@@ -529,7 +532,7 @@ class Transport:
                 idle = own.idle.get(node)
                 if not idle:
                     break
-                # The newest one serves, so those of a burst grow old, and are closed.
+                # The newest one is reused, so the extra connections from a burst grow old, and are closed.
                 connection, since = idle.pop(-1 if now() - idle[0][1] < IDLE_MAX else 0)
             if now() - since < IDLE_MAX and not _is_closed(connection):
                 return connection, is_local or is_encrypted
@@ -554,7 +557,7 @@ def _close_all(idle: _Idle, owner: tuple[int, int]) -> None:
 
 
 def _is_closed(connection: http.client.HTTPConnection) -> bool:
-    """Return true if the node has closed an idle connection, or has sent what nobody asked for."""
+    """Return true if the node has closed an idle connection, or has sent unexpected data on it."""
     if connection.sock is None:
         return True
     if not hasattr(select, "poll"):
@@ -583,18 +586,18 @@ def _is_local(node: str) -> bool:
 
 
 def _share(left: float, wait: float, nodes: int) -> float:
-    """Return the time of a repeatable request at one node. That may be frozen, so half is left for the others."""
+    """Return the time that a repeatable request gets at one node. It may be frozen, so half is kept for others."""
     share = max((left - wait) / 2, SHARE_MIN) if nodes > 1 else left
     return min(left, wait + min(share, SHARE_MAX))
 
 
 def may_pass(error: Exception) -> bool:
-    """Return true if an error is no verdict of a node. An unknown answer of a proxy has the code ``internal``."""
+    """Return true if a retry may succeed. That includes an unknown response of a proxy, whose code is ``internal``."""
     return isinstance(error, Unavailable) or (isinstance(error, TenureError) and error.code == "internal")
 
 
 def may_be_starting(error: TenureError) -> bool:
-    """Return true if an error may pass, and has no known cause such as a refused certificate."""
+    """Return true if an error is transient, and has no known cause such as a refused certificate."""
     return may_pass(error) and (error.code != "unreachable" or error.hint == _START_HINT)
 
 
@@ -655,8 +658,8 @@ SHARE_MAX = 4.0
 #: The most time in seconds by which a node that waits for a commit gives up before the client does.
 MARGIN_MAX = 1.0
 
-#: Time in seconds for a connection. It is short, because another node may answer at once. After a round without any
-#: node, it is enough for a crowded line, and for the kernel to repeat a lost packet.
+#: Timeout in seconds for a connection. It is short, because another node may respond immediately. After a round in
+#: which no node was reached, the longer one allows for a congested network, and for the kernel to resend a lost packet.
 CONNECT_TIMEOUT = 1.0
 FAR_CONNECT_TIMEOUT = 3.0
 
@@ -668,5 +671,5 @@ IDLE_MAX = 30.0
 _WRONG_TIME = (9, 10)
 _UNKNOWN_ISSUER = (2, 7, 19, 20, 21)
 
-#: The hint for a node that does not answer, if no cause is known.
+#: The hint for a node that does not respond, if no cause is known.
 _START_HINT = "is it running? `tenure dev` starts a cluster, and TENURE_NODES names one"

@@ -173,7 +173,7 @@ class KeyWatcher:
         return [_change(change, more=change["revision"] == after) for change, after in zip_longest(kept, following)]
 
     def _is_in_pages(self, change: Any) -> bool:
-        """Return true if the page with this key was read after the change."""
+        """Return true if the snapshot page with this key was read after the change."""
         revisions = self._page_revisions
         return bool(revisions) and change["revision"] <= revisions[bisect_left(self._last_keys, change["key"])]
 

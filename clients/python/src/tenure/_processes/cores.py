@@ -1,4 +1,4 @@
-"""The number of processors that a worker may use."""
+"""The number of CPUs that a worker may use."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pathlib import Path
 
 
 def cores() -> int:
-    """Return the number of usable processors. The quota of a container counts, rounded up."""
+    """Return the number of usable CPUs. The quota of a container counts, rounded up."""
     visible = len(os.sched_getaffinity(0)) if sys.platform == "linux" else os.cpu_count() or 1
     return min([visible, *quotas(Path("/"))])
 
 
 def thread_limits(processes: int) -> dict[str, str]:
-    """Return the variables that divide the cores among the numeric libraries of so many processes.
+    """Return the environment variables that divide the cores among the numeric libraries of these processes.
 
     OpenBLAS, MKL, BLIS, numexpr, PyTorch and Arrow all read OpenMP's variable. Their own variables take precedence, so
     they are left to the application.
@@ -27,7 +27,7 @@ def thread_limits(processes: int) -> dict[str, str]:
 
 
 def quotas(root: Path) -> Iterator[int]:
-    """Yield the quotas of the control group of this process and of the groups above it, in whole processors."""
+    """Yield the quotas of the control group of this process and of the groups above it, in whole CPUs."""
     with suppress(OSError, ValueError):
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)

@@ -7,12 +7,12 @@ from itertools import takewhile
 
 
 def inherited() -> list[str] | None:
-    """Return their ids, or ``None`` without a limit."""
+    """Return the ids of the visible GPUs, or ``None`` if the environment sets no limit."""
     return _listed(source())
 
 
 def source() -> str:
-    """Return the name of the variable that counts."""
+    """Return the name of the environment variable that determines the visible GPUs."""
     return AMD_VARIABLE if _listed(AMD_VARIABLE) else VARIABLE
 
 
@@ -24,6 +24,6 @@ def _listed(variable: str) -> list[str] | None:
     return list(takewhile(lambda one: one and not one.startswith("-"), map(str.strip, visible.split(","))))
 
 
-#: The variable that lists them, and the one that AMD's runtime prefers to it.
+#: The environment variable that lists the GPUs, and the one that AMD's runtime prefers to it.
 VARIABLE = "CUDA_VISIBLE_DEVICES"
 AMD_VARIABLE = "HIP_VISIBLE_DEVICES"

@@ -16,7 +16,7 @@ from .._fork import PerProcess
 
 
 class Tied:
-    """A process with a process group of its own.
+    """A child process that is tied to the life of this one. It has its own process group.
 
     The process holds one end of a pipe, and this process the other one. When that is closed, Linux sends a signal to
     the whole group. That needs no code in the process, which may be stuck in a call.

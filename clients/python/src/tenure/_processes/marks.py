@@ -1,9 +1,11 @@
-"""Finds and kills the descendants of a process on Linux, also those that have left its session.
+"""Finds and kills the descendants of a process on Linux, even if they have left its session.
 
-Their mark is a number in the soft limit of file locks, which the kernel passes on but does not enforce. A process with
-the mark N has N + 1 during an attempt with GPUs. That tells the attempt's programs from those of imports and hooks.
+Suppose that a task starts a program in the background, which keeps a GPU after the task's process has died. To find
+such programs, the worker gives the process a *mark*: a random number in the soft limit of file locks, which children
+inherit and the kernel does not enforce. A process with the mark N has N + 1 during an attempt with GPUs. That
+distinguishes the attempt's programs from programs that imports and hooks have started.
 
-This file is also the program of the janitor, so it imports nothing from the package.
+This file is also the program of the :class:`Janitor`, so it imports nothing from the package.
 
 The mark needs an unlimited hard limit. ``su`` and ``sudo`` reset it, and the programs of a service such as Docker never
 have it.
@@ -77,7 +79,7 @@ def process_ids() -> Iterator[int]:
 
 
 def _sweep(mark: int) -> None:
-    """Kill the descendants of an ended process, and wait for their ends. Trackers get time to end by themselves."""
+    """Kill the descendants of an ended process, and wait for them. Resource trackers first get time to exit."""
     while sum(_kill(pid) for pid in marked(mark, mark + 1) if not _is_tracker(pid)):
         time.sleep(PAUSE)
     end = time.monotonic() + TRACKER_TIME

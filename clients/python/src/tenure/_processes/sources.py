@@ -134,7 +134,7 @@ def _drop_bytecode(file: str) -> None:
 
 
 def _named(files: list[str]) -> str:
-    """Return a text such as ``jobs.py and 2 more``."""
+    """Return a summary such as ``jobs.py and 2 more``."""
     first, *others = dict.fromkeys(files)
     with suppress(OSError):  # A deployment may have removed the working directory.
         first = first.removeprefix(os.path.join(os.getcwd(), ""))

@@ -1,1 +1,1 @@
-"""The way from a call to the description of its task, and the hooks of an application."""
+"""Turns a call into the description of a new task, and runs the application's hooks."""

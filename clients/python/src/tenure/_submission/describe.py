@@ -29,9 +29,9 @@ def describe(
 ) -> dict[str, Any]:
     """Call the hooks, and return the description of a new task for these nodes.
 
-    The options replace those of the decorator, but the headers and resources of both are merged. A single task always
-    has a key, so that it can be sent again. The cluster tells the others apart by a date or a number. If the call wraps
-    that of the user, the hooks get the arguments of ``shown``.
+    ``options`` override the decorator's options, but the headers and resources of both are merged. A single task always
+    gets an idempotency key, so that the request can be retried. The cluster distinguishes the tasks of schedules and
+    jobs by a time or a number. If the call wraps the user's call, the hooks get the arguments of ``shown``.
     """
     (new, declared), own = resolve(call, nodes, way), given(options)
     headers = {**declared.get("headers", {}), **own.get("headers", {})}
@@ -39,7 +39,7 @@ def describe(
     for hook in SUBMIT_HOOKS:
         hook(Submission(new["kind"], shown.args, shown.kwargs, headers, way))
     if way == "task":
-        # A token may allow only names with a certain beginning, which the kind has.
+        # A token may be restricted to a prefix, so the key begins with the task type, which has that prefix.
         new["once_key"] = f"{new['kind'][:400]}#auto-{os.urandom(16).hex()}"
     if way == "on_failure":
         own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
@@ -80,7 +80,7 @@ def resolve(
 ) -> tuple[dict[str, Any], Mapping[str, Any]]:
     """Return the fields with the kind and the arguments of a task, and the options of its decorator.
 
-    Without a way, the input has the text that identifies the call in every release.
+    If ``way`` is ``None``, the input is in the form that identifies the call in every release.
     """
     if isinstance(call.kind, str):
         # The worker may be in any language, and a single list may stand for its arguments.
@@ -131,8 +131,8 @@ def pop_options(
 ) -> dict[str, Any]:
     """Remove the keys of a ``TypedDict`` from named arguments and return them.
 
-    Those in ``yielding`` stay if the function takes them. A name that could mean either gets a warning.
-    ``on_failure`` stays, because its value decides: see ``pop_hook``.
+    An option in ``yielding`` stays among the arguments if the function takes it. A name that could mean either causes a
+    warning. ``on_failure`` stays, because its value decides: see ``pop_hook``.
     """
     options = {name: named[name] for name in named if name in known.__annotations__ and name != "on_failure"}
     kind, args, bound = flattened(kind, args, {})

@@ -135,7 +135,7 @@ async def around_async(attempt: Attempt, *, only_async: bool = False) -> AsyncIt
         try:
             yield
         except (Exception, SystemExit):
-            # A hook may ask whether this error is final, and a plain one cannot await the answer.
+            # A hook may ask whether this error is final, and a hook that is not `async` cannot await the response.
             if ATTEMPT_HOOKS and not attempt.stopped.is_set():
                 await state_of(attempt).host.prefetch_retry(attempt)
             raise
@@ -164,7 +164,7 @@ def _enter(stack: ExitStack | AsyncExitStack, hook: Callable[[Attempt], Any], at
     stack.push(partial(_leave, manager))
 
 
-# These two drop the answer of the context manager, so that it cannot swallow an error.
+# These two ignore the return value of the context manager, so that it cannot swallow an error.
 def _leave(manager: Any, *error: object) -> None:
     manager.__exit__(*error)
 

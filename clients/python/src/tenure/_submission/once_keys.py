@@ -1,4 +1,7 @@
-"""The submission of a single task, whose once key may belong to a task of another kind."""
+"""Submits a single task, and detects if its idempotency key already belongs to a task of another type.
+
+The field for the idempotency key has the older name ``once_key``.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +16,10 @@ from .hooks import tell_submitted
 
 
 def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
-    """Submit a described task. Return the id, and a message if that task has another kind.
+    """Submit a described task. Return its id, and a message if the key belongs to a task of another type.
 
-    The message is also logged, because many callers never ask for a result. So is the note about an earlier task
-    that has ended without one.
+    The message is also logged, because many callers never ask for a result. A note is logged, too, if the key belongs
+    to an earlier task that has finished without a result.
     """
     session = new.get("attached_to")
     headers = cluster_header(session.cluster if isinstance(session, SessionId) else None)
@@ -35,7 +38,7 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
 
 
 def _kind_of(http: Transport, id: str) -> str | None:
-    """Ask for the kind of a task, which a node of an earlier release does not name by itself."""
+    """Look up the type of a task, which a node of an earlier release does not include in its response."""
     try:
         return str(http.send("GET", f"/v1/tasks/{escape(id)}").json()["kind"])
     except TenureError as error:

@@ -1,9 +1,9 @@
-"""The types of ``submit``, whose named arguments are those of a function together with the options of a task.
+"""The types of ``submit``, whose named arguments mix the arguments of a function with the options of a task.
 
 Python's types cannot add named arguments to the parameters of a function. The overloads with ``P`` check calls without
-options. Those with ``Ts`` infer the result of a call with options and only positional arguments. The others accept any
-arguments beside an option. Each of them requires one option, because a single overload with optional ones would also
-accept every wrong call.
+options. The overloads with ``Ts`` infer the result of a call with options and only positional arguments. The others
+accept any arguments beside an option. Each of them requires one option, because a single overload with optional ones
+would also accept every wrong call.
 
 The last overloads cannot check positional arguments either. With ``Ts`` or ``Concatenate``, a type checker infers the
 type of a literal before it looks at the parameter, and so refuses ``{"a": 1}`` for a ``dict[str, object]``.

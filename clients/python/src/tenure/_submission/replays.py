@@ -1,4 +1,4 @@
-"""The finished steps that the replay of a task runs again."""
+"""Warns about the finished steps that the replay of a task would run again."""
 
 from __future__ import annotations
 

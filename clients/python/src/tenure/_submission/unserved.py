@@ -1,4 +1,4 @@
-"""The warning about tasks that no worker can run. Their callers would otherwise wait without a word."""
+"""Warns about tasks that no worker can run. Their callers would otherwise wait forever without an explanation."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from ..errors import TenureError
 
 
 class Unserved:
-    """Asks the cluster about each task that is the oldest one of its kind at two checks in a row."""
+    """Asks the cluster why a task waits, if it was the oldest one of its type at two consecutive checks."""
 
     def __init__(self) -> None:
         self._check_at = 0.0

@@ -75,7 +75,7 @@ def run(
                 starts.append(time.time())
                 workload(number)
         except BaseException:
-            # The schedule would go on for a minute, and the test has failed already.
+            # The schedule would continue for a minute, and the test has failed already.
             dev.interrupt()
             if not has_hung.is_set():
                 raise

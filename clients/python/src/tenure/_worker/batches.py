@@ -1,7 +1,7 @@
-"""The batches in which results travel.
+"""Collects the results of short tasks into batches.
 
-A request and a commit cost more processor time than several short tasks. So the results of short tasks wait for each
-other for a moment. The master refills their slots in the same commit, and one poll fetches the next round.
+A request and a commit cost more CPU time than several short tasks. So the result of a short task waits a moment for
+other results. The master refills all their slots in the same commit, and one poll fetches the next attempts.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class Batches:
         self._expected = expected
         self._changed = threading.Condition()
         self._results: list[tuple[Run, Done]] = []
-        #: The next batch leaves with so many results, or so long after its first one.
+        #: The next batch is sent when it has ``_wanted`` results, or ``_gathering`` seconds after its first result.
         self._wanted = 1
         self._gathering = GATHERING
         self._since = 0.0
@@ -65,11 +65,12 @@ def is_short(run: Run) -> bool:
     return now() - run.since < SHORT and not run.is_waiting
 
 
-#: Time in seconds up to which an attempt counts as short, and for which its result waits at most.
+#: Times in seconds: the duration up to which an attempt counts as short, and the longest wait of its result, without
+#: and with prefetched attempts.
 SHORT = 0.01
 GATHERING = 0.003
 PREFETCHED_GATHERING = 0.02
 
-#: Number of results at which a batch waits no longer, and the most that it has.
+#: Number of results at which a batch is sent without further waiting, and the maximum size of a batch.
 WANTED_MAX = 32
 BATCH_MAX = 256

@@ -1,4 +1,4 @@
-"""Sends what a function prints or logs to the supervisor, with the fence of its attempt.
+"""Sends what a function prints or logs to the supervisor, with the fencing token of its attempt.
 
 Output of C code and of other programs goes to the pipes of the process, which the supervisor reads, too.
 """

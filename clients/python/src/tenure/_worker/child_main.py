@@ -51,7 +51,7 @@ def main(descriptor: int) -> None:
     setup, *orders = first
     assert isinstance(setup, Setup)
     if setup.is_alone:
-        faulthandler.enable()  # Other functions would go on while it writes.
+        faulthandler.enable()  # With several slots, other functions would keep running while it writes.
     sys.path[:], sys.argv[:] = setup.path, setup.argv
     imports = Imports(setup.modules)
     try:
@@ -97,7 +97,8 @@ class _ProcessRunner(Runner):
         if self._orders:
             orders, self._orders = self._orders, []
             return orders
-        # A supervisor that is frozen ends no function, and other workers begin when the lease has ended.
+        # Enforce the lease here, too: a frozen supervisor stops no function, and other workers start the same tasks
+        # when the lease has ended.
         while self.jobs and not self._selector.select(min(LOOK, self._limit() - now())):
             # A function may have kept the interpreter lock since that wait, and the lease may have been renewed.
             if now() >= self._limit() and not self._selector.select(0):
@@ -108,7 +109,7 @@ class _ProcessRunner(Runner):
         return messages
 
     def _limit(self) -> float:
-        """Return the end of the lease, and after it the time by which the next function must have ended."""
+        """Return the end of the lease. After that, return the earliest deadline of the attempts that survive it."""
         if now() < (until := self._uplink.lease.until):
             return until
         return until + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
@@ -126,7 +127,7 @@ class _ProcessRunner(Runner):
         super().handle(message)
 
     def _answer_ping(self) -> None:
-        """Name the functions in threads, and let the event loop name the others, which it cannot if it is blocked."""
+        """Report the attempts that run in threads as alive. The event loop reports the others, unless it is blocked."""
         jobs, loop = self.jobs.copy(), self._loop
         self.channel.send(Alive([fence for fence, job in jobs.items() if job.thread is not None or loop is None]))
         if loop is not None:
@@ -146,9 +147,10 @@ class _ProcessRunner(Runner):
             self.channel.send(Sources(files))
 
     def _leave(self, outcome: Outcome) -> None:
-        """Send the last outcome, and limit the exit that the supervisor then orders, which may wait for the programs.
+        """Send the outcome of an attempt that has left programs running, and kill this process if it does not exit.
 
-        They are killed only after this process. A pool would replace its workers, or wait for their locks.
+        The supervisor orders the exit, which may hang while it waits for these programs. They are killed only after
+        this process, because a process pool would replace its workers, or wait for their locks.
         """
         self.channel.send(Leftovers(), outcome)
         time.sleep(LEAVE_TIME)
@@ -200,5 +202,5 @@ def _resident_memory() -> int:
 #: Time in seconds for the exit after an attempt that has left programs. Its report waits for that.
 LEAVE_TIME = 1.0
 
-#: Time in seconds between two looks at the lease. A wait does not count a suspend of the machine.
+#: Time in seconds between two checks of the lease. A wait does not count a suspend of the machine.
 LOOK = 0.25

@@ -26,6 +26,7 @@ from .threads import DAEMON
 
 
 class Listener(Protocol):
+    """The receiver of the events of a child. The pool implements it."""
     #: The message of the first child that was ready.
     ready: Ready | None
 
@@ -40,7 +41,8 @@ class Child:
     """The connection to a child. A message never blocks its sender, although the child may not read for long."""
 
     def __init__(self, end: socket.socket, listener: Listener) -> None:
-        #: False until :meth:`admit`. The child gets no message before, so a process imports no application.
+        #: False until :meth:`admit`. The child gets no message before that, so its process does not import the
+        #: application yet.
         self.is_admitted = False
         #: Set when no other child will get its resources, so its end need not wait for programs of other users.
         self.is_last = threading.Event()
@@ -48,9 +50,9 @@ class Child:
         end.setblocking(False)  # On macOS, `send` ignores MSG_DONTWAIT.
         self._listener = listener
         self._sending = threading.Lock()
-        #: The messages that leave with the next ones.
+        #: The messages that will be sent together with the next ones.
         self._staged = bytearray()
-        #: The bytes for which the socket had no room. A thread writes them as long as this is not ``None``.
+        #: The bytes that did not fit into the socket's buffer. A thread writes them as long as this is not ``None``.
         self._backlog: bytearray | None = None
 
     def start(self) -> None:
@@ -93,7 +95,7 @@ class Child:
         self._stop_reading()
 
     def _read(self) -> str:
-        """Pass messages on until the child has ended, and return how it has."""
+        """Forward messages until the child has ended, and return a description of its end."""
         with selectors.DefaultSelector() as selector:
             selector.register(self._channel.socket, selectors.EVENT_READ)
             while (messages := self._channel.receive()) is not None:

@@ -34,23 +34,23 @@ from .work import Work
 
 @dataclass(eq=False)
 class Job:
-    """An attempt in this child."""
+    """An attempt that runs in this child. It is unrelated to the jobs of ``tenure.Job``."""
 
     start: Start
     attempt: Attempt
     function: TaskFunction[Any, Any] | None
-    #: The thread that is in the function, unless that is an ``async`` one.
+    #: The thread that is running the function, unless the function is ``async``.
     thread: int | None = None
     #: The awaited tasks that the supervisor knows of.
     awaited: tuple[str, ...] = ()
-    #: True if its end need not wait for the blocked code of a step.
+    #: True if the attempt may end without waiting for the blocked code of a step.
     may_abandon_steps: bool = False
 
     def __post_init__(self) -> None:
         self.state = state_of(self.attempt)
 
     def call(self, loop: Callable[[], asyncio.AbstractEventLoop]) -> Outcome:
-        """Run the function in this thread. If a plain decorator hides that it is ``async``, it goes on in the loop."""
+        """Run the function in this thread. If a decorator hides that it is ``async``, it continues in the loop."""
         CURRENT.set(self.attempt)
         try:
             output = b""
@@ -126,7 +126,7 @@ class Job:
         return self._suspension(ending) if isinstance(ending, Suspended) else self.failed(ending)
 
     def _until_suspended(self) -> Settling:
-        """Return a context manager within the hooks. They get the error of a step, and no error for a suspension."""
+        """Return a context manager for use inside the hooks, so that they see a step's error but no suspension."""
         return Settling(self.attempt, absorbs=Suspended)
 
     def _name_shared_threads(self) -> None:
@@ -140,7 +140,7 @@ class Job:
                 )
 
     def _bound(self) -> Callable[[], Any]:
-        """Return the function with its arguments. If they do not fit, the task may pause for other code."""
+        """Return the function with its arguments. If they do not fit, the task may pause until the code is fixed."""
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:
@@ -203,5 +203,5 @@ def _trace(error: BaseException) -> str:
     return sendable(trace)
 
 
-#: Length of the trace of a failure, above which it is cut.
+#: Maximum length of the traceback of a failure. The middle of a longer one is cut out.
 TRACE_MAX = 64 * 1024

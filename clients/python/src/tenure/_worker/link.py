@@ -1,4 +1,7 @@
-"""The registration of a worker: its requests, and its moves from node to node."""
+"""A worker's connection to the node at which it is registered.
+
+If that node fails, the worker *moves*: it resumes the same registration at another node, and keeps its attempts.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +31,7 @@ class Link:
         #: The transport. From the registration on, it is pinned to the cluster.
         self.http = http
         self._description = description
-        # Workers spread over the nodes. A registration that nobody knows, because the answer was lost, expires.
+        # Workers spread over the nodes. If a response is lost, the unused registration simply expires.
         first = random.SystemRandom().randrange(len(http.place.nodes))
         try:
             reply = self._register(description, repeatable=True, first=first, brief=True)
@@ -41,17 +44,17 @@ class Link:
         self.http = http.pinned()
         #: A time before the registration.
         self.registered_at = reply.asked
-        #: The answer of the present node, which says what it supports.
+        #: The current node's response to the registration, which says what the node supports.
         self.registered = registered = reply.json()
         self._worker: str = registered["worker"]
         self.ttl: float = registered["ttl_ms"] / 1000
-        #: The address of the present node.
+        #: The address of the current node.
         self.node = reply.node
         #: False in cluster version 3, and after the end of the registration.
         self.can_move = registered.get("id") is not None
-        #: The number of tries to move. The answer to a poll counts only if this has not changed since it was sent.
+        #: The number of tries to move. The response to a poll counts only if this has not changed since it was sent.
         self.moves = 0
-        #: Not set from the beginning of a move until one has succeeded.
+        #: Cleared from the beginning of a move until a move has succeeded.
         self.is_settled = threading.Event()
         self.is_settled.set()
 
@@ -91,7 +94,7 @@ class Link:
         return all(reason["code"] in ("no-slot", "soon") for reason in reasons)
 
     def read_task(self, task: str, part: str = "") -> dict[str, Any]:
-        """Return the fields of a task, or none if the present node does not tell them."""
+        """Return the fields of a task, or an empty dictionary if the request fails."""
         try:
             answer = self.http.send("GET", f"/v1/tasks/{task}{part}", node=self.node, timeout=self.ttl / 4, once=True)
             return dict(answer.json())
@@ -120,8 +123,8 @@ class Link:
     ) -> Any:
         """Send a request that must arrive. It follows a move, and is repeated a few times if a proxy refuses it.
 
-        While the registration lasts, it waits for the time ``outage`` beyond its timeout. With ``moves``, it follows no
-        move beyond that number, and raises :class:`Moved`.
+        While the registration lasts, it retries for ``outage`` seconds beyond its timeout. With ``moves``, it raises
+        :class:`Moved` instead of following the worker once the number of moves has changed.
         """
         end = now() + (self.http.timeout if timeout is None else timeout)
         pauses = list(PROXY_PAUSES)
@@ -143,7 +146,7 @@ class Link:
                     raise
 
     def move(self, begin: Callable[[], dict[str, Any]], search_end: float, end: float) -> float | None:
-        """Try each node once, and the present one last.
+        """Move the registration to another node. Tries each node once, and the current one last.
 
         A move needs a commit, and a new try would need another one. So a node that passes the probe before
         ``search_end`` gets all the time until ``end``.
@@ -164,7 +167,7 @@ class Link:
                 timeout = min(self.ttl, end - asked)
                 # By default, the node would give up a quarter earlier.
                 headers = {"X-Timeout-Ms": str(max(1, int(timeout * 1000)))}
-                # A repetition would have the same number.
+                # No retry, because it would repeat the same number of moves.
                 registered = self._register(body, node=node, timeout=timeout, headers=headers, once=True).json()
             except TenureError as error:
                 if isinstance(error, NotFound) or error.code == "unauthorized":
@@ -188,7 +191,7 @@ class Link:
         return True
 
     def _register(self, body: dict[str, Any], **options: Any) -> Reply:
-        """Send a registration. A node of release 0.7.0 or before gets it without the defaults of the kinds."""
+        """Send a registration. A node of release 0.7.0 or before gets it without the defaults of the task types."""
         try:
             return self.http.send("POST", "/v1/workers", body, **options)
         except TenureError as error:

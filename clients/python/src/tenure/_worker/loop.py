@@ -67,7 +67,7 @@ def _task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> as
 
 
 class _Steps(Coroutine[Any, Any, Any]):
-    """The coroutine of a task. Its steps begin only in the process that has made it."""
+    """Wraps the coroutine of an asyncio task, so that it resumes only in the process that has created it."""
 
     def __init__(self, coroutine: Any) -> None:
         self._coroutine = coroutine

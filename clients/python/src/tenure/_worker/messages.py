@@ -47,7 +47,7 @@ class Start(NamedTuple):
     payload: bytes
     checkpoint: bytes | None
     previous: dict[str, Any] | None
-    #: Time in seconds for which it may go on after the end of the lease.
+    #: Time in seconds for which it may continue after the end of the lease: the option ``survive_outage``.
     survives: float = 0.0
     #: Its time limit in seconds, or zero.
     timeout: float = 0.0
@@ -59,7 +59,7 @@ class Start(NamedTuple):
     may_repeat: bool = False
     resources: dict[str, int] | None = None
     gpu_ids: tuple[str, ...] = ()
-    #: The variables that tell libraries about these.
+    #: The environment variables that tell libraries about these resources.
     env: dict[str, str] | None = None
     has_steps: bool = False
     #: The beginning of the keys of its steps.
@@ -74,10 +74,13 @@ class Start(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """Only survivors of outages may run after this time. Asks for the progress and the awaited tasks, too."""
+    """A renewed lease: only attempts that survive outages may run after ``until``.
+
+    The child responds with the progress and the awaited tasks of its attempts.
+    """
 
     until: float
-    #: True if the worker stops, so that a task with steps should go on at another one.
+    #: True if the worker is stopping, so that a task with steps should continue on another one.
     is_draining: bool = False
 
 
@@ -100,11 +103,11 @@ class Abandon(NamedTuple):
 
 
 class Ping(NamedTuple):
-    """Ask which functions can go on."""
+    """Ask which functions are still able to run."""
 
 
 class Answer(NamedTuple):
-    """The end of a :class:`Request`."""
+    """The response to a :class:`Request`."""
 
     number: int
     #: The problem document of its error, if it has failed.
@@ -113,7 +116,7 @@ class Answer(NamedTuple):
 
 
 class Aborted(NamedTuple):
-    """Call the hooks for a task that has ended for good by a stop, a crash or a refused result."""
+    """Call the hooks for a task that has ended permanently because of a stop, a crash or a refused result."""
 
     #: The fields of its last :class:`Start`, since a message has only plain data.
     start: tuple[Any, ...]
@@ -154,7 +157,7 @@ class Sources(NamedTuple):
 
 
 class Output(NamedTuple):
-    """Output of the attempt with this fence. Zero stands for an unknown one."""
+    """Output of the attempt with this fencing token. Zero stands for an unknown attempt."""
 
     fence: int
     data: bytes
@@ -190,13 +193,13 @@ class Awaited(NamedTuple):
 
 
 class Alive(NamedTuple):
-    """An answer to :class:`Ping`: the threads or the event loop of these attempts can run."""
+    """The response to :class:`Ping`: the threads or the event loop of these attempts can run."""
 
     fences: list[int]
 
 
 class Request(NamedTuple):
-    """A checkpoint or an undo task for the node, or with the verb ``PLACE`` the question for its address."""
+    """A checkpoint or an undo task for the node. With the verb ``PLACE``, a request for the cluster's address."""
 
     fence: int
     number: int
@@ -232,14 +235,14 @@ class Suspension(NamedTuple):
 
     fence: int
     step: str
-    #: The obstacle, if it pauses.
+    #: The reason, if the task pauses.
     pause: str | None
     #: The fields of the report that a node of release 0.8.0 lacks.
     details: dict[str, Any]
 
 
 class Overdue(NamedTuple):
-    """A function or its work goes on, although a step has ended its attempt."""
+    """A function or its work is still running, although a step has ended its attempt."""
 
     fence: int
     #: The outcome that counts once the function is stopped, in the form of :func:`pack`.
@@ -247,7 +250,7 @@ class Overdue(NamedTuple):
 
 
 class Leftovers(NamedTuple):
-    """The attempt whose outcome follows has left programs. It lasts until they have ended with the child."""
+    """The attempt whose outcome follows has left programs running. It lasts until they have ended with the child."""
 
 
 class Memory(NamedTuple):
@@ -364,7 +367,7 @@ class Channel:
         return messages
 
 
-#: Number of bytes that are read at once. It is the capacity of a pipe.
+#: Maximum number of bytes in one read. It is the capacity of a pipe.
 READ_MAX = 64 * 1024
 
 #: Number of bytes that a socket takes whole or not at all.

@@ -22,7 +22,7 @@ is_loading = False
 
 
 class Unusable(Exception):
-    """The modules are no basis for a worker."""
+    """A worker cannot run with these modules."""
 
 
 def load(names: Iterable[str]) -> list[ModuleType]:
@@ -64,7 +64,7 @@ def find(
 ) -> dict[str, TaskFunction[Any, Any]]:
     """Return the tasks of these kinds. By default these are the tasks of the named modules, or all if they have none.
 
-    The named modules win a clash of kinds, and ``note`` gets the function that has lost.
+    If two functions have the same task type, the one in a named module wins, and ``note`` gets a warning.
     """
     gc.collect()  # This drops the tasks whose names were defined again.
     marked, own = _grouped(_marked()), _grouped(functions_of(*named))
@@ -91,7 +91,7 @@ def find(
 
 
 def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
-    """Return the tasks that have a name in these modules, and those of other kinds that they or submodules define."""
+    """Return the tasks that are global names of these modules, and any others that they or submodules define."""
     # `isinstance` would make a lazy object of a framework load itself.
     named = [one for module in modules for one in list(vars(module).values()) if issubclass(type(one), TaskFunction)]
     taken, homes = {one.kind for one in named}, tuple(f"{module.__name__}." for module in modules)

@@ -1,7 +1,10 @@
-"""The attempts that wait for other tasks while their worker stops, or while they hold all of its processes.
+"""Prevents deadlocks of parents, which are attempts that wait for other tasks.
 
-The cluster still gives a worker that stops their children, unless it is too old. If an awaited task does not start
-anywhere, its parent is handed back, unless that may be an at-most-once task.
+Suppose that a worker is asked to stop while one of its tasks waits for a child. The cluster still gives that worker the
+children of its parents, unless the cluster is too old. If the awaited task does not start anywhere, :class:`Parents`
+has the parent handed back, unless it may be an at-most-once task.
+
+:class:`Blockade` handles another case: waiting parents occupy all processes of the worker.
 """
 
 from __future__ import annotations
@@ -23,7 +26,7 @@ class Parents:
 
     @property
     def are_left(self) -> bool:
-        """True if an attempt that has waited was still running at the last look."""
+        """True if an attempt that has waited was still running at the last check."""
         return bool(self._waits)
 
     def look(self, runs: list[Run], *, has_room: bool) -> list[Run]:
@@ -37,7 +40,7 @@ class Parents:
             if run not in self._waits or run.oldest_awaited not in (None, self._waits[run][0]):
                 self._waits[run] = run.oldest_awaited, now()
         repeatable = [run for run in parents if run.start.may_repeat]
-        # One request at each look leaves time for the polls.
+        # One request per check leaves time for the polls.
         oldest = min(repeatable, key=lambda run: self._waits[run][1], default=None)
         return [oldest] if oldest and has_room and self._is_stalled(oldest) else []
 
@@ -65,7 +68,7 @@ class Blockade:
         self._note = note
         self._lacks_process = lacks_process
         self._grow = grow
-        #: The parents at the last look, and the time at which they last changed or the worker acted.
+        #: The parents at the last check, and the time at which they last changed or the worker acted.
         self._parents: set[Run] = set()
         self._since = 0.0
         #: True if the worker has checked them for an awaited task that lacks a process since that time.

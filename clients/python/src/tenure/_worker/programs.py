@@ -1,4 +1,4 @@
-"""Adds the processes that an attempt starts or uses to its work.
+"""Tracks the processes that an attempt starts or uses, so that they can be stopped with it.
 
 On Linux, the programs of ``subprocess`` and their descendants are found by a variable in their environment. Without
 that mark, only the program itself is known, and its stop takes the end of the whole child.

@@ -1,13 +1,14 @@
 """The work of a supervisor under one registration: its polls, its lease and its moves.
 
-If its node dies, the worker goes on at another one with its attempts. If it reaches none before its lease ends, it ends
-its attempts, because they run again elsewhere. Those that survive outages go on for their time, while it keeps trying.
+If its node dies, the worker *moves* to another node, and keeps its attempts. If it reaches none before its lease ends,
+it stops its attempts, because they will run again elsewhere. Only *survivors*, the attempts with ``survive_outage``,
+continue for that time, while the worker keeps trying.
 
 Polls can fail while heartbeats succeed, for example if the network drops large packets. The lease then stays valid, so
 the cluster would leave its tasks with this worker forever. The worker therefore alternates between two remedies: it
 moves to another node, and it hands back the attempts that it has not received.
 
-A function runs once for a fence, even if a node of an older release sends the attempt again.
+A function runs once for each fencing token, even if a node of an older release sends the attempt again.
 """
 
 from __future__ import annotations
@@ -44,12 +45,12 @@ class Registration:
         self._batches = Batches(self._expected_results)
         on_abort = pool.call_abort_hooks if pool.ready and pool.ready.has_abort_hooks else None
         self._reports = Reports(self.link, notes, self._batches, self._has_no_lease, self._forget, on_abort)
-        #: The attempts whose reports are not answered.
+        #: The attempts whose outcomes the node has not confirmed yet, by their fencing tokens.
         self._held: dict[int, Run] = {}
         self._last_fence = 0
         #: The fences of the last attempts that have ended.
         self._ended: deque[int] = deque(maxlen=ENDED_MAX)
-        #: The number of answers to polls that were read. As the key of a poll, it tells the node if an answer was lost.
+        #: The number of poll responses that were read. As the key of a poll, it tells the node if a response was lost.
         self._answers = 0
         #: The last error of a poll that was noted.
         self._refusal = ""
@@ -57,7 +58,7 @@ class Registration:
         #: The number of moves at the time when failing polls have last called for another move.
         self._unwanted_at: int | None = None
         self._polls = Hangup()
-        pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the answer to the poll.
+        pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the response to the poll.
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
         pool.has_prefetched = False
@@ -67,7 +68,7 @@ class Registration:
         #: The number of moves at the time when a node has last confirmed the drain.
         self._drained_at: int | None = None
         self._is_lost = threading.Event()
-        #: The time in which functions must end when the lease runs out, and the time at which they are asked to.
+        #: The time that functions get to end before the lease runs out, and the moment at which they are asked to stop.
         self._margin = min(1.5, self._ttl / 6)
         self._stop_at = 0.0
         #: The time of the request that has begun the present lease.
@@ -90,7 +91,7 @@ class Registration:
             self._reports.close()
 
     def abort(self) -> None:
-        """Stop all attempts without a word to the node."""
+        """Stop all attempts without telling the node."""
         self._lose()
         self._polls.hang_up()
 
@@ -100,7 +101,7 @@ class Registration:
             return [run for run in self._pool.runs() if run.owner is self._reports]
 
     def _expected_results(self) -> int:
-        """Return the number of results that are likely to follow that of a short attempt."""
+        """Return the number of results that are likely to follow soon after the result of a short attempt."""
         if self._pool.has_prefetched:
             return WANTED_MAX
         with self._changed:
@@ -108,7 +109,7 @@ class Registration:
             return refills + sum(map(is_short, self._pool.runs()))
 
     def _poll(self) -> bool:
-        """Wait a moment for room, and fill it. Returns false if the worker should end its registration."""
+        """Wait a moment for free slots, and fill them. Returns false if the worker should end its registration."""
         with self._changed:
             self._pool.await_round()
             self._changed.wait_for(self._is_poll_due, REPORT_WAIT)
@@ -142,7 +143,7 @@ class Registration:
         return self._pool.room() - max(0, self._pool.waiting() - self.link.lent_max)
 
     def _next_poll(self) -> dict[str, Any] | None:
-        """Return the body of the next poll, if there is room for attempts."""
+        """Return the body of the next poll, or ``None`` if no slot is free."""
         if (room := self._room()) <= 0:
             return None
         body = {"max": room, "held": list(self._held)}
@@ -216,6 +217,7 @@ class Registration:
         return not self._is_lost.wait(0.2)
 
     def _hold(self, given: dict[str, Any]) -> Run:
+        """Convert an attempt in a poll response to a run, and record that the worker holds it."""
         start = Start(
             fence=given["fence"],
             task=given["id"],
@@ -261,7 +263,7 @@ class Registration:
             self._changed.notify_all()
 
     def _await_stop(self, is_stopping: threading.Event) -> None:
-        """Begin the drain at once. Many steps could begin before the present poll returns."""
+        """Begin the drain as soon as the worker stops. Many steps could start before the current poll returns."""
         while not self._is_lost.is_set():
             if is_stopping.wait(self._ttl) and not self._is_lost.is_set():
                 self._begin_drain()
@@ -312,7 +314,7 @@ class Registration:
         return self._is_lost.is_set() or now() >= self._stop_at
 
     def _renew(self, asked: float) -> None:
-        """Begin a lease, because a request of this time was answered. Clocks may differ by a tenth."""
+        """Renew the lease from ``asked``, when a successful request was sent. Clock rates may differ by a tenth."""
         with self._changed:
             if not self._is_lost.is_set():
                 self._renewed_at = asked
@@ -402,7 +404,7 @@ class Registration:
     def _stop_late(self) -> None:
         """Stop the survivors that have passed their time limit. In an outage, no node orders that.
 
-        Only a node that has ordered a stop waits for it. So this also ends the wait of any other stop.
+        Only a node that has ordered a stop waits for it. So this also ends the wait for neighbours in any other stop.
         """
         with self._changed:
             for run in self._held.values():
@@ -412,7 +414,7 @@ class Registration:
                     self._pool.stop([run], min(GRACE, self._ttl / 2))
 
     def _stop_in_time(self, run: Run) -> None:
-        """Stop a function, and end it before its right to run does."""
+        """Stop a function, and kill it before the lease and its time to survive an outage have run out."""
         self._pool.stop([run], self._margin + min(0.0, self._stop_at + run.start.survives - now()))
 
     def _stop(self, runs: list[Run]) -> None:
@@ -420,11 +422,11 @@ class Registration:
             for run in runs:
                 run.moves_at_stop = self.link.moves
             self._pool.stop(runs, min(GRACE, self._ttl / 2), may_wait=self.link.knows_stopping)
-        # An older node answers at once as long as a heartbeat names such an attempt.
+        # An older node responds immediately as long as a heartbeat names such an attempt.
         self._is_lost.wait(min(0.1, self._ttl / 20))
 
     def _move(self, until: float, is_late: bool = False) -> bool:
-        """Search until this time for a node, and go on there. Returns false if the registration has ended.
+        """Search for a node until this time, and move there. Returns false if the registration has ended.
 
         ``is_late`` says that the lease has ended, and that only survivors are left.
         """
@@ -478,10 +480,10 @@ def _may_repeat(given: dict[str, Any]) -> bool:
     return not given.get("at_most_once", (given.get("previous") or {}).get("end") != "not-held")
 
 
-#: Time in seconds for which a poll waits for the answers to reports. After 0.25 s, a node passes an attempt on.
+#: Time in seconds for which a poll waits for the responses to reports. After 0.25 s, a node passes an attempt on.
 REPORT_WAIT = 0.1
 
-#: Time in seconds between two looks of a worker that stops.
+#: Time in seconds between two checks of a draining worker.
 DRAIN_WAIT = 0.1
 
 #: Time in seconds after its limit at which a survivor is stopped without an order of the node.

@@ -28,7 +28,7 @@ from .pool import Run
 
 @dataclass(frozen=True)
 class Notes:
-    """The receivers of lines about a worker."""
+    """The callbacks that receive the log lines of a worker."""
 
     #: Gets the lines about the worker, and about attempts without a result.
     event: Callable[[str], None]
@@ -149,7 +149,7 @@ class Reports:
         self._notes.routine([f"{run.start.attempt} {run.start.kind}: done after {run.duration:.3f} s" for run in runs])
 
     def _delay(self, run: Run, failed: Failed) -> dict[str, int]:
-        """Return the field for the pause that a function has asked for."""
+        """Return the field for the retry delay that a function has asked for."""
         if failed.delay_ms is None:
             return {}
         if not self._link.registered.get("knows_retries"):
@@ -180,7 +180,7 @@ class Reports:
                     return  # Lost output is no reason to fail.
 
     def _send_output(self, run: Run, body: dict[str, Any]) -> bool:
-        """Return true if the node has taken a part of a log. That of a survivor waits for the end of an outage."""
+        """Send a part of a log, and return true on success. An attempt that survives outages waits for the node."""
         # The worker notices an outage within one lease, and then tries to move.
         end = now() + self._link.ttl
         while True:
@@ -311,10 +311,10 @@ def _failure(run: Run, failed: Failed) -> dict[str, Any]:
     return {"attempt": run.start.attempt, "fence": failed.fence, **why}
 
 
-#: Number of single requests at the same time.
+#: Maximum number of concurrent single requests.
 THREADS_MAX = 128
 
-#: Number of batches at the same time, and the size in bytes above which a result travels alone.
+#: Maximum number of concurrent batches, and the size in bytes above which a result is sent alone.
 BATCHES_MAX = 2
 PLAIN_MAX = 2048
 

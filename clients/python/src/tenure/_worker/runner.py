@@ -100,7 +100,7 @@ class Runner:
         self._awaiting: dict[Job, bool] = {}
         self._async_max = async_max
         self._children = children
-        #: The module that tends the connections of Django, if the application uses them.
+        #: The module that manages the connections of Django, if the application uses them.
         self._django: ModuleType | None = None
         #: The threads that call the hooks for aborted tasks.
         self._telling: list[threading.Thread] = []
@@ -373,12 +373,12 @@ class Runner:
 
 
 class _Uplink:
-    """The lease, the requests and the cache of steps that the attempts of a child share."""
+    """The lease, the requests to the supervisor and the cache of steps, which the attempts of a child share."""
 
     def __init__(self, channel: Channel) -> None:
         self.channel = channel
         self.lease = Lease(float("inf"))
-        #: True if the process is about to be ended, so that tasks with steps should go on in another one.
+        #: True if the process is about to be ended, so that tasks with steps should continue in another one.
         self.hands_over = False
         self.steps = StepCache()
         self._process = process()
@@ -400,7 +400,7 @@ class _Uplink:
         return self._http
 
     def request(self, fence: int, verb: str, body: dict[str, Any]) -> Any:
-        """Send a request to the supervisor, and wait for its answer."""
+        """Send a request to the supervisor, and wait for its response."""
         self._refuse_forks()
         number = next(self._numbers)
         request = self._pending[number] = Future()
@@ -437,7 +437,7 @@ class _RunnerHost(Host):
 
     uplink: _Uplink
     start: Start
-    #: The answer of :meth:`has_retry`, if it needs no request.
+    #: The result of :meth:`has_retry`, if it needs no request.
     known_retry: bool | None
     is_async: bool = False
 
@@ -446,7 +446,7 @@ class _RunnerHost(Host):
 
     def undo(self, kind: Any, args: Sequence[Any], options: Mapping[str, Any]) -> None:
         def send(body: dict[str, Any]) -> None:
-            # A text may be a member of an enum, which a message cannot carry.
+            # A string may be a member of an enum, which a message cannot carry.
             self.uplink.request(self.start.fence, "undo", json.loads(json.dumps(body)))
 
         record_undo(call_of(kind, args, {}), options, send)
@@ -491,7 +491,7 @@ class _RunnerHost(Host):
 
 
 def _news_of(job: Job) -> Iterator[Message]:
-    """Yield the messages about a job that answer a lease."""
+    """Yield the status messages about a job that the child sends in response to each lease."""
     fence, attempt = job.start.fence, job.attempt
     if progress := job.progress():
         yield Progress(fence, **progress)
@@ -505,8 +505,8 @@ def _news_of(job: Job) -> Iterator[Message]:
 
 ABANDONED = b"[tenure: the code of a step is still blocked; it is abandoned, and stops when its call returns]\n"
 
-#: Time in seconds between two looks at the work of a stopped attempt.
+#: Time in seconds between two checks of the work of a stopped attempt.
 WORK_PAUSE = 0.05
 
-#: Time in seconds after which these looks end, unless the supervisor is going to end the process.
+#: Time in seconds after which these checks end, unless the supervisor is going to end the process.
 WORK_TIMEOUT = 30.0

@@ -1,7 +1,7 @@
 """The life of a supervisor: it starts its children, and registers again whenever it has lost its lease.
 
-It replaces all children at once in two cases: to reload changed files, and when ``tenure dev`` has become another
-cluster. That cluster uses the same task ids and fences again, so nothing that a child remembers may stay.
+It replaces all children together in two cases: to reload changed files, and when ``tenure dev`` has become another
+cluster. That cluster reuses task ids and fencing tokens, so nothing that a child remembers may stay.
 """
 
 from __future__ import annotations

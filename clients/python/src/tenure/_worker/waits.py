@@ -1,7 +1,7 @@
-"""Reports of the tasks that attempts wait for, from which the cluster finds deadlocks.
+"""Reports which task each attempt waits for, so that the cluster can detect deadlocks.
 
 Each report is a write to the log. So a task is reported only if it was the oldest one that the attempt waited for at
-two looks in a row. One thread sends one report at a time, so that many waiting attempts cannot crowd out results.
+two consecutive checks. One thread sends one report at a time, so that many waiting attempts cannot crowd out results.
 """
 
 from __future__ import annotations
@@ -20,9 +20,9 @@ from .pool import Run
 class _State:
     """The state of the reports about one attempt."""
 
-    #: The oldest awaited task at the last look.
+    #: The oldest awaited task at the last check.
     seen: str | None = None
-    #: The task that the cluster should have, and the one that it has.
+    #: The awaited task that the cluster should have recorded, and the one that it has recorded.
     wanted: str | None = None
     stored: str | None = None
     #: The last refused value, with the number of moves before it. The next node may accept it.
@@ -44,7 +44,7 @@ class Waits:
             self.look()
 
     def look(self) -> None:
-        """Send the changes since the last look."""
+        """Send the changes since the last check."""
         self._states = {run: self._states.get(run) or _State() for run in self._running()}
         for run, state in self._states.items():
             task = run.oldest_awaited
@@ -56,7 +56,7 @@ class Waits:
                 break
 
     def _send(self, run: Run, state: _State) -> bool:
-        """Send a report unless the node has refused it. Returns false if all reports must wait for the next look."""
+        """Send a report unless the node has refused it. Returns false if all reports must wait for the next check."""
         report = (state.wanted, self._link.moves)
         if self._is_lost.is_set() or not self._link.is_settled.is_set():
             return False
@@ -74,7 +74,7 @@ class Waits:
         return True
 
 
-#: Time in seconds between two looks.
+#: Time in seconds between two checks.
 LOOK = 2.0
 
 #: The stored task after a request that may have been executed. It differs from every wanted value.

@@ -1,6 +1,6 @@
 """The work that an attempt has started beside its function: threads, calls in pools, coroutines and programs.
 
-A stopped attempt has ended only when this work has. Until then the supervisor goes on with the steps of the stop.
+A stopped attempt has ended only when this work has ended, too. Until then, the supervisor escalates the stop.
 """
 
 from __future__ import annotations
@@ -87,10 +87,10 @@ class Work:
         return self._has_only_calls()
 
     def abandon_calls(self) -> bool:
-        """Keep the calls in pools from going on, unless there is other work. Returns true if that was done.
+        """Abort the calls in thread pools, unless the attempt has other work. Returns true if that was done.
 
-        A thread that is blocked outside of Python cannot be ended. It unwinds as soon as it returns to Python code,
-        and is parked for good if that code swallows the exception.
+        A thread that is blocked outside of Python cannot be ended. It unwinds as soon as it returns to Python code, and
+        is parked permanently if that code swallows the exception.
         """
         calling = self._calling
 
@@ -133,7 +133,7 @@ class Work:
                 task.get_loop().call_soon_threadsafe(task.cancel)
 
     def end_programs(self, programs: set[int]) -> None:
-        """Ask these programs to end. If one goes on, kill all programs of the attempt."""
+        """Ask these programs to end. If one keeps running, kill all programs of the attempt."""
         _send(programs, signal.SIGTERM)
         time.sleep(TERM_TIME)
         left = self.programs()

@@ -136,5 +136,5 @@ def _gap(row: Mapping[str, Any]) -> HistoryGap:
     return record(HistoryGap, row, since=date_of(row.get("from")), until=date_of(row.get("until")))
 
 
-#: The greatest number of tasks in one answer.
+#: The maximum number of tasks in one response.
 PAGE = 1000

@@ -15,7 +15,7 @@ OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 
 
 class _FailedTask(TypedDict, total=False):
-    """The keys that nodes send from release 0.9.0 on. Those from ``kind`` on are ``None`` if the record is gone."""
+    """The keys that nodes send since release 0.9.0. ``kind`` and the later ones are ``None`` without a record."""
 
     #: True if the run has not failed, but still had no worker at the next scheduled time.
     has_no_worker: bool

@@ -52,7 +52,7 @@ class Job:
         self._reset()
 
     def _reset(self) -> None:
-        #: The id of the job, from the first answer.
+        #: The id of the job, from the first response.
         self._id: int | None = None
         #: The signature with which this handle has opened the job.
         self._signature: str | None = None
@@ -315,7 +315,7 @@ class Job:
             raise TenureError(f"the job `{self.name}` has ended before it had all its tasks", code="ended", hint=hint)
 
     def _prepare_wait(self) -> None:
-        """Learn the id of the job, and refuse a wait that only this handle could end."""
+        """Fetch the id of the job, and refuse a wait that only this handle could end."""
         if self._id is None:
             self.status()
         if self._signature and self._is_open:
@@ -349,5 +349,5 @@ def _has_news(page: Mapping[str, Any]) -> bool:
 
 HAD_ENDED = "the job `%s` had already ended (%s), so `add` ran nothing; to start over, call remove() first"
 
-#: The greatest number of tasks in one answer.
+#: The maximum number of tasks in one response.
 PAGE = 1000

@@ -1,4 +1,4 @@
-"""The whole output of a command. A long one is a file of the node that ran it, and the result has only its end."""
+"""Reads the complete output of a command. A long output is a file on a node, and the result has only its end."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from ..tasks import TaskFunction
 
 
 class Absences:
-    """The nodes that are away. A reader of many files waits once for each, and not beyond its deadline ``end``."""
+    """Tracks unreachable nodes, so that a reader of many files waits only once for each, and not beyond ``end``."""
 
     def __init__(self, end: float = math.inf) -> None:
         self._end = end
@@ -43,7 +43,7 @@ class Absences:
 
 
 def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Absences | None = None) -> Iterator[bytes]:
-    """Yield ``stdout`` or ``stderr`` of an ended task. Each piece is a request, which any node can answer."""
+    """Yield ``stdout`` or ``stderr`` of a finished task. Each piece is one request, which any node can serve."""
     path = f"/v1/tasks/{escape(view['id'])}/{stream}?limit={PIECE}"
     file = report_of(view).get(f"{stream}_file")
     if not file:
@@ -64,7 +64,7 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Abse
 def whole_result(
     http: Transport, view: Mapping[str, Any], absences: Absences, function: TaskFunction[Any, Any] | None = None
 ) -> Any:
-    """Return the result of an ended task. That of a command gets the content of its files."""
+    """Return the result of a finished task. A command's result is completed with the content of its files."""
     result, report = read_result(function, view), report_of(view)
     if report.get("stdout_file"):
         _load(result, view["id"], "stdout", pieces(http, view, "stdout", absences))
@@ -113,5 +113,5 @@ PIECE = 2 * 1024 * 1024
 #: Size of the largest file that becomes a part of a result, in bytes.
 LOADED_MAX = 64 * 1024 * 1024
 
-#: Time in seconds for which the node with a file may be away, as during a restart.
+#: Time in seconds for which the node with a file may be unreachable, as during a restart.
 ABSENCE_MAX = 15.0

@@ -1,4 +1,8 @@
-"""The requests that create a job. The same program makes the same ones in each run, so that it can resume."""
+"""The requests that create a job and add its tasks.
+
+A program that is run again must send exactly the same requests, so that the cluster recognises its job and resumes it.
+This module is unrelated to the uploads of files for commands.
+"""
 
 from __future__ import annotations
 
@@ -70,7 +74,7 @@ def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, A
 
 
 def signature_of(options: Mapping[str, Any]) -> str:
-    """Return a hash of the options that each run must repeat. Of a task, the cluster compares the kind and input."""
+    """Return a hash of the options that each run must repeat. The cluster compares each task's type and input."""
     shared = sent_fields({**options, "keep": None, "headers": None})
     shared.get("limits", []).sort()  # They may come from a set.
     return hashlib.sha256(json.dumps(shared, sort_keys=True).encode()).hexdigest()
@@ -97,7 +101,7 @@ def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[st
 
 
 def in_ascii(task: NewTask) -> NewTask:
-    """Return a task with the input that earlier versions of the package send: it has escapes for all other letters."""
+    """Return a task with its input as earlier releases send it: with escapes for all non-ASCII characters."""
     return {**task, "payload_text": re.sub("[^\\x00-~]+", lambda run: json.dumps(run[0])[1:-1], task["payload_text"])}
 
 

@@ -65,7 +65,7 @@ class Claim(Generic[G]):
 
     def _try(self, end: float) -> G | None:
         """Make one claim. Returns ``None`` if another one must follow."""
-        # The last claim does not join the line. Its refusal names the holders.
+        # A claim made after the deadline does not queue, so that its refusal names the holders.
         stays = time.monotonic() < end
         with ExitStack() as undo:
             session = self.session or undo.enter_context(self.open_session())
@@ -129,7 +129,7 @@ class Claim(Generic[G]):
                 raise
 
     def _after_wait(self, session: Session, view: Any, end: float) -> Any:
-        """Return a claim when it has left the line, when its session may have ended, or at the time ``end``."""
+        """Wait until a claim has left the queue, its session may have ended, or ``end`` has passed. Returns it."""
         while view.get("state") == "waiting" and session.valid_for and (left := end - time.monotonic()) > 0:
             span = min(LONG_POLL, left)
             try:
@@ -186,5 +186,5 @@ def this_process() -> dict[str, str]:
 #: The beginnings of the paths of primitives that have one holder, unless they are claimed as shared.
 EXCLUSIVE_PATHS = ("/v1/locks/", "/v1/elections/")
 
-#: Time in seconds before an unanswered request is sent again.
+#: Time in seconds before a request without a response is sent again.
 PAUSE = 0.1

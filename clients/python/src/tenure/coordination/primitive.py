@@ -58,7 +58,7 @@ class Primitive:
         return Claim(self.http, self.path, fields, guard, session, lambda: self._open_session(ttl)).take(wait)
 
     def pinned(self) -> Primitive:
-        """Return the primitive in the present cluster, for requests with a revision: see :meth:`Transport.pinned`."""
+        """Return the primitive in the current cluster, for requests with a revision: see :meth:`Transport.pinned`."""
         pinned = copy(self)
         pinned.http = self.http.pinned()
         return pinned
@@ -118,5 +118,5 @@ class Primitive:
 
 
 def holders_of(view: Mapping[str, Any]) -> list[Holder]:
-    """Return the holders in an answer."""
+    """Return the holders in a response."""
     return [Holder(holder["session"], holder["fence"], decoded(holder, "value")) for holder in view["holders"]]

@@ -181,7 +181,7 @@ class _Member:
 #: Maximum time in seconds between two renewals. The end of a membership is noticed at the next renewal.
 INTERVAL_MAX = 2.0
 
-#: Time in seconds before an unanswered request is sent again.
+#: Time in seconds before a request without a response is sent again.
 RETRY_PAUSE = 0.2
 
 #: Time in seconds for which ``leave`` waits for the cluster.

@@ -27,7 +27,8 @@ def on_commit(submit: Callable[[], object], new: Mapping[str, Any], using: str =
 class Commit:
     """The submissions of one transaction.
 
-    Django drops all callbacks behind one that raises an error. So the first error is kept until the last submission.
+    Django drops all callbacks after one that raises an error. So the first error is held back until the last submission
+    has been tried.
     """
 
     def __init__(self) -> None:
@@ -41,10 +42,10 @@ class Commit:
         return next((end for end in ends if isinstance(end, cls)), cls())
 
     def add(self, connection: Any, submit: Callable[[], object], new: Mapping[str, Any]) -> None:
-        """Register a submission, and behind it a possible end."""
+        """Register a submission, followed by a callback that raises the first error if no submission follows."""
         self._count += 1
         connection.on_commit(partial(self._submit, submit, new))
-        # The end belongs to no savepoint, because it must outlast a rollback of the last submission.
+        # That callback belongs to no savepoint, because it must outlast a rollback of the last submission.
         connection.run_on_commit.append((set(), partial(self, self._count), False))
 
     def __call__(self, number: int) -> None:

@@ -144,7 +144,7 @@ def bare_input(call: Call[Any]) -> Input:
 
 
 def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:
-    """Return the arguments of the caller for those of an input."""
+    """Return the arguments that the caller has passed, given the decoded arguments of an input."""
     envelope = envelope_in(args)
     return (tuple(envelope["args"]), envelope["kwargs"]) if envelope else (args, kwargs)
 

@@ -1,6 +1,6 @@
 """Django's interface for tasks and its backport, under common names.
 
-A project can use both at once: its own code has ``django.tasks``, and a reusable app has ``django_tasks``.
+A project can use both together: its own code has ``django.tasks``, and a reusable app has ``django_tasks``.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from django.core.exceptions import ImproperlyConfigured
 
 
 class Interface:
-    """The classes of one package. Where there are two names, the second is that of an older backport."""
+    """The classes of one package. Where there are two names, the second is for an older backport."""
 
     def __init__(self, package: str, json_module: str) -> None:
         types = import_module(f"{package}.base" if find_spec(f"{package}.base") else f"{package}.task")

@@ -104,7 +104,7 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
     skipped = {event["attempt"] for event in view["history"] if event.get("cause") == "handed-back"}
     starts = [event for event in view["history"] if event["event"] == "assigned" and event["attempt"] not in skipped]
     workers = [event.get("worker_name") or "" for event in _without_waits(starts, view)]
-    # A long history lacks its oldest events. In a task with steps, they may be those of waits.
+    # A long history lacks its oldest events. In a task with steps, those events may belong to waits.
     unknown = 0 if view.get("step_count") else view["attempts"] - len(skipped) - len(starts)
     update(
         result,
@@ -121,7 +121,7 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
 
 
 def parameters_of(task: Any) -> Parameters:
-    """Return the parameters of the function of a task, without that for Django's context."""
+    """Return the parameters of a task's function, without the parameter for Django's context."""
     return _parameters_of(task.func, task.takes_context)
 
 
@@ -166,7 +166,7 @@ def _errors(interface: Interface, view: Mapping[str, Any]) -> list[Any]:
 
 
 def _error(interface: Interface, message: str, traceback: str = "") -> Any:
-    """Return the error for a message. That of a time limit, a crash or a cancellation names no class."""
+    """Return the error for a message. The message of a timeout, a crash or a cancellation names no class."""
     named = re.match(r"(\w+\.[\w.<>]+): ", message)
     path = named[1] if named else "tenure.errors.TaskFailed"
     return interface.Error(exception_class_path=path, traceback=traceback or message)

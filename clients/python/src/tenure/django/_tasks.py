@@ -38,14 +38,14 @@ from ._settings import configured
 #: Django's tasks by their import paths.
 DECLARED: dict[str, Any] = {}
 
-#: Size in bytes above which an output that is mostly its envelope gives way to new tasks.
+#: Size in bytes above which a task whose output is mostly its envelope may be evicted early from a full cluster.
 KEPT_ENVELOPE_MAX = 2048
 
 _TASK_CLASSES = tuple(interface.Task for interface in INTERFACES)
 
 
 def declare(task: Any) -> None:
-    """Note a task under its path. Of several with one path, the one that an import of the path gives counts."""
+    """Register a task under its import path. If several have one path, the task that an import finds wins."""
     path = task.module_path
     known = DECLARED.setdefault(path, task)
     module, _, name = path.rpartition(".")
@@ -75,7 +75,7 @@ def discover() -> None:
         import_module(urls)
     for options in configured().OPTIONS.values():
         _with_imported_hook(options)
-    # The backend declares its own tasks. Those of other backends can come to it with `using(backend=…)`.
+    # The backend declares its own tasks. The tasks of other backends can reach it with `using(backend=…)`.
     for module in list(sys.modules.values()):
         # `isinstance` would make a lazy module load itself.
         for value in list(vars(module).values()) if type(module) is ModuleType else ():

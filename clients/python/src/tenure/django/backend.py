@@ -87,7 +87,7 @@ class TenureBackend(_Base):
                 send()
                 announce("task_enqueued", result)
 
-        # A task of django-tasks before 0.10 can decide this by itself.
+        # In django-tasks before 0.10, a task can override this setting.
         waits = getattr(task, "enqueue_on_commit", None)
         if self.enqueue_on_commit if waits is None else waits:
             on_commit(submit, new)

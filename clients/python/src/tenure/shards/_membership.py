@@ -3,7 +3,7 @@
 Invariants:
 
 * A shard that the application has taken is released only by the application. Until then the session is not closed.
-* A shard that is revoked before the application has taken it is released at once.
+* A shard that is revoked before the application has taken it is released immediately.
 * A loss is final, even if a late renewal has kept the session.
 """
 
@@ -49,12 +49,12 @@ class ShardMembership:
         self._changed = threading.Condition()
         #: Lets ``leave`` wait for another thread that closes the session, because the process may end afterwards.
         self._closing = threading.RLock()
-        #: The grants in the last answer of the cluster, by their fences.
+        #: The grants in the last response of the cluster, by their fencing tokens.
         self._granted: dict[int, Shard] = {}
         #: The shards that the application has not taken yet, and those that it has taken and not released.
         self._offered: dict[int, Shard] = {}
         self._taken: dict[int, Shard] = {}
-        #: The fences that are released here, and not yet in the cluster.
+        #: The fencing tokens of the shards that are released here, but not yet in the cluster.
         self._released: list[int] = []
         self._is_leaving = self._has_ended = self._is_lost = self._knows_of_loss = False
         self._cause: TenureError | None = None

@@ -29,12 +29,12 @@ def blocking(coroutine: Coroutine[Any, Any, T]) -> T:
 
 
 def must_await(method: F) -> F:
-    """Let the attempt know each coroutine of an ``async`` method, which by itself runs no code until it is awaited."""
+    """Register each coroutine of an ``async`` method with the attempt, so that a missing ``await`` is detected."""
 
     @wraps(method)
     def begin(*args: Any, **kwargs: Any) -> Any:
         coroutine, attempt = method(*args, **kwargs), CURRENT.get(None)
-        # The placeholder outside of a task has no end at which to look at them.
+        # The placeholder attempt outside a task never ends, so it could not check them.
         if attempt is not None and attempt._state.assignment.function is not None:
             name = args[1] if args[1:] else kwargs.get("name")
             attempt._state.steps.coroutines.add(coroutine, f"{method.__name__}({name!r})")
@@ -47,7 +47,7 @@ def must_await(method: F) -> F:
 
 
 def in_thread(function: Callable[..., T], /, *args: Any) -> asyncio.Future[T]:
-    # The threads are not those of the loop, which the code of steps may occupy.
+    # This does not use the event loop's default executor, which the code of steps may occupy.
     return asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
 
 

@@ -1,4 +1,9 @@
-"""The errors that pause a task. Its failure would undo good work because of a flaw in the program."""
+"""Decides which errors pause a workflow instead of failing it.
+
+Suppose that a deployment has a misspelt name, so that a workflow raises ``NameError`` after it has charged a card. A
+failure would run the undo tasks and refund the charge, only because of a bug. So the task pauses until the code is
+fixed.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +53,7 @@ def is_slip(attempt: Attempt, error: BaseException) -> bool:
 
 
 def name_task(attempt: Attempt, ending: BaseException) -> None:
-    """Put the id of the task into the commands that a pause advises. The readers of records do not know it."""
+    """Put the task's id into the commands that a pause message advises. The code that reads steps lacks the id."""
     if isinstance(ending, Suspended) and ending.pause:
         pause = re.sub(r"(`tenure task \w+) TASK ", rf"\1 {attempt.task} ", ending.pause)
         ending.args, ending.pause = (str(ending).replace(ending.pause, pause),), pause
@@ -89,6 +94,7 @@ def _is_wrong_call(error: BaseException, classes: tuple[type, ...]) -> bool:
 
 
 def _is_chosen(attempt: Attempt, error: Exception) -> bool:
+    """Return true if the task's option ``pause_on`` names this error."""
     function = state_of(attempt).assignment.function
     chosen, errors = function.pause_on if function else (), [error, *members_of(error)]
     has_meaning = any(isinstance(one, (Fatal, Retry, Stopped)) for one in errors)

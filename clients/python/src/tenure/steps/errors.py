@@ -72,9 +72,10 @@ class StepAborted(BaseException):
 
 
 def pause_for_input(attempt: Attempt, error: Exception, *, is_from_code: bool = False) -> None:
-    """Pause a task with steps, or a child, whose input this code cannot take. A failure would undo steps.
+    """Pause a task with steps, or a child, whose input this code cannot accept. A failure would undo steps.
 
-    If code has written the input, a worker with that code may follow. So any task that may repeat pauses then.
+    If a call of the Python function has written the input, a worker with matching code may come later. Any task that is
+    not at-most-once pauses in that case.
     """
     state = state_of(attempt)
     if state.assignment.is_in_workflow or (is_from_code and state.assignment.may_repeat):

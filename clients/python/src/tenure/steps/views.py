@@ -77,7 +77,7 @@ class Step:
 
 
 def step_of(view: Mapping[str, Any]) -> Step:
-    """Return the step in an answer."""
+    """Return the step in a response."""
     children = view.get("children")
     return record(
         Step,

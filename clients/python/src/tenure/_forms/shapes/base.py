@@ -1,4 +1,4 @@
-"""The interface of shapes, and the shapes that stand for other ones."""
+"""The base class of shapes, and the shapes of ``None``, unions and recursive annotations."""
 
 from __future__ import annotations
 
@@ -14,18 +14,19 @@ from ..sets import plain_type
 class Notes:
     """The mode and the findings of one pass over a value."""
 
-    #: The words for the first part that the annotation does not describe, and that part.
+    #: A description of the first part that does not match the annotation, and that part itself.
     misfit: str | None = None
     stray: Any = None
     #: True if a part that does not fit may have fitted before it became JSON, even with the same code at the sender.
     is_doubtful = False
-    #: The words for the first part that loses its type for good. Only a sender looks for it.
+    #: A description of the first part whose type the receiver cannot restore. Only a sender looks for it.
     loss: str | None = None
     #: True if the receiver would take the plain JSON for another member of a union. Only a sender looks for that.
     is_ambiguous = False
     #: True if a member of a set does not have exactly the annotated type. Only a sender looks for that.
     has_inexact_members = False
-    #: The number of parts that do not have exactly the annotated type. A union chooses the member with the fewest.
+    #: The number of parts that do not have exactly the annotated type. A union chooses the member with the lowest
+    #: distance.
     distance = 0
 
     def __init__(
@@ -56,7 +57,7 @@ class Notes:
         )
 
     def add(self, other: Notes) -> None:
-        """Take over the findings for a part."""
+        """Merge the findings for a part of the value into these."""
         if self.misfit is None:
             self.misfit, self.stray = other.misfit, other.stray
         self.is_doubtful |= other.is_doubtful
@@ -74,10 +75,10 @@ class Notes:
 
 
 class Shape:
-    """The shape of one annotation. This base class stands for a missing one."""
+    """The shape of one annotation. This base class stands for a missing annotation, and accepts every value."""
 
     name = "Any"
-    #: The classes whose instances need no pass.
+    #: The classes whose instances :meth:`restore` would not change, so that callers can skip it.
     unchanged: frozenset[type] = PLAIN
     #: True if no JSON object can stand for a value of this shape.
     is_scalar = False
@@ -103,8 +104,9 @@ class Shape:
     def restore(self, value: Any, notes: Notes) -> Any:
         """Return a value with the annotated types, and leave the given one as it is.
 
-        A part of another kind, such as a text for a number, stays and is noted. Raises :class:`ValueError` for plain
-        JSON of the right kind that is invalid, such as a text that is no date.
+        A part of the wrong type, such as a string for a number, is kept and recorded in ``notes``. Raises
+        :class:`ValueError` for plain JSON that has the expected type but is invalid, such as a string that is not a
+        date.
         """
         if notes.is_sending and (loss := loss_in(value)):
             notes.loss = notes.loss or loss
@@ -151,7 +153,7 @@ class Deferred(Shape):
 
 
 class OneOf(Shape):
-    """A union. A value gets the member that it is closest to, or the first of several."""
+    """A union. A value is restored as the member that it matches most closely, or as the first of equal ones."""
 
     def __init__(self, members: Sequence[Shape]) -> None:
         self.name = " | ".join(member.name for member in members)
@@ -179,6 +181,7 @@ class OneOf(Shape):
         return restored
 
     def _closest(self, value: Any, notes: Notes) -> tuple[Shape, Any, Notes]:
+        """Try each member, and return the closest one with the restored value and the findings."""
         tried, errors = [], []
         for member in self._members:
             found = notes.fresh()
@@ -196,6 +199,7 @@ class OneOf(Shape):
         return closest
 
     def _received_as(self, value: Any, notes: Notes) -> Shape | None:
+        """Return the member that the receiver will choose once the value has become JSON."""
         try:
             return self._closest(carried(value), notes.fresh(is_sending=False))[0]
         except ValueError:

@@ -19,7 +19,7 @@ from .base import Notes, Shape
 
 
 class Instance(Shape):
-    """A class whose instances name it in their JSON, or which JSON has itself."""
+    """The shape of a class that is native to JSON, or whose encoded instances name their class."""
 
     def __init__(self, cls: type) -> None:
         self.name = cls.__name__
@@ -45,7 +45,7 @@ class Instance(Shape):
         return value if fits else notes.reject(value, self.name, is_doubtful=is_opaque)
 
     def _reject(self, value: Any, notes: Notes) -> Any:
-        """Note a misfit. A module that was imported under two names has each class twice."""
+        """Record a mismatch. It is doubtful if the names agree: a module imported twice has each class twice."""
         return notes.reject(value, self.name, is_doubtful=any(it.__name__ == self.name for it in type(value).__mro__))
 
     def _built(self, build: Callable[[Any], Any], value: Any) -> Any:
@@ -57,7 +57,7 @@ class Instance(Shape):
 
 
 class Parsed(Instance):
-    """A class in ``PARSERS``, which other languages send as a text."""
+    """A class in ``PARSERS``, such as ``date``, which other languages send as a string."""
 
     def _from_other(self, value: Any, notes: Notes) -> Any:
         is_number = self._cls is Decimal and type(value) in (int, float)
@@ -78,7 +78,7 @@ class Member(Instance):
 
 
 class Derived(Instance):
-    """A subclass that travels as its base. Only the constructors of numpy and pandas are known to restore it."""
+    """A subclass that is sent as its base class. Only those from numpy and pandas are known to be restorable."""
 
     def __init__(self, cls: type, base: Any) -> None:
         super().__init__(cls)
@@ -181,7 +181,7 @@ def _moment(cls: type) -> Callable[[str], Any]:
     return parse
 
 
-#: The classes that a text can stand for. The text of bytes could have any encoding.
+#: The classes that can be parsed from a string. ``bytes`` is missing because its string could have any encoding.
 PARSERS: dict[type, Callable[[Any], Any]] = {
     datetime: _moment(datetime),
     time: _moment(time),

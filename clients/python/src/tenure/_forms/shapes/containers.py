@@ -28,7 +28,7 @@ class Container(Shape):
             return self._restore(value, notes)
         return value if isinstance(value, self._cls) else notes.reject(value, self.name)
 
-    #: The classes that travel as the JSON container of this shape. Any other value keeps the types of its parts.
+    #: The classes that are sent as the JSON container of this shape. Any other value keeps the types of its parts.
     _opened: tuple[type, ...] = (list, tuple)
 
     def _restore(self, value: Any, notes: Notes) -> Any:
@@ -201,7 +201,7 @@ def _each(shape: Shape, items: Collection[Any], notes: Notes) -> Collection[Any]
 
 
 def _readings(key: Any) -> Iterable[Any]:
-    """Yield a key, and then the number or constant that has this text in JSON."""
+    """Yield a key, and then the number or constant that JSON would have turned into this string key."""
     yield key
     if type(key) is str and not key.startswith(("[", "{", '"')):
         with suppress(ValueError):

@@ -1,4 +1,9 @@
-"""The translation of annotations into shapes. An annotation that it does not understand accepts all values."""
+"""Translates annotations into shapes.
+
+For example, ``list[tuple[int, date]]`` becomes a ``Homogeneous`` list of a ``FixedTuple``, whose items are an
+``Instance`` of ``int`` and a ``Parsed`` date. An annotation that is not understood becomes ``ANY``, which accepts all
+values.
+"""
 
 from __future__ import annotations
 
@@ -26,9 +31,11 @@ class Reader:
     """Reads the annotations of one function. No cache outlives it, because a notebook may define a name again."""
 
     def __init__(self) -> None:
-        #: The shapes of classes, aliases and texts, each with the object whose address is in its key.
+        #: The shapes of classes, aliases and string annotations, by their name and the ``id`` of their owner. Each
+        #: entry also holds the owner, so that its ``id`` is not reused.
         self._named: dict[tuple[Any, int], tuple[Shape, Any]] = {}
-        #: The parts of annotations that this process cannot evaluate. Another one with the same code may be able to.
+        #: The parts of annotations that this process cannot evaluate. Another process with the same code may be able
+        #: to.
         self.unresolved: list[ast.expr] = []
 
     def shape_of(self, annotation: Any, scope: Scope) -> Shape:
@@ -58,13 +65,16 @@ class Reader:
             return self._of_class(cls, annotation, scope)
         if isinstance(annotation, dataclasses.InitVar):
             return self.shape_of(annotation.type, scope)
+        # A `NewType`.
         if hasattr(annotation, "__supertype__"):
             return self.shape_of(annotation.__supertype__, scope)
+        # An alias from a `type` statement.
         if hasattr(cls, "__value__"):
             return self._once(repr(annotation), cls, lambda: self.shape_of(_aliased(cls, arguments), scope_of(cls)))
         return ANY
 
     def _of_class(self, cls: Any, annotation: Any, scope: Scope) -> Shape:
+        """Return the shape of a class, which ``annotation`` may give type arguments, as in ``list[int]``."""
         def argument(place: int) -> Shape:
             return self.shape_of(arguments[place], scope) if place < len(arguments) else ANY
 
@@ -80,12 +90,14 @@ class Reader:
         return self._once(cls.__name__, cls, lambda: self._of_plain_class(cls))
 
     def _of_plain_class(self, cls: Any) -> Shape:
+        """Return the shape of a class that is not a generic container."""
         if issubclass(cls, Enum):
             return Member(cls)
         if models.is_model(cls):
             return Model(cls)
         if dataclasses.is_dataclass(cls):
             return Dataclass(cls, self._fields(cls))  # type: ignore[arg-type]
+        # A `TypedDict`.
         if hasattr(cls, "__required_keys__"):
             return Fields(cls, self._fields(cls))
         if is_named_tuple(cls):
@@ -100,7 +112,7 @@ class Reader:
         return {name: self.shape_of(*field) for name, field in fields_of(cls).items()}
 
     def _once(self, name: str, owner: Any, read: abc.Callable[[], Shape]) -> Shape:
-        """Return the shape for a name. While it is being read, a part that has the same name refers to it."""
+        """Return the cached shape for a name, or read it. A recursive reference to it gets a ``Deferred`` shape."""
         key = name, id(owner)
         if key not in self._named:
             self._named[key] = Deferred(name, lambda: self._named[key][0]), owner
@@ -131,18 +143,20 @@ def _is_unchecked(cls: type) -> bool:
 
 
 def _base_of(cls: type) -> type | None:
-    """Return the class as which the instances of a class travel, unless they name their own."""
+    """Return the built-in or standard class in whose form the instances of ``cls`` are sent, if there is one."""
     if (numpy := sys.modules.get("numpy")) and issubclass(cls, numpy.generic):
         kinds = (numpy.bool_, bool), (numpy.integer, int), (numpy.number, float), (str, str)
         return next((base for kind, base in kinds if issubclass(cls, kind)), None)
     return next((base for base in cls.__mro__ if base in _BASES), None)
 
 
+#: The wrappers in ``typing`` that do not change the type inside them.
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
 
 _OF_ITEMS = {list, tuple, set, frozenset, abc.Set, abc.MutableSet}
 _OF_ITEMS |= {abc.Iterable, abc.Collection, abc.Reversible, abc.Sequence, abc.MutableSequence}
 _OF_ENTRIES = {dict, abc.Mapping, abc.MutableMapping, *MAPPINGS}
 
+#: The classes with a known encoding, which their subclasses share.
 _BASES = {bool, int, float, str, bytes, list, tuple, dict, set, frozenset}
 _BASES |= {datetime, date, time, timedelta, Decimal, UUID}

@@ -27,7 +27,7 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
     plan = process_plan(modules, options["kind"], takes_all=options["all_tasks"], checks_schedules=True, **limits)
 
     def log(lines: list[str]) -> None:
-        # The lines of the start answer the command, and those after it are a log.
+        # The lines during the start are the command's direct output. Later lines form a log, and get a timestamp.
         time = f"{datetime.now(timezone.utc).isoformat(timespec='milliseconds')[:-6]}Z "
         _say_all([time + line for line in lines] if supervisor.is_registered.is_set() else lines)
 

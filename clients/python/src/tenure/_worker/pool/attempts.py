@@ -1,10 +1,11 @@
-"""The attempts in the children of a supervisor: placement, stops and crashes.
+"""Assigns attempts to the children of a supervisor, and handles their stops and crashes.
 
 If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They are all
-handed back, which is no failure, and their next attempts get processes of their own. There the cause fails alone.
+handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a suspect gets
+its own process, so that only the guilty task fails.
 
 The time limit of an attempt runs from its poll. So an attempt with a limit does not wait for the start of a process. It
-is handed back, and the pool has no room until that process is ready.
+is handed back, and the pool accepts no attempts until that process is ready.
 """
 
 from __future__ import annotations
@@ -52,15 +53,15 @@ from .suspects import Suspects
 class Pool:
     """Runs attempts in children.
 
-    ``changed`` guards its state, and is notified when there may be more room. After the end of an attempt, its owner
-    does that, when the node has the report.
+    ``changed`` guards its state, and is notified when a slot may have become free. When an attempt ends, the attempt's
+    owner sends that notification, once the node has the report.
     """
 
     def __init__(self, plan: Plan, note: Callable[[str], None]) -> None:
         lock = threading.RLock()
         self.changed = threading.Condition(lock)
         self.slots = plan.children * plan.slots
-        #: The word of the first child that was ready.
+        #: The message of the first child that was ready.
         self.ready: Ready | None = None
         #: Called when a new attempt would have to wait for the start of a child.
         self.on_unready: Callable[[], None] = lambda: None
@@ -191,6 +192,7 @@ class Pool:
         return state.takes_plain and (not self._plan.isolates or self._processes.room(state) > 0)
 
     def _may_await_process(self, start: Start, child: Child) -> bool:
+        """Return true if an attempt can wait for the start of its process without losing much of its time limit."""
         # Each attempt may get other GPUs, and so need another process. Its task must not be handed back for ever.
         if start.env and (start.previous or {}).get("end") == "not-held":
             return True
@@ -207,7 +209,7 @@ class Pool:
                 state.lease = lease
 
     def stop(self, runs: list[Run], grace: float, *, may_wait: bool = False) -> None:
-        """Ask functions to stop, and end them after this many seconds, or with ``may_wait`` after their neighbours."""
+        """Ask functions to stop, and kill them after ``grace`` seconds. With ``may_wait``, neighbours finish first."""
         for run in runs:
             self._stops.begin(run, grace, may_wait)
             self._timers.set()
@@ -265,6 +267,7 @@ class Pool:
                     self._on_news(child, state, message)
 
     def bury(self, child: Child, end: str) -> None:
+        """Handle the end of a child: report, fail or hand back each of its attempts."""
         self._children[child].lines.flush()
         with self.changed:
             state = self._children.pop(child)
@@ -426,5 +429,5 @@ ABORT_WAIT = 5.0
 #: The part of its time limit for which an attempt may wait for the start of a process.
 NEGLIGIBLE = 0.01
 
-#: Time in seconds between two looks at the timers, while there are any.
+#: Time in seconds between two checks of the timers, while there are any.
 TICK = 0.05

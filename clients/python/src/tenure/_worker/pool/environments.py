@@ -1,10 +1,10 @@
-"""The extra processes for attempts that have variables of their own, such as ``CUDA_VISIBLE_DEVICES``.
+"""The extra processes for attempts with their own environment variables, such as ``CUDA_VISIBLE_DEVICES``.
 
 Libraries read these variables when they are loaded, and keep a GPU until their process ends. So a process has the same
 variables for its whole life, and imports the application only after the earlier processes with its GPUs have ended.
 
-An idle one keeps its memory, which the offer does not count. One whose attempt with GPUs has left a program is
-replaced, and the attempt lasts until that program has ended.
+An idle extra process keeps its memory, which the worker's offered resources do not account for. If an attempt with GPUs
+leaves a program running, its process is replaced, and the attempt lasts until that program has ended.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Environments:
         self._kept = max(plan.children, min(plan.children * plan.slots, KEPT))
 
     def child_for(self, start: Start, *, is_suspect: bool) -> Child | None:
-        """Return a process with the variables of an attempt. It is a new one if none has room."""
+        """Return a process with the variables of an attempt. It is a new one if none has a free slot."""
         is_alone = is_suspect or bool(start.gpu_ids)
 
         def fits(state: State) -> bool:
@@ -32,7 +32,7 @@ class Environments:
         return self._processes.least_busy(fits) or self._launch(start)
 
     def _launch(self, start: Start) -> Child | None:
-        """Start a process, in place of those that have its GPUs or have been idle for longest."""
+        """Start a process, after retiring any that have its GPUs, and the longest idle ones beyond the limit."""
         for child, state in self._open():
             if not state.gpu_ids.isdisjoint(start.gpu_ids):
                 self._processes.retire(child, state)
@@ -46,5 +46,6 @@ class Environments:
         return [pair for pair in self._processes.states.items() if pair[1].env and not pair[1].is_retiring]
 
 
-#: Number of such processes from which a new one replaces an idle one, unless the plan has more children or fewer slots.
+#: Number of extra processes above which a new one replaces an idle one. The limit is at least the plan's number of
+#: children, and at most its total number of slots.
 KEPT = 8

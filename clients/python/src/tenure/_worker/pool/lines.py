@@ -1,4 +1,4 @@
-"""The output of a child on the streams of the supervisor, in whole lines. ``print`` writes a line in several parts."""
+"""Copies the output of a child to the supervisor's streams in whole lines, since ``print`` writes in parts."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class Lines:
             _show(stream, self._rests.pop((fence, stream))[1])
 
     def _set_timer(self) -> None:
-        """Start a thread for the oldest rest. A write may block, so the timers of the pool must not do it."""
+        """Start a timer for the oldest unfinished line. A write may block, so the pool's timers must not do it."""
         if self._rests and not self._has_timer:
             self._has_timer = True
             oldest = min(since for since, _ in self._rests.values())

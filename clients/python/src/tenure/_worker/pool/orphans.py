@@ -1,6 +1,7 @@
-"""The attempts that have lost their process, until they are handed back.
+"""Orphans: attempts whose process has died, and which have not been handed back to the cluster yet.
 
-The cluster grants the next attempt of such a task at once. If no process were ready for it, it would go back, too.
+The cluster grants the next attempt of such a task immediately. If no process were ready for it, that attempt would be
+handed back, too. So the worker delays the hand-back until its new processes have started.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ class Orphans:
 
     def __init__(self, processes: Processes) -> None:
         self._processes = processes
-        #: The reason for each, and the time by which it goes back.
+        #: The reason for each hand-back, and its deadline.
         self._runs: dict[Run, tuple[str, float]] = {}
 
     def __bool__(self) -> bool:
@@ -34,6 +35,6 @@ class Orphans:
         return [(run, self._runs.pop(run)[0]) for run in due]
 
 
-#: Time in seconds for which an attempt is kept at most, and that is left for its report.
+#: Times in seconds: the longest delay of a hand-back, and the part of the time limit that is kept for the report.
 WAIT_MAX = 5.0
 REPORT_TIME = 1.0

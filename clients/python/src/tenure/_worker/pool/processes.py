@@ -1,7 +1,8 @@
 """The children of a pool: their starts, renewals and ends.
 
-In a plan with one slot for each process, a function that waits for other tasks **holds** its process, unless it is
-``async``. Its slot goes to a further process, which starts when no other one is free, and ends when it is not needed.
+Suppose that each process has one slot, and a function that is not ``async`` waits for a child task. That function
+**holds** its process, but lends its slot. The slot goes to a further process, which starts when no other one is free,
+and ends when it is not needed.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ from .runs import Run
 class Plan:
     """The size of a pool, and the limits of its children."""
 
-    #: Starts a child, which is meant for one function at a time or not, with additional variables.
+    #: Starts a child. The arguments are its listener, true if it is meant for one function at a time, and additional
+    #: environment variables.
     launch: Callable[[Listener, bool, Mapping[str, str] | None], Child]
     #: False if the children are threads, which nothing can end.
     has_processes: bool
@@ -51,15 +53,15 @@ class Plan:
 class State:
     """The state of a child."""
 
-    #: True if it runs only suspects, and ends with them.
+    #: True if it runs only suspects (see :mod:`.suspects`), and ends with them.
     is_apart: bool
     #: Its additional variables. It runs only attempts that have the same.
     env: Mapping[str, str] | None = None
     gpu_ids: frozenset[str] = frozenset()
     runs: dict[int, Run] = field(default_factory=dict)
-    #: The number of them whose slots are lent.
+    #: The number of these attempts whose slots are lent.
     waiting: int = 0
-    #: The fences of those that hold the process.
+    #: The fencing tokens of the attempts that hold the process.
     holders: set[int] = field(default_factory=set)
     #: The last lease that it was sent.
     lease: Lease | None = None
@@ -76,7 +78,7 @@ class State:
     has_leftovers: bool = False
     #: The time by which it must have ended, after it was told to.
     exit_at: float | None = None
-    #: The last task that was handed back to await its start.
+    #: The last task that was handed back because this child was still starting.
     expected: str | None = None
     #: The time at which an extra process ends if it is idle.
     spare_until: float = float("inf")
@@ -172,7 +174,7 @@ class Processes:
         return child
 
     def admit(self) -> None:
-        """Let each new child begin, unless an earlier one has one of its GPUs."""
+        """Let each new child begin, unless an earlier child still has one of its GPUs."""
         taken: set[str] = set()
         for child, state in self.states.items():
             if not child.is_admitted and taken.isdisjoint(state.gpu_ids):
@@ -196,7 +198,7 @@ class Processes:
         return [state for state in states if not state.is_retiring or state.busy >= self._plan.slots]
 
     def _dismiss_surplus(self) -> None:
-        """End the newest idle children, as far as there are more usable ones than the plan has."""
+        """End the newest idle children while there are more usable ones than the plan requires."""
         surplus = sum(not state.holders for state in self._present()) - self._plan.children
         idle = [pair for pair in reversed(self.states.items()) if pair[1].is_serving and not pair[1].runs]
         for child, state in idle[: max(0, surplus)]:
@@ -274,7 +276,7 @@ class Processes:
             self._dismiss_if_done(child, state)
 
     def pause(self, reason: str) -> None:
-        """Put off the next start, because one has failed."""
+        """Delay the next start of a child, because one has failed."""
         self.broken, self._next_launch = reason, now() + LAUNCH_PAUSE
         self._timers.set()
 
@@ -282,15 +284,15 @@ class Processes:
 #: Number of processes for suspects. Each needs the memory of a child.
 APART_MAX = 8
 
-#: Number of further processes for the slots of waiting functions: at least this many, and this many for each child.
+#: Number of further processes for the slots of waiting functions: the larger of a fixed number and a number per child.
 HELD_MAX = 32
 HELD_PER_CHILD = 4
 
 #: Number of processes beyond those, which start one by one while waiting functions hold all others.
 GROWTH_MAX = 224
 
-#: Number of processes for each child beyond all those. The cluster tells 32 depths of tasks apart, and gives a worker
-#: one task of each depth for each slot. So a tree of that depth has room, however wide it is.
+#: Number of processes for each child beyond all those. The cluster distinguishes 32 depths of tasks, and gives a worker
+#: one task of each depth for each slot. So a tree of that depth can run, however wide it is.
 RESERVE_PER_CHILD = 32
 
 #: Time in seconds for which an idle extra process waits for an attempt. Another worker may have got it.

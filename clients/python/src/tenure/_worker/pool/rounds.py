@@ -1,7 +1,8 @@
-"""The rounds in which processes with one slot get very short tasks.
+"""Lets one poll refill all single-slot processes when tasks are very short.
 
 A poll costs the supervisor and the node more time than such a task. If each process asked for its next task alone, the
-processes would take turns at waiting for a poll. So the next poll waits a moment for all attempts of the last one.
+processes would take turns at waiting for a poll. So the next poll waits a moment for all attempts of the last poll,
+which form a *round*.
 """
 
 from __future__ import annotations
@@ -13,12 +14,12 @@ from .runs import Run
 
 
 class Rounds:
-    """The attempts of the last poll that are still running. The caller holds ``lock``, which is that of the pool."""
+    """The attempts of the last poll that are still running. The caller holds ``lock``, the lock of the pool."""
 
     def __init__(self, lock: threading.RLock) -> None:
         self._ended = threading.Condition(lock)
         self._runs: set[Run] = set()
-        #: True if the last attempt that has ended was brief. Others are not worth an idle process.
+        #: True if the last attempt that ended was brief. Waiting for longer attempts would leave processes idle.
         self._are_brief = False
 
     def begin(self, runs: list[Run]) -> None:
@@ -31,7 +32,7 @@ class Rounds:
             self._ended.notify()
 
     def wait(self) -> None:
-        """Wait for the end of the round, if that is likely to come at once. No round is awaited twice."""
+        """Wait for the end of the round, if that is likely to come very soon. No round is awaited twice."""
         if self._runs and self._are_brief:
             self._ended.wait(BRIEF)
             self._runs = set()

@@ -48,17 +48,17 @@ class Run:
     recalled: str | None = None
     #: The number of the worker's moves when a node ordered its stop. A later node does not know of that order.
     moves_at_stop: int | None = None
-    #: True if it was stopped for the lack of a lease. Its outcome is not reported.
+    #: True if it was stopped because the worker's lease ended. Its outcome is not reported.
     is_given_up: bool = False
-    #: True if a move has named it after that, because its function still had resources. Its end must free them.
+    #: True if a move has listed it after that, because its function still held resources. Its end must release them.
     needs_release: bool = False
     #: True if the worker itself has stopped it at its time limit. It fails, whatever the function returns.
     is_late: bool = False
     #: True once the function has ended. Its result may wait for the end of an outage, beyond the time limit.
     has_outcome: bool = False
-    #: The time in seconds until then.
+    #: The time in seconds that the function has run, once it has ended.
     duration: float = 0.0
-    #: The outcome that waits for the end of its child and of the programs that it has left.
+    #: The outcome that is held back until its child, and the programs that it has left running, have ended.
     withheld: Outcome | None = None
     #: The outcome with which a step or the worker has ended the attempt, if the function had to be stopped.
     ending: Outcome | None = None
@@ -68,7 +68,7 @@ class Run:
     awaited: tuple[str, ...] = ()
     #: True once it was asked to stop.
     is_stopped: bool = False
-    #: True if it has given up its slot, because only its neighbours delay the end of its process.
+    #: True if it was stopped and has lent its slot, because only other attempts in its process delay the kill.
     is_set_aside: bool = False
     #: True if its process has ended before its function.
     has_lost_process: bool = False

@@ -1,7 +1,8 @@
-"""The steps against functions that must stop: a request, an interrupt, and the end of their process.
+"""Stops functions in three stages: a request, an interrupt, and finally a kill of their process.
 
-An attempt is *late* when its time to stop has passed. The end of its process would also end its neighbours, so it waits
-while one of them goes on. Until then, the cluster starts no successor, but the late attempt may lend its slot.
+Suppose that a cancelled function ignores the first two stages. Its attempt is then *late*. Killing its process would
+also kill its *neighbours*, the other attempts in that process, so the kill waits while one of them is still making
+progress. Until then, the cluster starts no successor, but the late attempt may lend its slot.
 
 The time limit of a step must not depend on neighbours. So an attempt that a step has ended does not wait for them if
 only the blocked code of that step is left. Its child abandons that code, and takes no more attempts.
@@ -22,14 +23,14 @@ from .runs import Run
 
 @dataclass
 class _Stop:
-    """The times of the next steps against one function."""
+    """The times of the next stages in stopping one function."""
 
     child: Child
     interrupt_at: float | None
     kill_at: float = inf
     #: The time after which the end of its process waits for no neighbour.
     kill_by: float = inf
-    #: The text about that wait.
+    #: The progress message that explains this wait.
     notice: Progress | None = None
     is_killed: bool = False
 
@@ -42,7 +43,7 @@ class Stops:
         self._processes = processes
         self._retire = retire
         self._stops: dict[Run, _Stop] = {}
-        #: The last time at which the child of an attempt has said that it can go on.
+        #: The last time at which an attempt's child reported that the attempt is able to run.
         self._alive_at: dict[Run, float] = {}
 
     def __bool__(self) -> bool:
@@ -74,7 +75,7 @@ class Stops:
         return stop.notice if (stop := self._stops.get(run)) else None
 
     def enforce(self) -> list[tuple[Run, Child]]:
-        """Take the steps that are due. Returns the attempts to give up, since nothing can end their threads."""
+        """Carry out the stages that are due. Returns the attempts to give up, since nothing can end their threads."""
         pending = {run: stop for run, stop in self._stops.items() if not stop.is_killed}
         for run, stop in pending.items():
             if stop.interrupt_at is not None and stop.interrupt_at <= now():
@@ -98,7 +99,7 @@ class Stops:
         return []
 
     def lend_slots(self) -> bool:
-        """Free the slots of attempts that wait for neighbours. Returns true if there is more room.
+        """Free the slots of attempts that wait for neighbours. Returns true if any slot was freed.
 
         They keep their threads and connections, so there are at most as many of them as slots.
         """
@@ -142,6 +143,6 @@ class Stops:
         return not neighbour.withheld and now() < max(self._alive_at.get(neighbour, -inf), stop.kill_at) + PING_TIMEOUT
 
 
-#: Time in seconds between two pings, and without an answer after which a function counts as stuck.
+#: Times in seconds: between two pings, and without a response until a function counts as stuck.
 PING_PAUSE = 1.0
 PING_TIMEOUT = 15.0

@@ -1,4 +1,4 @@
-"""The tasks that may have crashed a process."""
+"""Suspects: the tasks that may have crashed a process which they shared with other tasks."""
 
 from __future__ import annotations
 
