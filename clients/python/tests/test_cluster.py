@@ -109,7 +109,9 @@ class Executors(Cluster):
     def test_a_shutdown_waits_for_the_callbacks(self) -> None:
         cluster, client = self.start()
         executor, seen = tenure.Executor(client=client), []
-        executor.submit(double, 1).add_done_callback(lambda _: seen.append(len(executor._futures._sender.get()._open)))
+        executor.submit(double, 1).add_done_callback(
+            lambda _: seen.append(len(executor._futures._sender.get()._unfinished))
+        )
         self.work(cluster, double)
         executor.shutdown()
         assert seen == [1]

@@ -56,7 +56,7 @@ class Rule(unittest.TestCase):
             wait.end()
 
 
-@mock.patch("tenure._worker.waits.LOOK", 0.05)
+@mock.patch("tenure._worker.waits.CHECK_INTERVAL", 0.05)
 class Workers(Cluster):
     def test_each_way_to_wait_is_reported_and_taken_back(self) -> None:
         cluster, client = self.start()

@@ -22,7 +22,7 @@ from ._base.text import printable
 from ._fork import PerProcess
 from ._forms.fields import result_of
 from ._http import LONG_POLL, Hangup, HungUp, Transport
-from ._http.polling import PATIENCE
+from ._http.polling import OUTAGE_TIMEOUT
 from .errors import Conflict, TaskFailed, Unavailable
 
 #: Futures by the ids of their tasks.
@@ -68,11 +68,11 @@ class _Watcher:
         #: The groups without a request, the most urgent one first.
         self._due: deque[Group] = deque()
         #: The requests in flight, the oldest first, each with the size of its group.
-        self._asked: dict[Hangup, int] = {}
+        self._in_flight: dict[Hangup, int] = {}
         self._threads = 0
         self._idle = 0
         #: The time since which no node has responded.
-        self._failing: float | None = None
+        self._failing_since: float | None = None
 
     def add(self, tasks: Iterable[tuple[str, Future[Any]]]) -> None:
         group: Group = {}
@@ -80,10 +80,10 @@ class _Watcher:
             group.setdefault(id, []).append(future)
         with self._changed:
             self._due.appendleft(group)
-            self._staff()
-            self._thin_out()
+            self._ensure_thread()
+            self._abort_surplus_requests()
 
-    def _staff(self) -> None:
+    def _ensure_thread(self) -> None:
         """Wake or start a thread for the first group that is due."""
         if self._idle:
             self._changed.notify()
@@ -91,14 +91,16 @@ class _Watcher:
             threading.Thread(target=self._run, name="tenure-ends", daemon=True).start()
             self._threads += 1
 
-    def _thin_out(self) -> None:
+    def _abort_surplus_requests(self) -> None:
         """Abort some requests if there are too many. Their groups become due again, and are merged."""
-        small = sorted((one for one, size in self._asked.items() if size < GROUP_MAX // 4), key=self._asked.__getitem__)
+        small = sorted(
+            (one for one, size in self._in_flight.items() if size < GROUP_MAX // 4), key=self._in_flight.__getitem__
+        )
         ended = small[: SMALL_MAX // 2] if len(small) >= SMALL_MAX else []
         if not ended and self._threads == THREADS_MAX and not self._idle:
-            ended = list(self._asked)[:1]
+            ended = list(self._in_flight)[:1]
         for request in ended:
-            del self._asked[request]
+            del self._in_flight[request]
             request.hang_up()
 
     def _run(self) -> None:
@@ -108,19 +110,19 @@ class _Watcher:
                 if group:
                     self._due.append(group)
                 self._idle += 1
-                self._changed.wait_for(lambda: self._due, LINGER)
+                self._changed.wait_for(lambda: self._due, THREAD_IDLE_MAX)
                 self._idle -= 1
                 if not self._due:
                     self._threads -= 1
-                    self._failing = self._failing if self._threads else None
+                    self._failing_since = self._failing_since if self._threads else None
                     return
-                group, request = self._take(), Hangup()
-                self._asked[request] = len(group)
+                group, request = self._take_due_groups(), Hangup()
+                self._in_flight[request] = len(group)
                 # Beyond the limit of threads, the groups take turns.
-                wait = TURN if self._due and self._threads == THREADS_MAX else WAIT
-            self._watch(group, wait, request)
+                wait = CROWDED_WAIT if self._due and self._threads == THREADS_MAX else WAIT
+            self._poll_group(group, wait, request)
 
-    def _take(self) -> Group:
+    def _take_due_groups(self) -> Group:
         """Remove the first groups that are due, and merge them into one of at most ``GROUP_MAX`` tasks."""
         group = self._due.popleft()
         while self._due and len(group) + len(self._due[0]) <= GROUP_MAX:
@@ -128,32 +130,32 @@ class _Watcher:
                 group.setdefault(id, []).extend(futures)
         if self._due:
             with suppress(RuntimeError):  # The program ends.
-                self._staff()
+                self._ensure_thread()
         return {id: futures for id, futures in group.items() if any(map(_is_open, futures))}
 
-    def _watch(self, group: Group, wait: float, request: Hangup) -> None:
+    def _poll_group(self, group: Group, wait: float, request: Hangup) -> None:
         """Send one long poll for a group. Complete the futures of the finished tasks, and remove them from it."""
         begin, ends = time.monotonic(), {}
         try:
-            ends = self._look(list(group), wait, request) if group else {}
-            self._failing = None
+            ends = self._fetch_finished(list(group), wait, request) if group else {}
+            self._failing_since = None
         except HungUp:
             time.sleep(MERGE_PAUSE)
         except Unavailable as error:
-            failing = self._failing = self._failing or begin
-            if time.monotonic() - failing < PATIENCE:
+            failing = self._failing_since = self._failing_since or begin
+            if time.monotonic() - failing < OUTAGE_TIMEOUT:
                 time.sleep(0.2)  # A restarting node will come back, and the tasks continue without it.
             else:
                 ends = dict.fromkeys(group, error)
         with self._changed:
-            self._asked.pop(request, None)
+            self._in_flight.pop(request, None)
         for id, end in ends.items():
             for future in group.pop(id, ()):
-                _settle(future, end)
+                _complete(future, end)
         if ends and group:
             time.sleep(len(group) * PAUSE_PER_TASK)
 
-    def _look(self, ids: list[str], wait: float, request: Hangup) -> dict[str, Any]:
+    def _fetch_finished(self, ids: list[str], wait: float, request: Hangup) -> dict[str, Any]:
         """Return the final status, or an error, for each of these tasks that has finished."""
         try:
             path = f"/v1/tasks?ended={quote(','.join(ids), safe=',')}&wait={int(wait * 1000)}ms"
@@ -166,7 +168,7 @@ class _Watcher:
             if len(ids) == 1:
                 return {ids[0]: error}
             # The error may concern a single task.
-            return {id: end for one in ids for id, end in self._look([one], 0.0, request).items()}
+            return {id: end for one in ids for id, end in self._fetch_finished([one], 0.0, request).items()}
 
 
 def check_kind(view: Any, kind: str | None) -> None:
@@ -180,7 +182,7 @@ def _is_open(future: Future[Any]) -> bool:
     return future._state in (PENDING, RUNNING)
 
 
-def _settle(future: Future[Any], end: Any) -> None:
+def _complete(future: Future[Any], end: Any) -> None:
     """Complete a future with the final status of its task, or with an error."""
     with suppress(InvalidStateError):  # It was cancelled.
         try:
@@ -206,10 +208,10 @@ MERGE_PAUSE = 0.002
 
 #: Time in seconds for which a request waits: usually, and if other groups wait for a thread.
 WAIT = LONG_POLL
-TURN = 0.25
+CROWDED_WAIT = 0.25
 
 #: Pause in seconds after a response, for each unfinished task. The next request costs the node work for each.
 PAUSE_PER_TASK = 0.00005
 
 #: Time in seconds for which a thread waits for new tasks. It keeps the connections of a dropped client open.
-LINGER = 0.05
+THREAD_IDLE_MAX = 0.05

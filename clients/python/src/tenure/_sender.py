@@ -26,7 +26,7 @@ from ._compat import is_cluster_full
 from ._ends import GROUP_MAX, Ends
 from ._fork import OwnFuture, process
 from ._http.parent import parent_header
-from ._http.polling import PATIENCE
+from ._http.polling import OUTAGE_TIMEOUT
 from ._submission.hooks import tell_submitted
 from ._submission.unserved import Unserved
 from .attempts import Wait
@@ -51,7 +51,7 @@ class TaskFuture(OwnFuture[T]):
         #: True from the moment at which its submission may have reached a node.
         self._is_sent = False
         #: True if the task should be cancelled unless it has started.
-        self._is_unwanted = False
+        self._wants_cancel = False
         # If this code runs in a task, that task lends its slot while it has unfinished futures. There are too many ways
         # to wait for a future to detect the wait itself.
         self._wait = Wait()
@@ -87,8 +87,8 @@ class TaskFuture(OwnFuture[T]):
         super().set_result(result)
 
     def set_exception(self, exception: BaseException | None) -> None:
-        if self._is_unwanted and isinstance(exception, TaskFailed) and exception.state == "cancelled":
-            self._drop()
+        if self._wants_cancel and isinstance(exception, TaskFailed) and exception.state == "cancelled":
+            self._mark_cancelled()
         if not self.cancelled():
             super().set_exception(exception)
 
@@ -103,7 +103,7 @@ class TaskFuture(OwnFuture[T]):
         finally:
             self._sender.forget(self)  # A shutdown waits for the callbacks, too.
 
-    def _drop(self) -> None:
+    def _mark_cancelled(self) -> None:
         """Mark the future as cancelled, since its task will never run. This wakes ``wait`` and ``as_completed``."""
         super().cancel()
         with self._condition:
@@ -116,7 +116,7 @@ class Sender:
 
     def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
         #: The waiter and the transport for new tasks. They follow ``tenure dev`` if it restarts as another cluster.
-        self._for_new = ends
+        self._ends_for_new_tasks = ends
         #: The same for the tasks that are already submitted. They stay with the cluster that has recorded these tasks.
         self._ends = ends
         self._unserved = Unserved()
@@ -125,20 +125,20 @@ class Sender:
         self._process = process()
         self._changed = threading.Condition()
         #: The futures whose tasks wait to be submitted, each with the description of its task.
-        self._new: deque[tuple[TaskFuture[Any], dict[str, Any]]] = deque()
+        self._queued: deque[tuple[TaskFuture[Any], dict[str, Any]]] = deque()
         #: All futures that are not done, the oldest first.
-        self._open: dict[TaskFuture[Any], None] = {}
+        self._unfinished: dict[TaskFuture[Any], None] = {}
         #: The futures whose tasks are being submitted.
         self._batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         #: The tasks whose results this process has, and has not acknowledged yet.
-        self._received: list[str] = []
+        self._unacknowledged: list[str] = []
         #: The tasks whose acknowledgement has failed, for example during an upgrade. It is retried if the cluster is
         #: full.
-        self._refused: deque[str] = deque(maxlen=REFUSED_MAX)
+        self._failed_acknowledgements: deque[str] = deque(maxlen=FAILED_ACKNOWLEDGEMENTS_MAX)
         self._acknowledge_at = 0.0
         self._warn_at = 0.0
         self._is_closed = False
-        self._thread = threading.Thread(target=self._send, name="tenure-send", daemon=True)
+        self._thread = threading.Thread(target=self._run, name="tenure-send", daemon=True)
 
     def start(self) -> None:
         """Start the thread, unless that was done."""
@@ -157,12 +157,12 @@ class Sender:
         with self._changed:
             if self._is_closed:
                 raise RuntimeError(CLOSED)
-            if not self._new:  # Otherwise the thread is awake.
+            if not self._queued:  # Otherwise the thread is awake.
                 self.start()
                 self._changed.notify_all()
             future: TaskFuture[Any] = TaskFuture(self, new["kind"], function)
-            self._new.append((future, new))
-            self._open[future] = None
+            self._queued.append((future, new))
+            self._unfinished[future] = None
         return future
 
     def withdraw(self, futures: Iterable[TaskFuture[Any]], *, wait: bool = False) -> None:
@@ -171,33 +171,33 @@ class Sender:
         For a task that is being submitted, this happens afterwards, and ``wait`` waits for it.
         """
         with self._changed:
-            unwanted = [future for future in futures if future in self._open]
-            for future in unwanted:
-                future._is_unwanted = True
-            unsent = [future for future in unwanted if not future._is_sent]
-            recorded = [future for future in unwanted if future._id is not None]
+            to_cancel = [future for future in futures if future in self._unfinished]
+            for future in to_cancel:
+                future._wants_cancel = True
+            unsent = [future for future in to_cancel if not future._is_sent]
+            recorded = [future for future in to_cancel if future._id is not None]
         for future in unsent:
-            future._drop()
+            future._mark_cancelled()
         self._withdraw(recorded)
         if wait and threading.current_thread() is not self._thread:
             with self._changed:
-                self._changed.wait_for(lambda: self._batch.keys().isdisjoint(unwanted), self._ends.http.timeout)
+                self._changed.wait_for(lambda: self._batch.keys().isdisjoint(to_cancel), self._ends.http.timeout)
 
     def forget(self, future: TaskFuture[Any]) -> None:
         """Note the end of a future."""
         if self._process != process():
             return  # A thread of the parent may have held the lock at the fork.
         with self._changed:
-            self._open.pop(future, None)
-            if not self._open and self._is_closed:
+            self._unfinished.pop(future, None)
+            if not self._unfinished and self._is_closed:
                 self._changed.notify_all()
 
     def acknowledge(self, id: str) -> None:
         """Queue an acknowledgement, which lets the cluster evict the task's record when its quota is nearly full."""
         with self._changed:
-            self._received.append(id)
-            if len(self._received) == 1:
-                self._acknowledge_at = time.monotonic() + GATHERING
+            self._unacknowledged.append(id)
+            if len(self._unacknowledged) == 1:
+                self._acknowledge_at = time.monotonic() + ACKNOWLEDGE_DELAY
                 self._changed.notify_all()
 
     def has_begun(self, id: str) -> bool:
@@ -212,8 +212,8 @@ class Sender:
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()
-            unwanted = list(self._open) if cancel_futures else []
-        self.withdraw(unwanted)
+            to_cancel = list(self._unfinished) if cancel_futures else []
+        self.withdraw(to_cancel)
 
     def release(self) -> None:
         """Let the thread end after the open futures. The garbage collector calls this anywhere, so it cannot wait."""
@@ -225,7 +225,7 @@ class Sender:
     def stop_tasks(self) -> None:
         """Cancel the tasks of all futures, including the running ones."""
         with self._changed:
-            ids = [future._id for future in self._open if future._id is not None]
+            ids = [future._id for future in self._unfinished if future._id is not None]
         for id in ids:
             with suppress(TenureError):  # It has just ended.
                 Task(self._ends, id).cancel(REASON)
@@ -233,7 +233,7 @@ class Sender:
     def join(self) -> None:
         """Wait until all futures have ended, after :meth:`close`."""
         with self._changed:
-            _wait_for(self._changed, lambda: not self._open, None)
+            _wait_for(self._changed, lambda: not self._unfinished, None)
 
     def _withdraw(self, futures: Sequence[TaskFuture[Any]]) -> None:
         for first in range(0, len(futures), GROUP_MAX):
@@ -243,7 +243,7 @@ class Sender:
             except TenureError:
                 return  # The tasks may run, so their futures stay open.
             for id in withdrawn:
-                by_id[id]._drop()
+                by_id[id]._mark_cancelled()
 
     def _ask_to_withdraw(self, ids: list[str]) -> list[str]:
         body = {"tasks": ids, "reason": REASON}
@@ -262,20 +262,20 @@ class Sender:
         with self._changed:
             self._is_closed = True
             self._changed.notify_all()
-            self._changed.wait_for(lambda: not self._new and not self._batch, PATIENCE)
-            self._changed.wait_for(lambda: not self._received, LAST_ACKNOWLEDGEMENTS)
+            self._changed.wait_for(lambda: not self._queued and not self._batch, OUTAGE_TIMEOUT)
+            self._changed.wait_for(lambda: not self._unacknowledged, EXIT_ACKNOWLEDGE_TIMEOUT)
 
-    def _send(self) -> None:
+    def _run(self) -> None:
         """Submit new tasks and acknowledge results in batches, until all tasks have ended after the shutdown."""
         while True:
             with self._changed:
                 self._batch = {}
                 self._changed.notify_all()
-                if not (self._new or self._received or self._is_finished()):
+                if not (self._queued or self._unacknowledged or self._is_finished()):
                     self._changed.wait(RELEASE_DELAY_MAX)
-                if self._new or self._received:
-                    self._changed.wait_for(lambda: self._new, self._acknowledge_at - time.monotonic())
-                    self._batch = self._take()
+                if self._queued or self._unacknowledged:
+                    self._changed.wait_for(lambda: self._queued, self._acknowledge_at - time.monotonic())
+                    self._batch = self._take_batch()
                 elif self._is_finished():
                     break
             self._submit(self._batch)
@@ -287,22 +287,22 @@ class Sender:
             self._on_end()
 
     def _is_finished(self) -> bool:
-        return self._is_closed and not self._open
+        return self._is_closed and not self._unfinished
 
     def _oldest_tasks(self) -> dict[str, str]:
         """Return the id of the oldest unfinished task of each kind."""
         with self._changed:
-            return {future._kind: future._id for future in reversed(self._open) if future._id is not None}
+            return {future._kind: future._id for future in reversed(self._unfinished) if future._id is not None}
 
     def _send_acknowledgements(self) -> None:
         with self._changed:
-            ids = self._received[:] if time.monotonic() >= self._acknowledge_at else []
+            ids = self._unacknowledged[:] if time.monotonic() >= self._acknowledge_at else []
         if not ids:
             return
-        self._refused.extend(self._acknowledge(ids))
+        self._failed_acknowledgements.extend(self._acknowledge(ids))
         with self._changed:
-            del self._received[: len(ids)]
-            self._acknowledge_at = time.monotonic() + GATHERING
+            del self._unacknowledged[: len(ids)]
+            self._acknowledge_at = time.monotonic() + ACKNOWLEDGE_DELAY
 
     def _acknowledge(self, ids: list[str]) -> list[str]:
         """Send acknowledgements until a request fails, and return the ids that were not acknowledged."""
@@ -310,69 +310,73 @@ class Sender:
             body = {"tasks": ids[first : first + GROUP_MAX]}
             try:
                 self._ends.http.send(
-                    "POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=PATIENCE, brief=True
+                    "POST", "/v1/tasks:acknowledge", body, repeatable=True, timeout=OUTAGE_TIMEOUT, brief=True
                 )
             except TenureError:
                 return ids[first:]
         return []
 
-    def _wait_for_room(self, refusal: Exception, begin: float) -> None:
+    def _wait_for_quota(self, refusal: Exception, begin: float) -> None:
         """Pause before the next try of a submission that has been refused since ``begin``."""
         now = time.monotonic()
         if now >= max(begin + PAUSE_MAX, self._warn_at):
-            self._warn_at = now + WARNINGS_EVERY
+            self._warn_at = now + WARNING_INTERVAL
             logging.getLogger("tenure").warning("waiting for free space in the cluster: %s", refusal)
         self._send_acknowledgements()
-        self._refused = deque(self._acknowledge(list(self._refused)), REFUSED_MAX)
-        time.sleep(min(max(now - begin, GATHERING), PAUSE_MAX))
+        self._failed_acknowledgements = deque(
+            self._acknowledge(list(self._failed_acknowledgements)), FAILED_ACKNOWLEDGEMENTS_MAX
+        )
+        time.sleep(min(max(now - begin, ACKNOWLEDGE_DELAY), PAUSE_MAX))
 
-    def _take(self) -> dict[TaskFuture[Any], dict[str, Any]]:
+    def _take_batch(self) -> dict[TaskFuture[Any], dict[str, Any]]:
         """Remove the next batch from the queue, and skip the cancelled futures."""
         batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         size = 0
-        while self._new and len(batch) < GROUP_MAX:
-            future, new = self._new[0]
+        while self._queued and len(batch) < GROUP_MAX:
+            future, new = self._queued[0]
             size += _size(new)
             # The tasks of a request have one parent.
             if batch and (size > BATCH_BYTES or future._parent != next(iter(batch))._parent):
                 break
-            self._new.popleft()
-            if not future._is_unwanted:
+            self._queued.popleft()
+            if not future._wants_cancel:
                 future._is_sent, batch[future] = True, new
         return batch
 
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
         """Submit a batch, and retry for as long as the cluster is full."""
-        http, begin = self._for_new.http, time.monotonic()
+        http, begin = self._ends_for_new_tasks.http, time.monotonic()
         while batch:
             body, parent = {"tasks": [*batch.values()]}, next(iter(batch))._parent
             try:
-                reply = http.send("POST", "/v1/tasks:batch", body, headers=parent, repeatable=True, timeout=PATIENCE)
-                self._pin()
+                reply = http.send(
+                    "POST", "/v1/tasks:batch", body, headers=parent, repeatable=True, timeout=OUTAGE_TIMEOUT
+                )
+                self._pin_to_cluster()
                 futures = {recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)}
                 for id, future in futures.items():
                     tell_submitted(batch[future], id)
-                return self._watch(futures)
+                return self._watch_submitted(futures)
             except Exception as error:
                 if not _is_full(error):
-                    return self._refuse(batch, error)
-                self._wait_for_room(error, begin)
-                unwanted = {future for future in batch if future._is_unwanted}
-                batch = {future: new for future, new in batch.items() if future not in unwanted}
-                for future in unwanted:
-                    future._drop()
+                    return self._fail_or_split(batch, error)
+                self._wait_for_quota(error, begin)
+                to_cancel = {future for future in batch if future._wants_cancel}
+                batch = {future: new for future, new in batch.items() if future not in to_cancel}
+                for future in to_cancel:
+                    future._mark_cancelled()
         return None
 
-    def _pin(self) -> None:
+    def _pin_to_cluster(self) -> None:
         """Switch to the cluster that has just responded. If it is new, the old results need no acknowledgement."""
-        ends = self._for_new.pinned()
+        ends = self._ends_for_new_tasks.pinned()
         if ends is not self._ends:
             with self._changed:
                 self._ends = ends
-                self._received.clear()
-                self._refused.clear()
+                self._unacknowledged.clear()
+                self._failed_acknowledgements.clear()
 
-    def _refuse(self, batch: dict[TaskFuture[Any], dict[str, Any]], error: Exception) -> None:
+    def _fail_or_split(self, batch: dict[TaskFuture[Any], dict[str, Any]], error: Exception) -> None:
         """Fail the futures of a batch, or submit their tasks one by one to find the task that has caused the error."""
         if isinstance(error, Unavailable) or len(batch) == 1:
             _fail(batch, error)
@@ -380,18 +384,18 @@ class Sender:
             for future, new in batch.items():
                 self._submit({future: new})
 
-    def _watch(self, futures: dict[str, TaskFuture[Any]]) -> None:
+    def _watch_submitted(self, futures: dict[str, TaskFuture[Any]]) -> None:
         """Give the futures the ids of their recorded tasks, and start to wait for the results."""
         with self._changed:
             for id, future in futures.items():
                 future._id = id
                 future._wait.name(id)
-            unwanted = [future for future in futures.values() if future._is_unwanted]
+            to_cancel = [future for future in futures.values() if future._wants_cancel]
         try:
             self._ends.add(futures.items())
         except RuntimeError as error:  # The program ends, so it can start no thread. The tasks are submitted.
             _fail(futures.values(), error)
-        self._withdraw(unwanted)
+        self._withdraw(to_cancel)
 
 
 def _wait_for(changed: threading.Condition, is_met: Callable[[], bool], timeout: float | None) -> None:
@@ -429,13 +433,13 @@ REASON = "its future was cancelled"
 BATCH_BYTES = 512 * 1024
 
 #: Time in seconds for which acknowledgements are collected, because each request is an entry in the log.
-GATHERING = 0.05
+ACKNOWLEDGE_DELAY = 0.05
 
 #: Time in seconds for which the program waits for the last acknowledgements when it exits.
-LAST_ACKNOWLEDGEMENTS = 2.0
+EXIT_ACKNOWLEDGE_TIMEOUT = 2.0
 
 #: Number of failed acknowledgements that are kept. The records of older ones stay until they expire.
-REFUSED_MAX = 100_000
+FAILED_ACKNOWLEDGEMENTS_MAX = 100_000
 
 #: The longest pause between two submissions to a full cluster, in seconds. A shorter wait gets no warning.
 PAUSE_MAX = 1.0
@@ -447,4 +451,4 @@ SIGNAL_DELAY_MAX = 0.25
 RELEASE_DELAY_MAX = 2.0
 
 #: Seconds between two warnings about a full cluster.
-WARNINGS_EVERY = 60.0
+WARNING_INTERVAL = 60.0

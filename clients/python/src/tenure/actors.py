@@ -45,10 +45,10 @@ class Actor:
         ``timeout`` defaults to the client's timeout. After an error whose ``maybe_applied`` is true, the actor may
         still handle the message.
         """
-        answer = self._deliver("call", message, once, keep, timeout)
-        if answer["outcome"] == "replied":
-            return answer["reply"]
-        failure = answer["failure"]
+        response = self._deliver("call", message, once, keep, timeout)
+        if response["outcome"] == "replied":
+            return response["reply"]
+        failure = response["failure"]
         raise ActorFailed(self.kind, self.key, failure["reason"], failure["detail"], failure.get("rejection"))
 
     def send(

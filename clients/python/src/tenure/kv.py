@@ -108,10 +108,10 @@ class Kv:
         A branch may write each key once. If the request gets no response, the error's ``maybe_applied`` is true.
         """
         when, then, or_else = tuple(when), tuple(then), tuple(or_else)
-        answer = send_transaction(self._http, when, then, or_else)
-        steps = zip((step._fields for step in (then if answer["held"] else or_else)), answer["results"])
+        response = send_transaction(self._http, when, then, or_else)
+        steps = zip((step._fields for step in (then if response["held"] else or_else)), response["results"])
         values = {step["get"]: found and _value(step["get"], found) for step, found in steps if "get" in step}
-        return TxnResult(answer["held"], answer["revision"], values)
+        return TxnResult(response["held"], response["revision"], values)
 
     def list(self, prefix: str = "") -> Iterator[Value]:
         """Yield the keys that have this prefix, in sorted order."""

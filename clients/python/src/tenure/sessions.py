@@ -17,7 +17,7 @@ from ._base.leases import Flag
 from ._base.text import printable
 from ._fork import PerProcess, process
 from ._forms.fields import millis
-from ._http import LONG_POLL, Transport, may_pass
+from ._http import LONG_POLL, Transport, is_transient
 from ._http.bound import SessionTransport
 from ._http.idempotency import WriteIdentity
 from ._http.polling import end_of
@@ -45,18 +45,18 @@ class Session:
         opened = reply.json()
         #: The id of the session, such as ``s42``.
         self.id: str = opened["session"]
-        self._until = reply.asked + opened["valid_for_ms"] / 1000
+        self._until = reply.sent_at + opened["valid_for_ms"] / 1000
         # The cluster may have shortened the time to live.
         self._interval = min(millis(ttl), opened["valid_for_ms"]) / 1000 / 4
         # A slow commit has used up much of the first lease. A renewal needs no disk.
-        if now() - reply.asked > self._interval:
+        if now() - reply.sent_at > self._interval:
             with suppress(TenureError):
                 reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True)
-                self._until = reply.asked + reply.json()["valid_for_ms"] / 1000
+                self._until = reply.sent_at + reply.json()["valid_for_ms"] / 1000
         self._closed = threading.Event()
         self._ended = Flag()
         #: The work that the renewing thread starts in other threads. ``None`` only wakes it.
-        self._chores: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
+        self._background_calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
         #: The message with which the cluster has refused a renewal because of the token.
         self._denial: str | None = None
         threading.Thread(target=self._renew, name=f"tenure-{self.id}", daemon=True).start()
@@ -87,7 +87,7 @@ class Session:
     def _abandon(self) -> None:
         """Stop the renewals, so that the session expires."""
         self._closed.set()
-        self._chores.put(None)
+        self._background_calls.put(None)
         self._ended.set()
         self._on_end(self)
 
@@ -104,7 +104,7 @@ class Session:
         try:
             self._http.send("DELETE", f"/v1/sessions/{self.id}?own=true", repeatable=True, brief=True)
         except TenureError as error:
-            return not may_pass(error)
+            return not is_transient(error)
         return True
 
     def _end_later(self) -> None:
@@ -131,7 +131,7 @@ class Session:
         If the withdrawal is impossible, the session is ended, because the claim would otherwise stay forever.
         """
 
-        def insist() -> None:
+        def retry() -> None:
             while self.valid_for and may_repeat():
                 try:
                     step()
@@ -139,27 +139,27 @@ class Session:
                 except (Lost, NotFound):
                     return
                 except Exception as error:
-                    if not may_pass(error):
+                    if not is_transient(error):
                         break
                     self._closed.wait(RETRY_PAUSE)
             if self.valid_for:
                 self.close()
 
-        self._later(insist)
+        self._later(retry)
 
-    def _later(self, chore: Callable[[], object]) -> None:
+    def _later(self, call: Callable[[], object]) -> None:
         """Call a function in another thread, unless the session has ended. This is safe in a finalizer."""
         if self._is_own():
-            self._chores.put(chore)
+            self._background_calls.put(call)
 
     def _sleep(self, span: float) -> None:
         """Start the chores that arrive within this time. Returns early if the session is closed."""
         end = time.monotonic() + span
         with suppress(Empty):
             while not self._closed.is_set() and (left := end - time.monotonic()) > 0:
-                if chore := self._chores.get(timeout=left):
+                if call := self._background_calls.get(timeout=left):
                     with suppress(RuntimeError):  # The interpreter is shutting down.
-                        threading.Thread(target=chore, name=f"tenure-{self.id}-chore", daemon=True).start()
+                        threading.Thread(target=call, name=f"tenure-{self.id}-chore", daemon=True).start()
 
     def _renew(self) -> None:
         self._sleep(self._interval)
@@ -168,11 +168,11 @@ class Session:
             try:
                 # Time is left for another connection, because a single address may stand for several nodes.
                 reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True, timeout=left * 2 / 3)
-                self._until = reply.asked + reply.json()["valid_for_ms"] / 1000
+                self._until = reply.sent_at + reply.json()["valid_for_ms"] / 1000
                 # The lease counts from the request, so a slow response must not delay the next one.
-                pause = max(reply.asked + self._interval - now(), pause)
+                pause = max(reply.sent_at + self._interval - now(), pause)
             except TenureError as error:
-                if not may_pass(error):
+                if not is_transient(error):
                     self._denial = error.message if error.code in ("unauthorized", "forbidden") else None
                     self._until = 0.0
                     break

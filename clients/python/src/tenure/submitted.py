@@ -127,8 +127,8 @@ class Task(Generic[R_co]):
         fields |= {"keep_steps": kept} if kept else {}
         if warning := warning_of_repeats(self._http, self.id, [*kept, from_step]):
             warnings.warn(warning, RuntimeWarning, stacklevel=2)
-        answer = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
-        [found] = answer.json()["tasks"]
+        response = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
+        [found] = response.json()["tasks"]
         if fields and not found["fresh"]:
             message = f"{self.id} was replayed before as {found['replay']}, so the changes were not applied"
             warnings.warn(message, RuntimeWarning, stacklevel=2)
@@ -246,7 +246,7 @@ class Task(Generic[R_co]):
         view = yield from poll(self._http, f"/v1/tasks/{escape(self.id)}", has_ended, end_of(timeout))
         check_kind(view, self._of.kind if self._of else None)
         if not view["is_final"]:
-            raise TimeoutError(f"task {self.id} is still {state_of(view)}{_obstacle(view)}")
+            raise TimeoutError(f"task {self.id} is still {state_of(view)}{_wait_description(view)}")
         yield view
 
     def _result_of(self, view: Mapping[str, Any]) -> Any:
@@ -265,7 +265,7 @@ class Task(Generic[R_co]):
             raise Conflict(self._conflict, code="conflict", hint="give each function its own key")
 
 
-def _obstacle(view: Mapping[str, Any]) -> str:
+def _wait_description(view: Mapping[str, Any]) -> str:
     """Describe the step at which a task waits or pauses, for an error message."""
     if view.get("pause"):
         return f": {printable(view['pause']['why'])}"

@@ -79,11 +79,13 @@ def cluster(
         raise ValueError(f"`workers` is {workers}, but must be at least 0")
     flags = _program_flags(program, ports, proxies or {})
     with ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
+        directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
         # No test may reach the cluster that the environment names.
         others = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-        started = stack.enter_context(dev.running(nodes, folder, others, flags))
-        stack.enter_context(_environment({"TENURE_NODES": ",".join(started.addresses), "TENURE_CONTEXT": str(folder)}))
+        started = stack.enter_context(dev.running(nodes, directory, others, flags))
+        stack.enter_context(
+            _environment({"TENURE_NODES": ",".join(started.addresses), "TENURE_CONTEXT": str(directory)})
+        )
         client = stack.enter_context(Cluster(started, functions))
         _wait_for_version(client)
         stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))

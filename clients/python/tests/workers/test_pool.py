@@ -136,5 +136,5 @@ class Supervisor(Cluster):
         pool._processes.replenish()
         pool.call_abort_hooks(aborted)
         child.send.assert_not_called()
-        pool.hear(child, [Ready([], {}, {}, [])])
+        pool.on_messages(child, [Ready([], {}, {}, [])])
         child.send.assert_called_once_with(aborted)

@@ -70,10 +70,12 @@ class Lending(unittest.TestCase):
 
     def make_ready(self) -> None:
         for child in [child for child, state in self.states.items() if not state.is_ready]:
-            self.pool.hear(child, [Ready([], {}, {}, [])])
+            self.pool.on_messages(child, [Ready([], {}, {}, [])])
 
     def tell(self, message: Waiting | Done) -> None:
-        self.pool.hear(next(child for child, state in self.states.items() if message.fence in state.runs), [message])
+        self.pool.on_messages(
+            next(child for child, state in self.states.items() if message.fence in state.runs), [message]
+        )
         self.make_ready()
 
     def begin_parent(self, fence: int, *, is_async: bool = False) -> None:

@@ -53,8 +53,8 @@ class Parameters:
         self._signature = _signature(function)
         # A decorator may supply some arguments.
         self._outer = _own_signature(function) if hasattr(function, "__wrapped__") else None
-        by_place = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
-        self._positional = [one for one in self._signature.parameters.values() if one.kind in by_place]
+        by_position = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
+        self._positional = [one for one in self._signature.parameters.values() if one.kind in by_position]
         #: The number of parameters, if all can be passed by position.
         self._count = len(self._positional) if len(self._positional) == len(self._signature.parameters) else None
 
@@ -87,7 +87,7 @@ class Parameters:
         claims: Claims = {"unchecked": unchecked} if unchecked else {}
         for cls, attributes in objects.instances:
             layout_of(cls).claim(attributes, claims, objects)
-        if objects.classes and (namesakes := _irreplaceable(self._annotated, frozenset(objects.classes))):
+        if objects.classes and (namesakes := _ambiguous_class_names(self._annotated, frozenset(objects.classes))):
             claims["namesakes"] = namesakes
         if objects.members or objects.tuples:
             claim_positions(objects, self._annotated, claims)
@@ -167,7 +167,7 @@ class Parameters:
     @cached_property
     def expected(self) -> ExpectedArguments:
         """The annotations of the parameters. They are read late, since they may name a class below the function."""
-        signature, is_certain = self._first_reader, not hasattr(self._reader, "__wrapped__")
+        signature, is_certain = self._consumer_signature, not hasattr(self._outermost_consumer, "__wrapped__")
         if all(one.kind in (one.VAR_POSITIONAL, one.VAR_KEYWORD) for one in signature.parameters.values()):
             signature = self._signature
         return ExpectedArguments(self._name, signature, scope_of(self._function), is_certain=is_certain)
@@ -182,7 +182,7 @@ class Parameters:
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`TypeError` if a call with these arguments certainly does not fit."""
-        self._bind(args, kwargs, self._outer and self._first_reader)
+        self._bind(args, kwargs, self._outer and self._consumer_signature)
 
     def has_name(self, name: str, count: int) -> bool:
         """Return true if the signatures show that this named argument fits after ``count`` positional ones."""
@@ -215,14 +215,18 @@ class Parameters:
         return str(getattr(function, "__name__", type(function).__name__))
 
     @cached_property
-    def _reader(self) -> Any:
+    def _outermost_consumer(self) -> Any:
         """The outermost decorator that may change the arguments, or else the function."""
         return inspect.unwrap(self._function, stop=lambda layer: not is_transparent(layer))
 
     @cached_property
-    def _first_reader(self) -> inspect.Signature:
-        """The signature of ``_reader``."""
-        return _own_signature(self._reader) if hasattr(self._reader, "__wrapped__") else _signature(self._reader)
+    def _consumer_signature(self) -> inspect.Signature:
+        """The signature of ``_outermost_consumer``."""
+        return (
+            _own_signature(self._outermost_consumer)
+            if hasattr(self._outermost_consumer, "__wrapped__")
+            else _signature(self._outermost_consumer)
+        )
 
     def _is_named(self, value: dict[Any, Any]) -> bool:
         """Return true if an object has the arguments by name, and is not meant as the first one."""
@@ -240,7 +244,11 @@ class Parameters:
     @cached_property
     def _needs_more(self) -> bool:
         """True if the function has parameters, but one positional argument certainly does not fit them."""
-        return bool(self._signature.parameters) and not hasattr(self._reader, "__wrapped__") and not self._takes(1)
+        return (
+            bool(self._signature.parameters)
+            and not hasattr(self._outermost_consumer, "__wrapped__")
+            and not self._takes(1)
+        )
 
     def _would_misread(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
         """Return true if a dictionary among these arguments would not arrive as one from another language."""
@@ -354,7 +362,7 @@ def is_from_code(payload: bytes, header: Header | None) -> bool:
 
 
 @lru_cache(maxsize=1024)
-def _irreplaceable(annotated: frozenset[type], sent: frozenset[type]) -> list[str]:
+def _ambiguous_class_names(annotated: frozenset[type], sent: frozenset[type]) -> list[str]:
     """Return the names of the sent classes that a receiver could confuse with another class of the sender."""
     in_fields = [it for cls in sent for it in annotated_classes(cls)]
     return sorted(map(name_of, with_namesakes(sent, [*annotated, *in_fields])))

@@ -117,9 +117,9 @@ class ExpectedArguments:
                 self._more_positional = expected
             if one.kind is one.VAR_KEYWORD:
                 self._more_named = expected
-        self._by_place = [*self._positional.values()]
-        self._unchanged = [expected.shape.unchanged for expected in self._by_place]
-        everything = (*self._by_place, *self._named.values(), self._more_positional, self._more_named)
+        self._by_position = [*self._positional.values()]
+        self._unchanged = [expected.shape.unchanged for expected in self._by_position]
+        everything = (*self._by_position, *self._named.values(), self._more_positional, self._more_named)
         self.shapes = shapes = [it.shape for it in everything]
         self.is_resolved = all(it.is_resolved for it in everything)
         #: True if any parameter has an annotation, and true if any is annotated as a scalar.
@@ -128,7 +128,7 @@ class ExpectedArguments:
         #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
         self._may_shift = self.is_annotated and not is_certain
         #: The shape of the first positional parameter.
-        self.first = (*self._by_place, self._more_positional)[0].shape
+        self.first = (*self._by_position, self._more_positional)[0].shape
 
     def are_unchanged(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
         """Return true if the classes of the arguments alone show that they need no conversion."""
@@ -180,7 +180,7 @@ class ExpectedArguments:
         self, apply: Callable[[str, Expected, Any], Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments after ``apply``, which gets each with its position or name, and its annotation."""
-        known, more = self._by_place, self._more_positional
+        known, more = self._by_position, self._more_positional
         # The positions count only if no parameter is left for a decorator to supply.
         if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(known):
             known, more = [], _Unplaced(more.subject)

@@ -70,26 +70,26 @@ def _values(form: list[Any]) -> Any:
     """Return a numpy array or an array of pandas."""
     import pandas
 
-    kind, first, *parts = _listed(form)
+    kind, first, *parts = _checked_list(form)
     if kind == "numpy":
         # Before version 2, pandas has only nanoseconds, and converts other units only for a series.
-        needs_nanoseconds = _flat(first).dtype.kind == "m" and not hasattr(pandas.Timedelta, "as_unit")
+        needs_nanoseconds = _checked_1d(first).dtype.kind == "m" and not hasattr(pandas.Timedelta, "as_unit")
         return pandas.Series(first).to_numpy() if needs_nanoseconds else first
     if kind == "category":
-        return pandas.Categorical.from_codes(_flat(first), _index(parts[0]), ordered=parts[1])
+        return pandas.Categorical.from_codes(_checked_1d(first), _index(parts[0]), ordered=parts[1])
     if kind == "zoned":
-        return pandas.DatetimeIndex(_flat(first, "M")).tz_localize(timezone.utc).tz_convert(_zone(parts[0])).array
+        return pandas.DatetimeIndex(_checked_1d(first, "M")).tz_localize(timezone.utc).tz_convert(_zone(parts[0])).array
     if kind == "string":
-        if not all(item is None or isinstance(item, str) for item in _listed(first)):
+        if not all(item is None or isinstance(item, str) for item in _checked_list(first)):
             raise ValueError("a column of strings has another value")
         return _strings(first, *parts)
     if kind == "period":
-        return pandas.arrays.PeriodArray(_flat(first, "i"), dtype=_period_dtype(parts[0]))
+        return pandas.arrays.PeriodArray(_checked_1d(first, "i"), dtype=_period_dtype(parts[0]))
     if kind == "interval":
         return pandas.arrays.IntervalArray.from_arrays(_values(first), _values(parts[0]), closed=parts[1])
     if kind == "nullable":
-        name = {"b": "BooleanArray", "f": "FloatingArray"}.get(_flat(first).dtype.kind, "IntegerArray")
-        return getattr(pandas.arrays, name)(first, _flat(parts[0], "b"))
+        name = {"b": "BooleanArray", "f": "FloatingArray"}.get(_checked_1d(first).dtype.kind, "IntegerArray")
+        return getattr(pandas.arrays, name)(first, _checked_1d(parts[0], "b"))
     raise ValueError("a column has an unknown kind; upgrade the package `tenure`")
 
 
@@ -118,9 +118,9 @@ def _axis_form(index: Any) -> list[Any]:
 def _axis(form: list[Any]) -> Any:
     import pandas
 
-    if _listed(form)[0] != "range":
+    if _checked_list(form)[0] != "range":
         return _index(form)
-    if len(numbers := range(*_listed(form[1]))) > SIZE_MAX:
+    if len(numbers := range(*_checked_list(form[1]))) > SIZE_MAX:
         raise ValueError("an index is too long")
     return pandas.RangeIndex(numbers.start, numbers.stop, numbers.step, name=form[2])
 
@@ -145,9 +145,11 @@ def _has_name(frequency: Any) -> bool:
 def _index(form: list[Any]) -> Any:
     import pandas
 
-    if _listed(form)[0] == "levels":
+    if _checked_list(form)[0] == "levels":
         _, levels, codes, names = form
-        return pandas.MultiIndex([*map(_index, _listed(levels))], [*map(_flat, _listed(codes))], names=_listed(names))
+        return pandas.MultiIndex(
+            [*map(_index, _checked_list(levels))], [*map(_checked_1d, _checked_list(codes))], names=_checked_list(names)
+        )
     _, values, name, frequency = form
     array = _values(values)
     index = pandas.Index(array, dtype=array.dtype, name=name, tupleize_cols=False)
@@ -186,7 +188,7 @@ def _zone_form(zone: tzinfo) -> list[Any]:
 
 
 def _zone(form: list[Any]) -> Any:
-    kind, first, *name = _listed(form)
+    kind, first, *name = _checked_list(form)
     if kind == "offset":
         return timezone(first, *name) if name or first != timedelta() else timezone.utc
     pytz = sys.modules.get("pytz") if kind == "pytz" else None
@@ -216,17 +218,17 @@ def _series(parts: dict[str, Any]) -> Any:
     index = _axis(parts["index"])
     series = _column(parts["values"], len(index))
     series.name = parts["name"]
-    return _finished(series, index, parts)
+    return _with_metadata(series, index, parts)
 
 
 def _frame(parts: dict[str, Any]) -> Any:
     import pandas
 
     index, names = _axis(parts["index"]), _axis(parts["columns"])
-    columns = {place: _column(form, len(index)) for place, form in enumerate(_listed(parts["values"]))}
+    columns = {place: _column(form, len(index)) for place, form in enumerate(_checked_list(parts["values"]))}
     frame = pandas.DataFrame(columns, index=pandas.RangeIndex(len(index)))
     frame.columns = names
-    return _finished(frame, index, parts)
+    return _with_metadata(frame, index, parts)
 
 
 def _column(form: list[Any], length: int) -> Any:
@@ -237,13 +239,13 @@ def _column(form: list[Any], length: int) -> Any:
     return pandas.Series(array, dtype=array.dtype)
 
 
-def _finished(table: Any, index: Any, parts: dict[str, Any]) -> Any:
+def _with_metadata(table: Any, index: Any, parts: dict[str, Any]) -> Any:
     table.index, table.attrs = index, parts["attrs"]
     table.flags.allows_duplicate_labels = parts["allows_duplicates"]
     return table
 
 
-def _flat(array: Any, kind: str | None = None) -> Any:
+def _checked_1d(array: Any, kind: str | None = None) -> Any:
     import numpy
 
     if type(array) is not numpy.ndarray or array.ndim != 1 or kind not in (None, array.dtype.kind):
@@ -251,7 +253,7 @@ def _flat(array: Any, kind: str | None = None) -> Any:
     return array
 
 
-def _listed(parts: Any) -> list[Any]:
+def _checked_list(parts: Any) -> list[Any]:
     if not isinstance(parts, list):
         raise ValueError("a part of a table must be a list")
     return parts

@@ -59,7 +59,7 @@ class Layout:
             return True
         text, is_open = f"`{self._cls.__name__}` has no field `{name}`", not self._is_model and self._cls.__dictoffset__
         # The application may add an attribute to an instance of a class that is the same on both sides.
-        is_added = bool(is_open) if claims is None else self._subject(name) in claims.get("attributes", ())
+        is_added = bool(is_open) if claims is None else self._claim_key(name) in claims.get("attributes", ())
         if may_refuse and self._extra == "forbid" and not is_added:
             raise ValueError(text)
         is_kept = is_added and bool(is_open)
@@ -69,7 +69,7 @@ class Layout:
 
     def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
         """Return a received field as annotated. Raises :class:`ValueError` for a mismatch that the claims rule out."""
-        is_strict = has_matched(claims, self._subject(name), self._texts[name])
+        is_strict = has_matched(claims, self._claim_key(name), self._texts[name])
         try:
             annotated = self._annotated(name, value)
         except ValueError as error:
@@ -87,11 +87,11 @@ class Layout:
         for name, value in attributes.items():
             if name not in self.shapes:
                 if self._extra != "allow":
-                    claims["attributes"] = sorted({*claims.get("attributes", ()), self._subject(name)})
+                    claims["attributes"] = sorted({*claims.get("attributes", ()), self._claim_key(name)})
             elif type(value) not in self.shapes[name].unchanged and not self._is_as_annotated(name, value):
-                claims.setdefault("unchecked", {})[self._subject(name)] = None
+                claims.setdefault("unchecked", {})[self._claim_key(name)] = None
             elif name in self._unresolved:
-                claims.setdefault("unchecked", {}).setdefault(self._subject(name), self._texts[name])
+                claims.setdefault("unchecked", {}).setdefault(self._claim_key(name), self._texts[name])
             if self._has_enum_values and name in self.shapes:
                 objects.add([*self._members_in(name, value)])
 
@@ -102,7 +102,7 @@ class Layout:
                 with suppress(ValueError):
                     yield from [cls(part)] if type(part) is int else ()
 
-    def _subject(self, name: str) -> str:
+    def _claim_key(self, name: str) -> str:
         # A receiver may have only the generic model for `Page[int]`.
         return f"{self._cls.__qualname__.partition('[')[0]}.{name}"
 
@@ -123,18 +123,18 @@ class Layout:
         notes = Notes(has_enum_values=self._has_enum_values, converts_members=True)
         restored = self.shapes[name].restore(value, notes)
         if notes.misfit and notes.is_doubtful and self._is_model:
-            restored = self._validated(name, value, notes.stray)
+            restored = self._validated(name, value, notes.mismatched_part)
         elif notes.misfit:
             raise (_Doubt if notes.is_doubtful else ValueError)(notes.misfit)
         return value if not notes.distance or _is_same(restored, value) else restored
 
-    def _validated(self, name: str, value: Any, stray: Any) -> Any:
+    def _validated(self, name: str, value: Any, mismatched_part: Any) -> Any:
         """Return a field with a type that only pydantic knows, such as ``EmailStr``."""
         try:
             return models.validated_field(self._cls, name, value)
         except ValueError as error:
             # An object may have travelled as the registered base of the annotated class.
-            raise (ValueError if type(stray) in PLAIN else _Doubt)(str(error)) from None
+            raise (ValueError if type(mismatched_part) in PLAIN else _Doubt)(str(error)) from None
 
 
 class _Doubt(ValueError):

@@ -18,16 +18,16 @@ PLAIN: frozenset[type] = frozenset(SCALARS)
 TEXT: frozenset[type] = frozenset({str})
 
 
-def carried(value: Any) -> Any:
+def as_received(value: Any) -> Any:
     """Return a value as its receiver decodes it, without encoding the parts that keep their types."""
     if type(value) in PLAIN or decoder_of(type(value)):
         return value
     if isinstance(value, Enum):
         return value.value if isinstance(value, SCALARS) else value
     if isinstance(value, (list, tuple)):
-        return [*map(carried, value)]
+        return [*map(as_received, value)]
     if isinstance(value, dict):
-        return {key_text(key): carried(it) for key, it in value.items()} if is_plain_object(value) else dict(value)
+        return {key_text(key): as_received(it) for key, it in value.items()} if is_plain_object(value) else dict(value)
     return as_builtin(value)
 
 

@@ -27,10 +27,10 @@ def claim_positions(objects: Objects, annotated: Collection[type], claims: Claim
             new = EnumClaim(members={}, checksum=_checksum(cls.__members__), is_annotated=cls in annotated)
             claims.setdefault("enums", {}).setdefault(name_of(cls), new)["members"].update(members)
     for sent in objects.tuples:
-        row: Any = next((base for base in sent.__mro__ if base in annotated and is_named_tuple(base)), sent)
-        if _is_shared(row, annotated):
-            claim = TupleClaim(fields=[*row._fields], is_annotated=row in annotated)
-            claims.setdefault("tuples", {})[name_of(row)] = claim
+        named_tuple: Any = next((base for base in sent.__mro__ if base in annotated and is_named_tuple(base)), sent)
+        if _is_shared(named_tuple, annotated):
+            claim = TupleClaim(fields=[*named_tuple._fields], is_annotated=named_tuple in annotated)
+            claims.setdefault("tuples", {})[name_of(named_tuple)] = claim
 
 
 def check_positions(claims: Claims, annotated: Collection[type], remarks: Remarks) -> None:
@@ -39,9 +39,9 @@ def check_positions(claims: Claims, annotated: Collection[type], remarks: Remark
     for name, enum in enums.items():
         classes = _counterparts(name, enum["members"], enum["is_annotated"], annotated, enums, _members_of)
         _check_any(_check_enum, enum, classes, remarks)
-    for name, row in tuples.items():
-        classes = _counterparts(name, row["fields"], row["is_annotated"], annotated, tuples, _fields_of)
-        _check_any(_check_tuple, row, classes, remarks)
+    for name, named_tuple in tuples.items():
+        classes = _counterparts(name, named_tuple["fields"], named_tuple["is_annotated"], annotated, tuples, _fields_of)
+        _check_any(_check_tuple, named_tuple, classes, remarks)
 
 
 def _numbered(member: Enum) -> dict[str, int]:

@@ -365,7 +365,7 @@ def model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
     return name, text, parts[text]
 
 
-def _moment_text(moment: datetime | time) -> str:
+def _datetime_text(moment: datetime | time) -> str:
     """Return a date or a time of day, with the name of its zone in brackets (RFC 9557)."""
     if isinstance(moment, datetime) and type(moment) is not datetime:
         # Without the zone, since a time in an hour that the clocks repeat equals none of another zone.
@@ -391,7 +391,7 @@ def _time(text: str) -> time:
     return time.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)) if zone else time.fromisoformat(text)
 
 
-def _span_parts(span: timedelta) -> list[int]:
+def _timedelta_parts(span: timedelta) -> list[int]:
     plain = timedelta.__pos__(span)  # A subclass may give these attributes another meaning.
     _check_same(span, plain)
     return [plain.days, plain.seconds, plain.microseconds]
@@ -413,10 +413,10 @@ def _base64(data: bytes | bytearray) -> str:
 SCALARS = (str, int, float, bool, type(None))
 
 _BY_CLASS: dict[type, _Type] = {
-    datetime: _Type("datetime", _moment_text, _datetime),
+    datetime: _Type("datetime", _datetime_text, _datetime),
     date: _Type("date", date.isoformat, date.fromisoformat),
-    time: _Type("time", _moment_text, _time),
-    timedelta: _Type("timedelta", _span_parts, lambda it: timedelta(*it)),
+    time: _Type("time", _datetime_text, _time),
+    timedelta: _Type("timedelta", _timedelta_parts, lambda it: timedelta(*it)),
     Decimal: _Type("decimal", Decimal.__str__, Decimal),
     UUID: _Type("uuid", UUID.__str__, UUID),
     bytes: _Type("bytes", _base64, base64.b64decode),

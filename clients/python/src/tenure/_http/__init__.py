@@ -1,7 +1,7 @@
 """HTTP requests to a cluster."""
 
 from .dev import OtherCluster
-from .transport import LONG_POLL, Hangup, HungUp, Reply, Transport, escape, may_be_starting, may_pass, with_query
+from .transport import LONG_POLL, Hangup, HungUp, Reply, Transport, escape, is_transient, may_be_starting, with_query
 
 __all__ = [
     "LONG_POLL",
@@ -11,7 +11,7 @@ __all__ = [
     "Reply",
     "Transport",
     "escape",
+    "is_transient",
     "may_be_starting",
-    "may_pass",
     "with_query",
 ]

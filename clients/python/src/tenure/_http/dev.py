@@ -49,9 +49,9 @@ def newest_dev(directory: str) -> Dev | None:
     for path in Path(directory).glob("context-*.json"):
         try:
             text, written = path.read_text("utf-8"), path.stat().st_mtime
-            about = json.loads(text)
-            nodes = tuple(node.removeprefix("http://") for node in about["nodes"])
-            found.append(Dev(str(path), written, int(about["pid"]), nodes))
+            description = json.loads(text)
+            nodes = tuple(node.removeprefix("http://") for node in description["nodes"])
+            found.append(Dev(str(path), written, int(description["pid"]), nodes))
         except (OSError, ValueError, KeyError, TypeError, AttributeError):
             continue  # The cluster has just ended, or the power failed while the file was written.
     return max(found, key=lambda dev: (dev.runs(), dev.written), default=None)
@@ -73,7 +73,7 @@ class Follower:
     def cluster_id(self) -> str | None:
         """Return the id of the cluster that responded to the last request, unless another may have replaced it."""
         dev, id = self._known
-        return id if dev and (now() < self._confirmed_at + ANSWER_MAX or dev.runs()) else None
+        return id if dev and (now() < self._confirmed_at + RESPONSE_AGE_MAX or dev.runs()) else None
 
     def refresh(self, ask_for_id: Callable[[tuple[str, ...]], str | None]) -> str | None:
         """Move on to a later ``tenure dev`` if this one has ended. Returns the id of its cluster, if that is certain.
@@ -101,4 +101,4 @@ RESTART_MIN = 0.02
 
 #: Time in seconds after a request in which a new handle is assumed to come from its response, even if ``tenure dev``
 #: has ended.
-ANSWER_MAX = 0.5
+RESPONSE_AGE_MAX = 0.5

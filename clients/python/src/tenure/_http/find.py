@@ -76,7 +76,7 @@ def find(
 
 
 def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, context: str | None) -> Place:
-    listed = _listed(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
+    listed = _addresses(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
     context = context or (os.environ.get(WORKER_CONTEXT) if nodes is None else None)
     saved = _saved(context) if context or not listed else {}
     if "secret" in saved:
@@ -85,8 +85,8 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
             "create one with `tenure token new worker --role submitter > worker.token`, "
             "and save a context with --token-file and --ca",
         )
-    listed = listed or _listed(saved.get("nodes", ()))
-    directory = None if listed else str(_folder("XDG_STATE_HOME", ".local/state").absolute())
+    listed = listed or _addresses(saved.get("nodes", ()))
+    directory = None if listed else str(_directory("XDG_STATE_HOME", ".local/state").absolute())
     dev = newest_dev(directory) if directory else None
     listed = dev.nodes if dev else listed
     if any(masked(node) != node for node in listed):
@@ -121,7 +121,7 @@ def _path(name: str) -> Path:
     return Path(os.path.expanduser(name))
 
 
-def _listed(nodes: str | Sequence[str]) -> tuple[str, ...]:
+def _addresses(nodes: str | Sequence[str]) -> tuple[str, ...]:
     words = nodes.split(",") if isinstance(nodes, str) else nodes
     bare = (word.strip().rstrip("/") for word in words)
     return tuple(_address(word) for word in bare if word)
@@ -135,7 +135,7 @@ def _address(word: str) -> str:
 
 def _saved(name: str | None) -> Mapping[str, Any]:
     """Return a context of ``tenure context``: the one with this name, or the chosen one."""
-    path = _folder("XDG_CONFIG_HOME", ".config") / "context.toml"
+    path = _directory("XDG_CONFIG_HOME", ".config") / "context.toml"
     if not path.exists():
         if name:
             raise _unusable(f"there is no context `{name}`", "`tenure context add` saves one")
@@ -152,7 +152,7 @@ def _saved(name: str | None) -> Mapping[str, Any]:
     return dict(context)
 
 
-def _folder(variable: str, default: str) -> Path:
+def _directory(variable: str, default: str) -> Path:
     if os.environ.get("TENURE_CONTEXT"):
         return _path(os.environ["TENURE_CONTEXT"])
     base = os.environ.get(variable)

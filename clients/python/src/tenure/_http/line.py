@@ -48,12 +48,12 @@ class Line:
         self._size = self._received = 0
         self._queued: int | None = None
         #: The times of the last byte and of the last sign of life, in seconds since the start of the exchange.
-        self._moved_at = self._alive_at = 0.0
+        self._progress_at = self._alive_at = 0.0
 
     @property
     def gained(self) -> float:
         """The time in seconds for which the transfer has made progress. It does not count towards any timeout."""
-        return min(max(self._moved_at, self._alive_at), (self._size + self._received) // RATE_MIN)
+        return min(max(self._progress_at, self._alive_at), (self._size + self._received) // RATE_MIN)
 
     def sendall(self, data: bytes) -> None:
         self._size += len(data)
@@ -70,8 +70,8 @@ class Line:
     def _call(self, function: Callable[[A], R], argument: A) -> R:
         # The last call is short. It finds a response that has arrived while this thread was not running.
         while True:
-            left = self._left()
-            timeout = max(0.001, round(min(left, self._limit / LOOKS, LOOK_MAX), 3))
+            left = self._time_left()
+            timeout = max(0.001, round(min(left, self._limit / CHECKS_PER_LIMIT, CHECK_INTERVAL_MAX), 3))
             if timeout != self._connection.gettimeout():  # A change is a system call.
                 self._connection.settimeout(timeout)
             try:
@@ -79,32 +79,32 @@ class Line:
             except socket.timeout as error:
                 if left <= 0 or error.errno:  # An error number means that the kernel has dropped the connection.
                     raise
-                self._look()
+                self._check_progress()
             else:
-                self._moved_at = self._age()
+                self._progress_at = self._elapsed()
                 return result
 
-    def _look(self) -> None:
+    def _check_progress(self) -> None:
         """Check for progress that the socket calls do not show: a shrinking send queue, or a sign of life."""
         before, self._queued = self._queued, _unacknowledged(self._connection)
         if before not in (None, self._queued):
-            self._moved_at = self._age()
-        left = self._left()
-        may_be_buffered = self._age() < min(self._size // BUFFERED_RATE_MIN, self._moved_at + BUFFERED_MAX)
+            self._progress_at = self._elapsed()
+        left = self._time_left()
+        may_be_buffered = self._elapsed() < min(self._size // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
         if may_be_buffered and 0 < left <= 0.75 * self._limit and self._is_alive(left):
-            self._alive_at = self._age()
-        left = self._left()
-        if self._has_master and 0 < left <= self._limit / 2 and self._age() + left < self._longest - 0.001:
+            self._alive_at = self._elapsed()
+        left = self._time_left()
+        if self._has_master and 0 < left <= self._limit / 2 and self._elapsed() + left < self._longest - 0.001:
             if self._has_master(left):
-                self._extended_to = min(self._age() + self._limit, self._longest)
+                self._extended_to = min(self._elapsed() + self._limit, self._longest)
             else:
                 self._has_master = None
 
-    def _age(self) -> float:
+    def _elapsed(self) -> float:
         return time.monotonic() - self._begin
 
-    def _left(self) -> float:
-        return max(self._limit + self.gained, self._extended_to) - self._age()
+    def _time_left(self) -> float:
+        return max(self._limit + self.gained, self._extended_to) - self._elapsed()
 
 
 def _unacknowledged(connection: socket.socket) -> int:
@@ -124,8 +124,8 @@ BUFFERED_RATE_MIN = 8 * 1024
 BUFFERED_MAX = 60.0
 
 #: Number of progress checks within a time limit, and the longest time between two in seconds.
-LOOKS = 8
-LOOK_MAX = 1.0
+CHECKS_PER_LIMIT = 8
+CHECK_INTERVAL_MAX = 1.0
 
 #: Size of one write in bytes. With TLS, a write returns only when it is complete.
 WRITE_MAX = 64 * 1024

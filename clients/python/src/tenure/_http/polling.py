@@ -60,7 +60,7 @@ def poll(
     while True:
         left = max(0.0, end - time.monotonic())
         # Requests are retried only once the cluster has responded, so the first request must not wait.
-        wait = min(left, MOMENT if soon else WAIT) if http.has_answered else 0.0
+        wait = min(left, MOMENT if soon else WAIT) if http.has_responded else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:
             # Without a master, the node does not respond. The caller gets the error soon after its own limit.
@@ -69,7 +69,7 @@ def poll(
             # A restarting node will come back, and the tasks continue without it.
             now = time.monotonic()
             failing = failing or now
-            if not http.has_answered or now - failing > PATIENCE or now >= end:
+            if not http.has_responded or now - failing > OUTAGE_TIMEOUT or now >= end:
                 raise
             time.sleep(0.2)
         else:
@@ -86,4 +86,4 @@ WAIT = LONG_POLL
 MOMENT = 0.005
 
 #: Time in seconds after which a wait fails if no node responds.
-PATIENCE = 60.0
+OUTAGE_TIMEOUT = 60.0

@@ -29,44 +29,44 @@ class NotANode(Unreached):
     """Another server has responded in place of a node, and would do so again."""
 
 
-def is_from_node(path: str, answer: Response) -> bool:
+def is_from_node(path: str, response: Response) -> bool:
     """Return true if a response comes from a node, in the encoding in which the node has sent it."""
-    if _coding(answer) or 300 <= answer.status < 400:
+    if _coding(response) or 300 <= response.status < 400:
         return False
-    if answer.status >= 400:
-        return b'"about:blank#' in answer.body
+    if response.status >= 400:
+        return b'"about:blank#' in response.body
     if path == "/livez":
-        return answer.body == b"ok\n"
-    is_raw = "x-revision" in answer.headers or "x-offset" in answer.headers
-    return is_raw or (answer.body.startswith(b"{") and b'"tenure/v1"' in answer.body)
+        return response.body == b"ok\n"
+    is_raw = "x-revision" in response.headers or "x-offset" in response.headers
+    return is_raw or (response.body.startswith(b"{") and b'"tenure/v1"' in response.body)
 
 
-def failure(node: str, answer: Response) -> Unreached | TenureError:
+def failure(node: str, response: Response) -> Unreached | TenureError:
     """Return the error for a response that is not from a node."""
-    status = answer.status
+    status = response.status
     if status in (401, 403, 407, 511):
-        return NotANode(_in_words(answer), sent=False, hint=REMEDY)
+        return NotANode(_description(response), sent=False, hint=REMEDY)
     if status == 408 or status >= 500:
-        return Unreached(_in_words(answer), sent=True)
+        return Unreached(_description(response), sent=True)
     if status != 429 and status not in TOO_LARGE:
         # A proxy may also respond like this after it has forwarded the request, and lost the node.
-        return NotANode(_in_words(answer), sent=True, hint=REMEDY)
-    why = f"{node} answered {status}: {_quoted(answer.body[:1000].decode('utf-8', 'replace'))}"
+        return NotANode(_description(response), sent=True, hint=REMEDY)
+    why = f"{node} answered {status}: {_quoted(response.body[:1000].decode('utf-8', 'replace'))}"
     return Unavailable(why, code="busy") if status == 429 else TenureError(why)
 
 
-def _in_words(answer: Response) -> str:
-    words = f"a proxy answered {answer.status}"
-    if 300 <= answer.status < 400 and "location" in answer.headers:
+def _description(response: Response) -> str:
+    words = f"a proxy answered {response.status}"
+    if 300 <= response.status < 400 and "location" in response.headers:
         # The query of a login page may hold secrets.
-        return f"{words}, with a redirect to {_quoted(answer.headers['location'].partition('?')[0])}"
-    if coding := _coding(answer):
+        return f"{words}, with a redirect to {_quoted(response.headers['location'].partition('?')[0])}"
+    if coding := _coding(response):
         return f"{words}, compressed with {_quoted(coding)} in spite of `Accept-Encoding: identity`"
-    return f"{words}, with the proxy's own content" if answer.status < 300 else words
+    return f"{words}, with the proxy's own content" if response.status < 300 else words
 
 
-def _coding(answer: Response) -> str:
-    coding = answer.headers.get("content-encoding", "").lower()
+def _coding(response: Response) -> str:
+    coding = response.headers.get("content-encoding", "").lower()
     return "" if coding == "identity" else coding
 
 

@@ -44,7 +44,7 @@ class Pool:
         #: The unfinished calls of :meth:`start_first`.
         self._first: PerProcess[set[Future[Any]]] = PerProcess(set)
         #: The time at which the cluster last responded to a call.
-        self._answered_at = 0.0
+        self._responded_at = 0.0
 
     def get(self) -> ThreadPoolExecutor:
         """Return the executor of this process."""
@@ -68,13 +68,15 @@ class Pool:
         The wait for a free thread counts towards the call's timeout, but only since the cluster's last response to any
         call. So all calls fail in time during an outage, whereas none fails in a burst that the cluster is working off.
         """
-        return await asyncio.wrap_future(self._queue(partial(function, *args, **kwargs), excuses_progress=True))
+        return await asyncio.wrap_future(
+            self._queue(partial(function, *args, **kwargs), counts_from_last_response=True)
+        )
 
     async def call_within(self, timeout: float | timedelta | None, function: Callable[[], T]) -> T:
         """Call a function that has its own timeout, unless that is ``None``. The whole wait for a thread counts."""
         if timeout is None:
             return await self.call(function)
-        queued = self._queue(function, excuses_progress=False)
+        queued = self._queue(function, counts_from_last_response=False)
         result = asyncio.wrap_future(queued)
         try:
             await asyncio.wait([result], timeout=millis(timeout) / 1000)
@@ -86,20 +88,22 @@ class Pool:
             raise Unavailable(message, code="deadline", hint="make fewer concurrent calls, or raise the timeout")
         return await result
 
-    def _queue(self, function: Callable[[], T], *, excuses_progress: bool) -> Future[T]:
+    def _queue(self, function: Callable[[], T], *, counts_from_last_response: bool) -> Future[T]:
         earlier, queued_at = self._first.get().copy(), time.monotonic()
 
         def call() -> T:
             if earlier:
                 wait(earlier)
-            QUEUED_FOR.set(time.monotonic() - (max(queued_at, self._answered_at) if excuses_progress else queued_at))
+            QUEUED_FOR.set(
+                time.monotonic() - (max(queued_at, self._responded_at) if counts_from_last_response else queued_at)
+            )
             try:
                 result = function()
             except TenureError as error:
                 if not isinstance(error, Unavailable):
-                    self._answered_at = time.monotonic()  # A refusal is a response, too.
+                    self._responded_at = time.monotonic()  # A refusal is a response, too.
                 raise
-            self._answered_at = time.monotonic()
+            self._responded_at = time.monotonic()
             return result
 
         # This does not use the event loop's default executor, which other code may need meanwhile.

@@ -52,7 +52,7 @@ class Reply(NamedTuple):
     #: The address of the node that responded.
     node: str
     #: The time at which the successful try was sent. A lease counts from then, however long earlier tries have taken.
-    asked: float
+    sent_at: float
 
     def json(self) -> Any:
         try:
@@ -140,7 +140,7 @@ class _Connections:
                 while node in (None, address) and idle and idle[0][1] <= before:
                     idle.pop(0)[0].close()
 
-    def follow_authority(self) -> None:
+    def reload_ca(self) -> None:
         """Reload the CA certificates from their file. They change when the secret of the cluster is replaced."""
         with suppress(OSError, ValueError):  # The last usable text stays in use.
             text = self._file.read_text("utf-8-sig") if self._file and self._file.is_file() else ""
@@ -164,11 +164,11 @@ class Transport:
         #: The index of the node that is tried first: usually the one that responded last.
         self._first = 0
         #: The node that responded to the last request.
-        self._answering: str | None = None
+        self._last_responder: str | None = None
         #: The revisions that nodes have returned for idempotency keys, each with the time of its request.
         self._revisions: dict[str, tuple[int | None, float]] = {}
         #: True if any node has ever responded. The addresses and the CA certificate are then known to be correct.
-        self.has_answered = False
+        self.has_responded = False
         self._connect_timeout = CONNECT_TIMEOUT
         self._connections = PerProcess(lambda: _Connections(place))
         self._is_closed = False
@@ -201,7 +201,7 @@ class Transport:
             pinned._is_pinned, pinned._pinned = True, None
         # Without an id, the first request determines the cluster.
         pinned._cluster_id = pinned._cluster_id or id
-        pinned.has_answered |= self.has_answered
+        pinned.has_responded |= self.has_responded
         return pinned
 
     def close(self) -> None:
@@ -270,18 +270,18 @@ class Transport:
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
         # Each pass of this loop is one round over all nodes, followed by a growing pause. `reached` says that some node
-        # has received the request in this round, and `may_return` that the silent nodes may only be restarting.
+        # has received the request in this round, and `may_come_back` that the silent nodes may only be restarting.
         while True:
             is_right_cluster = self._follow_dev(end)
             nodes = (node,) if node else self.place.nodes
-            reached = may_return = False
+            reached = may_come_back = False
             begin = 0 if node else self._first if first is None else first
             for step in range(len(nodes)):
-                place = (begin + step) % len(nodes)
+                index = (begin + step) % len(nodes)
                 left = end - time.monotonic()
                 if left <= 0:
                     break
-                span = _share(left, wait, len(nodes)) if repeatable else left
+                span = _time_per_node(left, wait, len(nodes)) if repeatable else left
                 # Later tries get the usual time, so that a slow cluster still responds.
                 if is_first_round and not step and len(nodes) > 1 and not is_write and 0 < wait <= LONG_POLL:
                     span = min(span, wait + LONG_POLL_GRACE)
@@ -290,27 +290,27 @@ class Transport:
                         raise Unreached("`tenure dev` has ended", sent=False)
                     if identity:
                         request = (method, path, body, headers or {})
-                        reply = self._ask_with_key(nodes[place], request, identity, end, len(nodes), hangup)
+                        reply = self._ask_with_key(nodes[index], request, identity, end, len(nodes), hangup)
                     elif is_write and repeatable and not wait and failure and failure.code == "no-quorum":
                         request = (method, path, body, headers or {})
-                        reply = self._ask_patiently(nodes[place], request, end, len(nodes), hangup)
+                        reply = self._ask_with_more_time(nodes[index], request, end, len(nodes), hangup)
                     else:
-                        if not repeatable and len(nodes) > 1 and self._answering != nodes[place]:
-                            self._probe(nodes[place], min(left / 2, SHARE_MAX), hangup)
+                        if not repeatable and len(nodes) > 1 and self._last_responder != nodes[index]:
+                            self._probe(nodes[index], min(left / 2, SHARE_MAX), hangup)
                             span = max(end - time.monotonic(), 0.001)
-                        reply = self._ask(nodes[place], method, path, body, headers or {}, span, wait, hangup)
+                        reply = self._ask(nodes[index], method, path, body, headers or {}, span, wait, hangup)
                 except Unreached as why:
                     # Only in the first round, so that a line that breaks again and again ends the request.
                     end += why.gained if is_first_round else 0.0
                     reached = reached or (why.sent and not why.hint)
-                    may_return |= self.has_answered or not (why.hint or self.place.is_guess)
+                    may_come_back |= self.has_responded or not (why.hint or self.place.is_guess)
                     maybe_applied |= is_write and why.sent
-                    failure = failure if failure and failure.code != "unreachable" else _silence(nodes, why)
+                    failure = failure if failure and failure.code != "unreachable" else _unreachable(nodes, why)
                     if not node:
                         # A node is not at fault if it had less time than it was asked to wait.
-                        self._first, self._answering = (place + (span > wait)) % len(nodes), None
+                        self._first, self._last_responder = (index + (span > wait)) % len(nodes), None
                     if why.sent and not (identity.may_repeat if identity else repeatable):
-                        message = f"no answer from {nodes[place]}: {why}"
+                        message = f"no answer from {nodes[index]}: {why}"
                         raise Unavailable(message, code="deadline", hint=CHECK_HINT, maybe_applied=True) from None
                 except TenureError as error:
                     error.maybe_applied |= identity.is_in_doubt if identity else maybe_applied
@@ -321,12 +321,12 @@ class Transport:
                     reached, failure = True, error
                 else:
                     if not node:
-                        self._first, self._answering = place, nodes[place]
-                    self.has_answered = True
+                        self._first, self._last_responder = index, nodes[index]
+                    self.has_responded = True
                     return reply
-            persists = reached or (may_return and not node and not brief)
-            if once or time.monotonic() + pause >= end or (not persists and pause > 1.0):
-                failure = failure or _silence(nodes, Unreached("no answer in time", sent=False))
+            keeps_trying = reached or (may_come_back and not node and not brief)
+            if once or time.monotonic() + pause >= end or (not keeps_trying and pause > 1.0):
+                failure = failure or _unreachable(nodes, Unreached("no answer in time", sent=False))
                 if identity and identity.is_in_doubt and failure.code == "unreachable":
                     failure = Unavailable(failure.message, code="deadline", hint=CHECK_HINT)
                 failure.maybe_applied |= maybe_applied
@@ -335,7 +335,7 @@ class Transport:
                 self._connect_timeout = FAR_CONNECT_TIMEOUT
             time.sleep(pause * random.uniform(0.5, 1.0))
             hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
-            pause, is_first_round = min(pause * 2, 0.5) if persists else pause * 2, False
+            pause, is_first_round = min(pause * 2, 0.5) if keeps_trying else pause * 2, False
 
     def rows(self, path: str, field: str) -> Iterator[Any]:
         """Yield the rows of all pages of a list."""
@@ -349,7 +349,7 @@ class Transport:
         """Find ``tenure dev`` again if it has restarted. Returns false if a pinned request must wait for that."""
         follower = self._follower
         # A node at the default address is no `tenure dev`, and a client stays with it.
-        if not follower or (self.has_answered and not follower.dev) or (self.is_default and Transport.test_place):
+        if not follower or (self.has_responded and not follower.dev) or (self.is_default and Transport.test_place):
             return True
         id = follower.refresh(lambda nodes: self._ask_for_cluster_id(nodes, end))
         if not self._is_pinned:
@@ -374,12 +374,12 @@ class Transport:
         """Send one try of a write to one node, with an idempotency key if the node supports that."""
         method, path, body, headers = request
         try:
-            recent = self._recent_revision(node, _share(end - time.monotonic(), 0.0, nodes), hangup)
-            if recent is None and nodes > 1 and self._answering != node:
-                self._probe(node, max(_share(end - time.monotonic(), 0.0, nodes), 0.001), hangup)
+            recent = self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, nodes), hangup)
+            if recent is None and nodes > 1 and self._last_responder != node:
+                self._probe(node, max(_time_per_node(end - time.monotonic(), 0.0, nodes), 0.001), hangup)
             key = identity.begin_try(recent)
             left = max(end - time.monotonic(), 0.001)
-            span = _share(left, 0.0, nodes) if key else left
+            span = _time_per_node(left, 0.0, nodes) if key else left
             try:
                 return self._ask(node, method, path, body, {**headers, **key}, span, 0.0, hangup, left if key else 0.0)
             except Unreached as why:
@@ -391,17 +391,19 @@ class Transport:
             self._revisions.pop(node, None)
             raise
 
-    def _ask_patiently(self, node: str, request: _Request, end: float, nodes: int, hangup: Hangup) -> Reply:
+    def _ask_with_more_time(self, node: str, request: _Request, end: float, nodes: int, hangup: Hangup) -> Reply:
         """Retry a write that may only have needed more time. A node that reaches the master gets all that is left."""
         self._revisions.pop(node, None)
         try:
-            has_master = self._recent_revision(node, _share(end - time.monotonic(), 0.0, nodes), hangup) is not None
+            has_master = (
+                self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, nodes), hangup) is not None
+            )
         except Unavailable:
             raise
         except TenureError:  # The token may not be allowed to read.
             has_master = False
         left = max(end - time.monotonic(), 0.001)
-        return self._ask(node, *request, _share(left, 0.0, nodes), 0.0, hangup, left if has_master else 0.0)
+        return self._ask(node, *request, _time_per_node(left, 0.0, nodes), 0.0, hangup, left if has_master else 0.0)
 
     def _has_master(self, node: str, span: float) -> bool:
         """Return true if a node responds to a read, which needs the master but no disk."""
@@ -413,8 +415,8 @@ class Transport:
 
     def _recent_revision(self, node: str, span: float, hangup: Hangup) -> int | None:
         """Return a recent revision, or ``None`` if this node ignores idempotency keys."""
-        known, asked = self._revisions.get(node), now()
-        if known and asked - known[1] < RECENT:
+        known, sent_at = self._revisions.get(node), now()
+        if known and sent_at - known[1] < RECENT:
             return known[0]
         since: int | None = None
         try:
@@ -425,7 +427,7 @@ class Transport:
         except Unreached as why:
             why.sent = False
             raise
-        self._revisions[node] = (since, asked)
+        self._revisions[node] = (since, sent_at)
         return since
 
     def _probe(self, node: str, span: float, hangup: Hangup) -> None:
@@ -467,7 +469,7 @@ class Transport:
 
         A node that reaches the master may take ``longest`` seconds instead of ``span``, because its disks may be slow.
         """
-        asked = now()
+        sent_at = now()
         # The node gives up first, because its error says more than a missing response.
         limit = max(0.75 * (span - wait), longest - min(MARGIN_MAX, longest / 4))
         sent = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int(limit * 1000))), **headers}
@@ -484,7 +486,7 @@ class Transport:
                 connection.connect()
         except (OSError, http.client.HTTPException) as error:
             connection.close()
-            raise Unreached(str(error) or type(error).__name__, sent=False, hint=_remedy(error)) from None
+            raise Unreached(str(error) or type(error).__name__, sent=False, hint=_certificate_hint(error)) from None
         line = Line(connection.sock, span, partial(self._is_alive, node), partial(self._has_master, node), longest)
         try:
             try:
@@ -497,7 +499,7 @@ class Transport:
             if is_reused and not hangup.is_withdrawn:
                 # A NAT or a firewall that has forgotten this connection has probably forgotten the others, too. If it
                 # drops packets silently, each of them would cost another timeout, whichever node it leads to.
-                self._connections.get().drop_idle(None if isinstance(error, socket.timeout) else node, asked)
+                self._connections.get().drop_idle(None if isinstance(error, socket.timeout) else node, sent_at)
             raise Unreached(str(error) or type(error).__name__, sent=True, gained=line.gained) from None
         except BaseException:
             connection.close()  # Its response would be mistaken for the response to the next request.
@@ -511,7 +513,7 @@ class Transport:
             connection.close()
         if not is_from_node:
             raise proxies.failure(node, response)
-        reply = Reply(response.status, response.headers, response.body, node, asked)
+        reply = Reply(response.status, response.headers, response.body, node, sent_at)
         if reply.status >= 400:
             problem = reply.json()
             try:
@@ -540,7 +542,7 @@ class Transport:
         if node.startswith("unix:"):
             return _UnixConnection(node[len("unix:") :], span), True
         if is_encrypted:
-            own.follow_authority()
+            own.reload_ca()
             if own.tls is None:
                 hint = "set `ca` or TENURE_CA to the path of the cluster's CA certificate"
                 raise TenureError(f"{node} uses HTTPS, and no CA certificate is set", code="config", hint=hint)
@@ -585,20 +587,20 @@ def _is_local(node: str) -> bool:
         return False
 
 
-def _share(left: float, wait: float, nodes: int) -> float:
+def _time_per_node(left: float, wait: float, nodes: int) -> float:
     """Return the time that a repeatable request gets at one node. It may be frozen, so half is kept for others."""
     share = max((left - wait) / 2, SHARE_MIN) if nodes > 1 else left
     return min(left, wait + min(share, SHARE_MAX))
 
 
-def may_pass(error: Exception) -> bool:
+def is_transient(error: Exception) -> bool:
     """Return true if a retry may succeed. That includes an unknown response of a proxy, whose code is ``internal``."""
     return isinstance(error, Unavailable) or (isinstance(error, TenureError) and error.code == "internal")
 
 
 def may_be_starting(error: TenureError) -> bool:
     """Return true if an error is transient, and has no known cause such as a refused certificate."""
-    return may_pass(error) and (error.code != "unreachable" or error.hint == _START_HINT)
+    return is_transient(error) and (error.code != "unreachable" or error.hint == _START_HINT)
 
 
 def _with_total_wait(error: TenureError, total: float) -> TenureError:
@@ -609,12 +611,12 @@ def _with_total_wait(error: TenureError, total: float) -> TenureError:
     return Unavailable(message, code=error.code, hint=error.hint, maybe_applied=error.maybe_applied)
 
 
-def _silence(nodes: tuple[str, ...], why: Unreached) -> Unavailable:
+def _unreachable(nodes: tuple[str, ...], why: Unreached) -> Unavailable:
     hint = why.hint or _START_HINT
     return Unavailable(f"no node was reached at {', '.join(nodes)}: {why}", code="unreachable", hint=hint)
 
 
-def _remedy(error: Exception) -> str | None:
+def _certificate_hint(error: Exception) -> str | None:
     """Return the hint for a certificate that was refused."""
     code = error.verify_code if isinstance(error, ssl.SSLCertVerificationError) else None
     if code in _WRONG_TIME:

@@ -20,7 +20,7 @@ from .._fork import OwnFuture, PerProcess
 from .._forms.fields import millis
 from ..errors import TenureError
 from .polling import PENDING, Pending, Steps, end_of
-from .transport import LONG_POLL, Hangup, HungUp, Reply, Transport, may_pass
+from .transport import LONG_POLL, Hangup, HungUp, Reply, Transport, is_transient
 
 T = TypeVar("T")
 
@@ -45,7 +45,7 @@ class Poller:
                 if step is not PENDING:
                     self._end = end_of(self._timeout)
 
-    def is_over(self) -> bool:
+    def is_expired(self) -> bool:
         """Return true if the timeout has expired."""
         return time.monotonic() >= self._end
 
@@ -73,7 +73,7 @@ class Poller:
             expected = known[field][: len(view[field])] if view.get("more") else known[field]
             if view["revision"] != known["revision"] or view[field] != expected:
                 return view
-            if self.is_over():
+            if self.is_expired():
                 return None
             yield PENDING
 
@@ -87,7 +87,7 @@ class Poller:
             try:
                 return request()
             except TenureError as error:
-                if not may_pass(error) or not self.http.has_answered or self.is_over():
+                if not is_transient(error) or not self.http.has_responded or self.is_expired():
                     raise
                 if not is_logged:
                     logging.getLogger("tenure").warning("a watch is waiting for the cluster: %s", error)

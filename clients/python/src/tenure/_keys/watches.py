@@ -152,7 +152,7 @@ class KeyWatcher:
         while True:
             changes = yield from self._poll(may_wait=True)
             yield from _batch(self._lacking(changes))
-            if not changes and self._poller.is_over():
+            if not changes and self._poller.is_expired():
                 return
             yield PENDING
 

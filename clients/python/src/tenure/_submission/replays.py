@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import Any
 
 from .._base.text import printable
-from .._http import Transport, escape, may_pass, with_query
+from .._http import Transport, escape, is_transient, with_query
 from ..errors import TenureError
 
 
@@ -23,7 +23,7 @@ def warning_of_repeats(http: Transport, id: str, known: Collection[str | None]) 
         if not (names or in_children) or http.send("GET", path).json().get("replay"):
             return None
     except TenureError as error:
-        if may_pass(error):
+        if is_transient(error):
             raise
         return None  # The node is too old for steps, or the token cannot read them, or the replay is refused, too.
     listed = ", ".join(f"`{name}`" for name in (*names, *in_children))

@@ -27,7 +27,7 @@ class Unserved:
         """Log a warning for each kind without a worker. ``oldest`` has the id of the oldest task of each kind."""
         stalled = [task for kind, task in oldest.items() if self._oldest.get(kind) == task]
         self._oldest, self._reported = oldest, self._reported.intersection(stalled)
-        for task in [task for task in stalled if task not in self._reported][:QUESTIONS_MAX]:
+        for task in [task for task in stalled if task not in self._reported][:REQUESTS_MAX]:
             try:
                 reasons = http.send("GET", f"/v1/tasks/{task}/explain", timeout=TIMEOUT, once=True).json()["reasons"]
             except (TenureError, KeyError):
@@ -49,5 +49,5 @@ HINTS = {
 INTERVAL = 5.0
 
 #: Number of requests in one check, and the time in seconds for each. New tasks are not submitted meanwhile.
-QUESTIONS_MAX = 8
+REQUESTS_MAX = 8
 TIMEOUT = 1.0

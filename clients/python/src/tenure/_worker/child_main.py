@@ -88,7 +88,7 @@ class _ProcessRunner(Runner):
         if self._setup.checks_schedules:
             self._notes += schedules.notes()
         capture.add_logging()
-        self._name_imports()
+        self._report_imports()
         programs.follow()
         if signal.getsignal(signal.SIGUSR1) == signal.SIG_DFL:
             signal.signal(signal.SIGUSR1, self._on_interrupt)
@@ -99,16 +99,16 @@ class _ProcessRunner(Runner):
             return orders
         # Enforce the lease here, too: a frozen supervisor stops no function, and other workers start the same tasks
         # when the lease has ended.
-        while self.jobs and not self._selector.select(min(LOOK, self._limit() - now())):
+        while self.jobs and not self._selector.select(min(LEASE_CHECK_INTERVAL, self._kill_deadline() - now())):
             # A function may have kept the interpreter lock since that wait, and the lease may have been renewed.
-            if now() >= self._limit() and not self._selector.select(0):
+            if now() >= self._kill_deadline() and not self._selector.select(0):
                 _end_group()
         messages = super().receive()
         if messages is None:
             _end_group()
         return messages
 
-    def _limit(self) -> float:
+    def _kill_deadline(self) -> float:
         """Return the end of the lease. After that, return the earliest deadline of the attempts that survive it."""
         if now() < (until := self._uplink.lease.until):
             return until
@@ -134,19 +134,21 @@ class _ProcessRunner(Runner):
             loop.loop.call_soon_threadsafe(self.channel.send, Alive(list(jobs)))
 
     def end(self, outcome: Outcome) -> None:
-        self._name_imports()  # A function may import modules when it runs.
+        self._report_imports()  # A function may import modules when it runs.
         if self._has_gpus and (mark := self._setup.mark):
             _mark_new_programs(mark)
             if any(marked(mark + 1)):
-                threading.Thread(target=self._leave, args=(outcome,), name="tenure-leave", daemon=True).start()
+                threading.Thread(
+                    target=self._report_and_exit, args=(outcome,), name="tenure-leave", daemon=True
+                ).start()
                 return
         self.channel.send(*([Memory(_resident_memory())] if self._setup.measures_memory else []), outcome)
 
-    def _name_imports(self) -> None:
+    def _report_imports(self) -> None:
         if files := self._imports.new_files():
             self.channel.send(Sources(files))
 
-    def _leave(self, outcome: Outcome) -> None:
+    def _report_and_exit(self, outcome: Outcome) -> None:
         """Send the outcome of an attempt that has left programs running, and kill this process if it does not exit.
 
         The supervisor orders the exit, which may hang while it waits for these programs. They are killed only after
@@ -203,4 +205,4 @@ def _resident_memory() -> int:
 LEAVE_TIME = 1.0
 
 #: Time in seconds between two checks of the lease. A wait does not count a suspend of the machine.
-LOOK = 0.25
+LEASE_CHECK_INTERVAL = 0.25

@@ -27,13 +27,14 @@ from .threads import DAEMON
 
 class Listener(Protocol):
     """The receiver of the events of a child. The pool implements it."""
+
     #: The message of the first child that was ready.
     ready: Ready | None
 
-    def hear(self, child: Child, messages: list[Message]) -> None:
+    def on_messages(self, child: Child, messages: list[Message]) -> None:
         """Handle messages of a child."""
 
-    def bury(self, child: Child, end: str) -> None:
+    def on_child_exit(self, child: Child, end: str) -> None:
         """Handle the end of a child, after its last message."""
 
 
@@ -99,7 +100,7 @@ class Child:
         with selectors.DefaultSelector() as selector:
             selector.register(self._channel.socket, selectors.EVENT_READ)
             while (messages := self._channel.receive()) is not None:
-                self._listener.hear(self, messages)
+                self._listener.on_messages(self, messages)
                 selector.select()
         return "has ended"
 
@@ -112,7 +113,7 @@ class Child:
                 self._channel.socket.shutdown(socket.SHUT_RDWR)
             with self._sending, self._channel.sending:
                 self._channel.socket.close()
-            self._listener.bury(self, end)
+            self._listener.on_child_exit(self, end)
 
     def _write_backlog(self) -> None:
         while True:
@@ -224,7 +225,7 @@ class ChildProcess(Child):
                 written.append(Output(0, data, pipes[source]))
             elif source in pipes:
                 events.unregister(source)
-        self._listener.hear(self, written + (messages or []))
+        self._listener.on_messages(self, written + (messages or []))
         return messages is not None
 
     def _wait(self) -> None:
@@ -235,7 +236,7 @@ class ChildProcess(Child):
         self._stop_reading()
 
     def _wait_with_descendants(self, janitor: Janitor) -> None:
-        notice = threading.Timer(SURVIVOR_TIME, self._name_survivor, [janitor])
+        notice = threading.Timer(SURVIVOR_TIME, self._report_survivor, [janitor])
 
         def kill() -> None:
             notice.start()
@@ -247,10 +248,10 @@ class ChildProcess(Child):
         notice.cancel()
         notice.join()
 
-    def _name_survivor(self, janitor: Janitor) -> None:
+    def _report_survivor(self, janitor: Janitor) -> None:
         if pid := janitor.survivor():
             text = f"[tenure: process {pid} has not ended at SIGKILL; its task keeps its resources until it ends]\n"
-            self._listener.hear(self, [Output(0, text.encode(), 2)])
+            self._listener.on_messages(self, [Output(0, text.encode(), 2)])
 
 
 def _killed(number: int) -> str:

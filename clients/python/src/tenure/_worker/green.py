@@ -20,8 +20,8 @@ def obstacle() -> str | None:
 
 
 def _patcher() -> str | None:
-    for module, question, patched in _PATCHERS:
-        is_patched = getattr(sys.modules.get(module), question, None)
+    for module, function_name, patched in _PATCHERS:
+        is_patched = getattr(sys.modules.get(module), function_name, None)
         if is_patched is not None and is_patched(patched):
             return module.partition(".")[0]
     return None

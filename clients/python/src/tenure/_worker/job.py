@@ -71,7 +71,7 @@ class Job:
                 self.state.steps.workflow.blame_for(error)
             return self.failed(error)
         finally:
-            self._name_shared_threads()
+            self._warn_of_shared_threads()
 
     async def call_async(self) -> Outcome:
         """Run an ``async`` function."""
@@ -91,7 +91,7 @@ class Job:
                 await self.state.steps.workflow.blame_for_async(error)
             return self.failed(error)
         finally:
-            self._name_shared_threads()
+            self._warn_of_shared_threads()
 
     def spawn(self, call: Awaitable[Any], on_end: Callable[[asyncio.Future[Any]], None]) -> asyncio.Future[Any]:
         """Run a coroutine in the loop of this thread, until it ends or the attempt is stopped."""
@@ -129,7 +129,7 @@ class Job:
         """Return a context manager for use inside the hooks, so that they see a step's error but no suspension."""
         return Settling(self.attempt, absorbs=Suspended)
 
-    def _name_shared_threads(self) -> None:
+    def _warn_of_shared_threads(self) -> None:
         """Warn of each thread that has used the attempt and outlives the function, since it may serve other tasks."""
         for thread in Work.of(self.attempt).threads() if self.state.users else ():
             if thread.ident in self.state.users:

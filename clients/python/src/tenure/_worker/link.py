@@ -43,7 +43,7 @@ class Link:
             reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first, brief=True)
         self.http = http.pinned()
         #: A time before the registration.
-        self.registered_at = reply.asked
+        self.registered_at = reply.sent_at
         #: The current node's response to the registration, which says what the node supports.
         self.registered = registered = reply.json()
         self._worker: str = registered["worker"]
@@ -96,8 +96,8 @@ class Link:
     def read_task(self, task: str, part: str = "") -> dict[str, Any]:
         """Return the fields of a task, or an empty dictionary if the request fails."""
         try:
-            answer = self.http.send("GET", f"/v1/tasks/{task}{part}", node=self.node, timeout=self.ttl / 4, once=True)
-            return dict(answer.json())
+            response = self.http.send("GET", f"/v1/tasks/{task}{part}", node=self.node, timeout=self.ttl / 4, once=True)
+            return dict(response.json())
         except TenureError:
             return {}
 
@@ -113,7 +113,7 @@ class Link:
         path = f"/v1/workers/{self._worker}/{verb}"
         return self.http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
-    def insist(
+    def send_until_delivered(
         self,
         verb: str,
         body: dict[str, Any],
@@ -161,10 +161,10 @@ class Link:
                 break
             if not self._reaches_master(node, min(self.ttl / 5, search_end - now())):
                 continue
-            asked = now()
+            sent_at = now()
             body = {**self._description, "resume": {"worker": self._worker, **begin()}}
             try:
-                timeout = min(self.ttl, end - asked)
+                timeout = min(self.ttl, end - sent_at)
                 # By default, the node would give up a quarter earlier.
                 headers = {"X-Timeout-Ms": str(max(1, int(timeout * 1000)))}
                 # No retry, because it would repeat the same number of moves.
@@ -175,7 +175,7 @@ class Link:
                 continue
             self.node, self.registered = node, registered
             self.is_settled.set()
-            return asked
+            return sent_at
         return None
 
     def close(self) -> None:

@@ -29,7 +29,7 @@ def load(names: Iterable[str]) -> list[ModuleType]:
     """Import the modules of a worker."""
     global is_loading
     is_loading = True
-    roots = {os.path.realpath(folder) for folder in sys.path}
+    roots = {os.path.realpath(directory) for directory in sys.path}
     try:
         return [_import_file(name, roots) if name.endswith(".py") else _import_by_name(name) for name in names]
     finally:
@@ -166,14 +166,14 @@ def _import_file(name: str, roots: Collection[str]) -> ModuleType:
     return module
 
 
-def _top_package(folder: Path) -> Path | None:
+def _top_package(directory: Path) -> Path | None:
     """Return the outermost package that contains a directory, unless another module would be found under its name."""
     top = None
-    for package in (folder, *folder.parents):
+    for package in (directory, *directory.parents):
         if not package.name.isidentifier() or not (package / "__init__.py").is_file():
             break
         top = package
-    if top is None or (folder / f"{top.name}.py").exists() or (folder / top.name / "__init__.py").exists():
+    if top is None or (directory / f"{top.name}.py").exists() or (directory / top.name / "__init__.py").exists():
         return None
     loaded = sys.modules.get(top.name)
     is_taken = loaded and os.path.realpath(top) not in map(os.path.realpath, getattr(loaded, "__path__", ()))

@@ -22,7 +22,7 @@ from .._base.clock import now
 from .._base.poll_failures import PollFailures
 from .._compat import was_paused
 from .._forms.fields import decoded
-from .._http import Hangup, HungUp, Transport, may_pass
+from .._http import Hangup, HungUp, Transport, is_transient
 from ..errors import NotFound, TenureError
 from .batches import SHORT, WANTED_MAX, Batches, is_short
 from .link import Link
@@ -51,12 +51,12 @@ class Registration:
         #: The fences of the last attempts that have ended.
         self._ended: deque[int] = deque(maxlen=ENDED_MAX)
         #: The number of poll responses that were read. As the key of a poll, it tells the node if a response was lost.
-        self._answers = 0
+        self._responses_read = 0
         #: The last error of a poll that was noted.
-        self._refusal = ""
+        self._last_poll_error = ""
         self._poll_failures = PollFailures(self._ttl)
         #: The number of moves at the time when failing polls have last called for another move.
-        self._unwanted_at: int | None = None
+        self._move_wanted_at: int | None = None
         self._polls = Hangup()
         pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the response to the poll.
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
@@ -77,7 +77,7 @@ class Registration:
 
     def serve(self, is_stopping: threading.Event) -> None:
         """Run attempts until the worker stops, or until it should register anew."""
-        threading.Thread(target=self._keep, name="tenure-heartbeat", daemon=True).start()
+        threading.Thread(target=self._maintain_lease, name="tenure-heartbeat", daemon=True).start()
         waits = Waits(self.link, self._running, self._is_lost)
         threading.Thread(target=waits.watch, name="tenure-waits", daemon=True).start()
         threading.Thread(target=self._await_stop, args=(is_stopping,), name="tenure-drain", daemon=True).start()
@@ -87,12 +87,12 @@ class Registration:
             if not self._is_lost.is_set():
                 self._leave()
         finally:
-            self._lose()
+            self._end_lease()
             self._reports.close()
 
     def abort(self) -> None:
         """Stop all attempts without telling the node."""
-        self._lose()
+        self._end_lease()
         self._polls.hang_up()
 
     def _running(self) -> list[Run]:
@@ -163,7 +163,7 @@ class Registration:
         # Short, so that a worker that stops does not wait for long.
         wait = min(DRAIN_WAIT if self._is_draining else 1.0, self._ttl / 2)
         try:
-            key = {"Idempotency-Key": str(self._answers)}
+            key = {"Idempotency-Key": str(self._responses_read)}
             body = {**body, "wait_ms": int(wait * 1000)}
             options = {"headers": key, "wait": wait, "timeout": self._ttl / 2, "once": True, "hangup": self._polls}
             polled = self.link.ask("poll", body, **options)
@@ -174,21 +174,21 @@ class Registration:
         except TenureError as error:
             if self._polls.is_withdrawn:
                 return True
-            if not may_pass(error):
+            if not is_transient(error):
                 raise
-            if error.code != "unreachable" and error.message != self._refusal:
-                self._refusal = error.message
+            if error.code != "unreachable" and error.message != self._last_poll_error:
+                self._last_poll_error = error.message
                 self._notes.event(f"retries polling for tasks: {error}")
             return self._recover(error, moves)
         self._poll_failures.note_success(has_tasks=bool(polled["tasks"]))
         with self._changed:
             if self.link.moves != moves or self._has_no_lease():
                 return True  # The next node does not know that the worker has these attempts.
-            self._answers += 1
+            self._responses_read += 1
             self._pool.has_prefetched = polled.get("has_more", False)
             new = [given for given in polled["tasks"] if given["fence"] not in self._held]
             again = [given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended]
-            runs = [self._hold(given) for given in new if given not in again]
+            runs = [self._accept_attempt(given) for given in new if given not in again]
             if len(self._held) >= self._pool.slots and "waiting" not in body:
                 self._busy_until = now() + 2 * SHORT
         self._batches.set_prefetched(self._pool.has_prefetched)
@@ -207,16 +207,18 @@ class Registration:
             trouble = f"polls fail although heartbeats reach the node at {self.link.node}: {error.message}"
             if self.link.can_move and self._poll_failures.remedies % 2:
                 self._notes.event(f"{trouble}; tries to move to another node")
-                self._unwanted_at = moves
+                self._move_wanted_at = moves
             elif self._held:
                 self._notes.event(f"{trouble}; hands back the tasks that it has not received")
-                self._answers += 1  # For a poll with a new key, the node ends the attempts that are not in `held`.
+                self._responses_read += (
+                    1  # For a poll with a new key, the node ends the attempts that are not in `held`.
+                )
             else:
                 self._notes.event(f"{trouble}; hands back its tasks, and registers again")
                 return False
         return not self._is_lost.wait(0.2)
 
-    def _hold(self, given: dict[str, Any]) -> Run:
+    def _accept_attempt(self, given: dict[str, Any]) -> Run:
         """Convert an attempt in a poll response to a run, and record that the worker holds it."""
         start = Start(
             fence=given["fence"],
@@ -295,7 +297,7 @@ class Registration:
                 with self._changed:
                     self._changed.wait_for(lambda: not self._held, DRAIN_WAIT)
         if not self._is_lost.is_set():
-            self._lose()
+            self._end_lease()
             with suppress(TenureError):  # The node notices it later.
                 self.link.close()
 
@@ -313,40 +315,40 @@ class Registration:
     def _has_no_lease(self) -> bool:
         return self._is_lost.is_set() or now() >= self._stop_at
 
-    def _renew(self, asked: float) -> None:
-        """Renew the lease from ``asked``, when a successful request was sent. Clock rates may differ by a tenth."""
+    def _renew(self, sent_at: float) -> None:
+        """Renew the lease from ``sent_at``, when a successful request was sent. Clock rates may differ by a tenth."""
         with self._changed:
             if not self._is_lost.is_set():
-                self._renewed_at = asked
-                self._stop_at = asked + 0.9 * self._ttl - self._margin
+                self._renewed_at = sent_at
+                self._stop_at = sent_at + 0.9 * self._ttl - self._margin
                 self._pass_lease_on()
 
     def _pass_lease_on(self) -> None:
         with self._changed:
             self._pool.renew(Lease(self._stop_at + self._margin, self._is_draining))
 
-    def _keep(self) -> None:
+    def _maintain_lease(self) -> None:
         """Renew the lease until it ends or the worker has left."""
         why = "is lost"
         try:
-            self._beat()
-            while self._has_no_lease() and self._outlast():
-                self._beat()
+            self._send_heartbeats()
+            while self._has_no_lease() and self._survive_outage():
+                self._send_heartbeats()
         except Exception as error:
             why = f"gets no more heartbeats because of {error!r}"
         finally:
             tasks = "; its tasks run again" if self._held else ""
             # However this thread ends, nothing may run without it.
-            if self._lose():
+            if self._end_lease():
                 self._notes.event(f"the lease has ended: the node at {self.link.node} {why}{tasks}")
 
-    def _beat(self) -> None:
+    def _send_heartbeats(self) -> None:
         """Send heartbeats, stop the attempts that must stop, and move if the node fails."""
         while not self._has_no_lease():
             self._stop_late()
-            asked = now()
+            sent_at = now()
             # A slow move leaves little of the lease that it begins.
-            wait = max(0.0, min(1.0, self._ttl / 10, (self._stop_at - asked) / 4))
+            wait = max(0.0, min(1.0, self._ttl / 10, (self._stop_at - sent_at) / 4))
             # The node lets others begin soon after a heartbeat has left an attempt out.
             runs = {run.start.fence: run for run in self._running()}
             with self._changed:
@@ -356,27 +358,27 @@ class Registration:
             if stopping and self.link.knows_stopping:
                 body["stopping"] = stopping
             try:
-                left = max(0.01, self._stop_at - asked - wait)
-                patience = min(left, self._ttl / 5) if self.link.can_move else left
-                orders = self.link.ask("heartbeat", body, wait=wait, timeout=patience, once=True)
+                left = max(0.01, self._stop_at - sent_at - wait)
+                timeout = min(left, self._ttl / 5) if self.link.can_move else left
+                orders = self.link.ask("heartbeat", body, wait=wait, timeout=timeout, once=True)
             except Exception as error:
-                if not may_pass(error) and not (isinstance(error, NotFound) and self.link.can_move):
+                if not is_transient(error) and not (isinstance(error, NotFound) and self.link.can_move):
                     return
                 if not self._move(self._stop_at):
                     return
                 continue
             if self._has_no_lease():
                 return  # Functions may have been ended meanwhile.
-            self._renew(asked)
+            self._renew(sent_at)
             if orders["stop"]:
                 self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
             # The present node renews the lease until another one takes over, so the search must not use the lease up.
-            is_unwanted = self._unwanted_at == self.link.moves
+            is_unwanted = self._move_wanted_at == self.link.moves
             must_move = orders.get("is_leaving") or is_unwanted or not self.link.is_settled.is_set()
             if must_move and not self._move(min(self._stop_at, now() + self._ttl / 4)):
                 return
 
-    def _outlast(self) -> bool:
+    def _survive_outage(self) -> bool:
         """Try to resume after the end of the lease, while an attempt survives. Returns true if there is a new lease."""
         with self._changed:  # The node waits for a stopped attempt only during the lease, also for a survivor.
             self._pool.stop([run for run in self._running() if run.is_stopped], self._stop_at + self._margin - now())
@@ -432,15 +434,15 @@ class Registration:
         """
         end = until if is_late else self._stop_at
         try:
-            asked = self.link.move(self._begin_move, until, end) if self.link.can_move else None
+            sent_at = self.link.move(self._begin_move, until, end) if self.link.can_move else None
         except TenureError:
             return False
-        if asked is None:
+        if sent_at is None:
             self._is_lost.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
             return True
         if self._has_no_lease() and not is_late:
             return False
-        self._renew(asked)
+        self._renew(sent_at)
         self._notes.event(f"has moved to the node at {self.link.node}")
         with self._changed:
             self._changed.notify_all()
@@ -454,10 +456,10 @@ class Registration:
             holders = [run for run in self._running() if run.is_given_up and run.start.resources]
             for run in holders:
                 run.needs_release = True
-            held = [_moved(run) for run in self._held.values() if not run.is_given_up or run in holders]
+            held = [_description_for_move(run) for run in self._held.values() if not run.is_given_up or run in holders]
             return {"moves": self.link.moves, "held": held, "last_fence": self._last_fence}
 
-    def _lose(self) -> bool:
+    def _end_lease(self) -> bool:
         """End the lease, and stop all attempts. Returns false if it had ended before."""
         with self._changed:
             had_lease = not self._is_lost.is_set()
@@ -469,7 +471,7 @@ class Registration:
         return had_lease
 
 
-def _moved(run: Run) -> dict[str, Any]:
+def _description_for_move(run: Run) -> dict[str, Any]:
     """Return the description of an attempt for the next node."""
     gpus = {"gpu_ids": run.start.gpu_ids} if run.start.gpu_ids else {}
     return {"fence": run.start.fence, "ran_ms": 0 if run.has_outcome else int((now() - run.since) * 1000), **gpus}

@@ -18,7 +18,7 @@ from .._base.text import sendable
 from .._calls.results import way_out
 from .._compat import is_unknown_field
 from .._forms.fields import encoded
-from .._http import may_pass
+from .._http import is_transient
 from ..errors import Lost, NotFound, TenureError, Unavailable
 from .batches import Batches
 from .link import Link, Moved
@@ -94,7 +94,9 @@ class Reports:
         def send() -> None:
             problem = None
             try:
-                self._link.insist(request.verb, {"fence": request.fence, **request.body}, outage=run.start.survives)
+                self._link.send_until_delivered(
+                    request.verb, {"fence": request.fence, **request.body}, outage=run.start.survives
+                )
             except TenureError as error:
                 problem = {**vars(error), "detail": error.message}
             finally:
@@ -262,12 +264,12 @@ class Reports:
     def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
         """Send a report. If it does not get through, the attempt fails with the reason."""
         try:
-            self._link.insist(verb, report, 2 * self._link.ttl, run.start.survives, run.moves_at_stop)
+            self._link.send_until_delivered(verb, report, 2 * self._link.ttl, run.start.survives, run.moves_at_stop)
         except Lost:
             raise
         except Moved:
             release = {"fence": run.start.fence, "message": "the worker's previous node has stopped it"}
-            self._link.insist("release", release, 2 * self._link.ttl, run.start.survives)
+            self._link.send_until_delivered("release", release, 2 * self._link.ttl, run.start.survives)
         except TenureError as error:
             if (substitute := _suspension_for(run, verb, report, error)) is not None:
                 self._deliver(run, "suspend", substitute)
@@ -275,14 +277,16 @@ class Reports:
             if verb == "suspend":
                 # A failure could undo the steps. The next attempt comes to the same wait.
                 why = sendable(f"its wait was not recorded: {error}"[:SHORT_MESSAGE_MAX])
-                self._link.insist("release", {"fence": run.start.fence, "message": why}, timeout=2 * self._link.ttl)
+                self._link.send_until_delivered(
+                    "release", {"fence": run.start.fence, "message": why}, timeout=2 * self._link.ttl
+                )
                 raise
             if verb == "complete":
                 message, retry = f"the result was refused: {error}", isinstance(error, Unavailable)
             else:
                 message, retry = report["message"], report.get("retry", True)
             failure = Failed(run.start.fence, sendable(message[:SHORT_MESSAGE_MAX]), retry)
-            self._link.insist("fail", _failure(run, failure), timeout=2 * self._link.ttl)
+            self._link.send_until_delivered("fail", _failure(run, failure), timeout=2 * self._link.ttl)
             # A node of release 0.3.0 takes nothing back.
             if verb != "release":
                 raise
@@ -291,7 +295,7 @@ class Reports:
 def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureError) -> dict[str, Any] | None:
     """Return the suspension that replaces a refused report, if there is one. Nodes of release 0.8.0 accept it."""
     plain: dict[str, Any] = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
-    if may_pass(error):
+    if is_transient(error):
         return None
     if "restart" in report and is_unknown_field(error):
         return {**plain, "pause": "`restart` needs cluster version 9; upgrade the nodes"}

@@ -103,7 +103,7 @@ class Runner:
         #: The module that manages the connections of Django, if the application uses them.
         self._django: ModuleType | None = None
         #: The threads that call the hooks for aborted tasks.
-        self._telling: list[threading.Thread] = []
+        self._abort_threads: list[threading.Thread] = []
         #: The queues of the threads without a job. The last one gets the next job.
         self._idle: list[SimpleQueue[Job | None]] = []
         self._first: SimpleQueue[Job | None] = SimpleQueue()
@@ -123,7 +123,7 @@ class Runner:
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
                 self.channel.send(self._ready())
                 self._work(self._first)
-                for thread in self._telling:
+                for thread in self._abort_threads:
                     thread.join()
                 self._call_stop_hooks()
         finally:
@@ -153,7 +153,7 @@ class Runner:
             self._tell_aborted(message)
         elif isinstance(message, Lease):
             self._uplink.lease = message
-            if news := [one for job in self.jobs.copy().values() for one in _news_of(job)]:
+            if news := [one for job in self.jobs.copy().values() for one in _status_messages(job)]:
                 self.channel.send(*news)
         elif isinstance(message, Answer):
             self._uplink.resolve(message)
@@ -336,7 +336,7 @@ class Runner:
             target=copy_for_attempt(self._context).run, args=(tell,), name="tenure-abort", daemon=True
         )
         thread.start()
-        self._telling = [*filter(threading.Thread.is_alive, self._telling), thread]
+        self._abort_threads = [*filter(threading.Thread.is_alive, self._abort_threads), thread]
 
     def _attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
         attempt = Attempt(
@@ -490,7 +490,7 @@ class _RunnerHost(Host):
         return self.uplink.connect(self.start.fence)
 
 
-def _news_of(job: Job) -> Iterator[Message]:
+def _status_messages(job: Job) -> Iterator[Message]:
     """Yield the status messages about a job that the child sends in response to each lease."""
     fence, attempt = job.start.fence, job.attempt
     if progress := job.progress():

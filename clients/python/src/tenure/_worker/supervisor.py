@@ -15,7 +15,7 @@ from contextlib import nullcontext
 from typing import Any
 
 from .._base.clock import now
-from .._http import OtherCluster, Transport, may_be_starting, may_pass
+from .._http import OtherCluster, Transport, is_transient, may_be_starting
 from .._processes.cores import thread_limits
 from .._processes.sources import Watch
 from ..errors import TenureError
@@ -142,7 +142,7 @@ class Supervisor:
             try:
                 return Registration(http, description, pool, self._notes)
             except TenureError as error:
-                if self.is_registered.is_set() and may_pass(error):
+                if self.is_registered.is_set() and is_transient(error):
                     if str(error) != last_error:
                         self._notes.event(str(error))
                 elif not may_be_starting(error) or now() >= end:
@@ -194,7 +194,7 @@ def process_plan(
     checks_schedules: bool = False,
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
-    path, argv = [os.path.abspath(folder) for folder in sys.path], [str(word) for word in sys.argv]
+    path, argv = [os.path.abspath(directory) for directory in sys.path], [str(word) for word in sys.argv]
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
     wanted = None if kinds is None else list(kinds)
     setup = Setup(

@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from .._http import may_pass
+from .._http import is_transient
 from ..errors import TenureError
 from .link import Link
 from .pool import Run
@@ -40,7 +40,7 @@ class Waits:
 
     def watch(self) -> None:
         """Report waits until the registration has ended."""
-        while not self._is_lost.wait(LOOK):
+        while not self._is_lost.wait(CHECK_INTERVAL):
             self.look()
 
     def look(self) -> None:
@@ -67,7 +67,7 @@ class Waits:
             self._link.ask("wait", body, timeout=self._link.ttl / 2, once=True)
             state.stored, state.refused = state.wanted, None
         except TenureError as error:
-            if may_pass(error):
+            if is_transient(error):
                 state.stored = UNKNOWN
                 return False
             state.refused = report  # The node or the cluster is too old, or the attempt has ended.
@@ -75,7 +75,7 @@ class Waits:
 
 
 #: Time in seconds between two checks.
-LOOK = 2.0
+CHECK_INTERVAL = 2.0
 
 #: The stored task after a request that may have been executed. It differs from every wanted value.
 UNKNOWN = "?"

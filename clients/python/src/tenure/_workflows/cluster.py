@@ -16,7 +16,7 @@ from typing import Any
 from .._attempt.state import state_of
 from .._compat import is_out_of_steps, is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._forms.fields import decoded
-from .._http import Transport, escape, may_pass, with_query
+from .._http import Transport, escape, is_transient, with_query
 from .._submission.undo import describe_undo
 from ..attempts import Attempt
 from ..batch.jobs import PAGE
@@ -224,7 +224,7 @@ class ClusterStore(TaskRequests):
                     refusals = 0
                 else:
                     refusals += not isinstance(error, Unavailable)
-                    if not may_pass(error) or refusals > REFUSALS_MAX:
+                    if not is_transient(error) or refusals > REFUSALS_MAX:
                         raise
                 if note and note not in noted:
                     noted.add(note)
@@ -249,7 +249,7 @@ def _needs_version_9(fields: Mapping[str, Any]) -> bool:
 
 def _ending(name: str, kind: str, error: TenureError) -> BaseException:
     """Return the error that ends an attempt whose change has failed. Only a refusal of the step itself is a mistake."""
-    if isinstance(error, (Lost, Stopped)) or may_pass(error) or error.code in ("quota", "unauthorized", "config"):
+    if isinstance(error, (Lost, Stopped)) or is_transient(error) or error.code in ("quota", "unauthorized", "config"):
         return _pause(blamed(name, kind), f"the step `{name}` cannot be stored", error)
     mistake = Mistake(f"the step `{name}` was refused: {error}")
     mistake.is_out_of_steps = is_out_of_steps(error)

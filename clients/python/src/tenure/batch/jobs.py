@@ -14,7 +14,7 @@ from .._calls.options import given
 from .._forms.fields import check_options, record, state_of
 from .._forms.resources import Resources
 from .._http import Transport, escape, with_query
-from .._http.polling import PATIENCE, Steps, end_of, poll, ready
+from .._http.polling import OUTAGE_TIMEOUT, Steps, end_of, poll, ready
 from .._submission.foreign import ForeignTask
 from .._submission.functions import function_of
 from ..attempts import Wait
@@ -94,7 +94,7 @@ class Job:
         settings, dependencies = uploads.describe_settings(options, nodes), uploads.describe_dependencies(options)
         shared = given({**options, "on_failure": None, "after": None, "after_any": None})
         signature, closes = uploads.signature_of(shared), options.get("close", False)
-        calls = map(self._noted, uploads.calls_of(kind, inputs))
+        calls = map(self._note_function, uploads.calls_of(kind, inputs))
         tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)
         if "on_failure" in settings["set"]:  # It replaces the hook of the decorator.
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
@@ -160,7 +160,7 @@ class Job:
 
     def status(self) -> JobStatus:
         """Return the progress and the settings."""
-        return self._seen(self._http.send("GET", self._target()).json())
+        return self._note_status(self._http.send("GET", self._target()).json())
 
     def wait(self, timeout: float | None = None) -> JobStatus:
         """Wait until the job has finished, with or without failures.
@@ -193,7 +193,7 @@ class Job:
         first = 1
         while first:
             page = self._http.send("GET", self._page(first, brief=True, failed=failed)).json()
-            self._seen(page["job"])
+            self._note_status(page["job"])
             yield from (record(JobTask, view, state=state_of(view)) for view in page["tasks"])
             first = page.get("next")
 
@@ -216,9 +216,9 @@ class Job:
         retried, after = 0, 0
         while True:
             # A second request would also run the tasks that have failed since the first, so this is not repeated.
-            answer = self._http.send("POST", f"{self._path}/retry", {**body, "id": self._id, "after": after}).json()
-            self._seen(answer["job"])
-            retried, after = retried + int(answer["retried"]), answer.get("next", 0)
+            response = self._http.send("POST", f"{self._path}/retry", {**body, "id": self._id, "after": after}).json()
+            self._note_status(response["job"])
+            retried, after = retried + int(response["retried"]), response.get("next", 0)
             if not after:
                 return retried
 
@@ -243,7 +243,7 @@ class Job:
             self._reset()
         return existed
 
-    def _noted(self, call: Call[Any]) -> Call[Any]:
+    def _note_function(self, call: Call[Any]) -> Call[Any]:
         if function := function_of(call.kind):
             self._functions[function.kind] = function
         return call
@@ -277,20 +277,20 @@ class Job:
 
     def _end(self, wait: Wait, timeout: float | None) -> Steps[JobStatus]:
         def has_ended(job: Mapping[str, Any]) -> bool:
-            wait.name(_obstacle(job))
+            wait.name(_awaited_task(job))
             return bool(job["has_ended"])
 
         end = end_of(timeout)
         self._prepare_wait()
-        status = self._seen((yield from poll(self._http, self._target(), has_ended, end, soon=wait.is_reported)))
+        status = self._note_status((yield from poll(self._http, self._target(), has_ended, end, soon=wait.is_reported)))
         if not status.has_ended:
             state = "paused" if status.is_paused else status.state
             raise TimeoutError(f"job `{self.name}` is still {state}: {status.done} of {status.total} are done")
         yield status
 
     def _results(self, wait: Wait, timeout: float | None, return_exceptions: bool, of: object) -> Steps[Any]:
-        def can_go_on(page: Mapping[str, Any]) -> bool:
-            wait.name("" if _has_news(page) else _obstacle(page["job"]))
+        def can_continue(page: Mapping[str, Any]) -> bool:
+            wait.name("" if _has_news(page) else _awaited_task(page["job"]))
             return _has_news(page)
 
         first, end = 1, end_of(timeout)
@@ -299,7 +299,7 @@ class Job:
         functions = ChainMap(given, self._functions)
         self._prepare_wait()
         while first:
-            page = yield from poll(self._http, self._page(first, ended=True), can_go_on, end, soon=wait.is_reported)
+            page = yield from poll(self._http, self._page(first, ended=True), can_continue, end, soon=wait.is_reported)
             if not _has_news(page):
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
             for view in page["tasks"]:
@@ -331,14 +331,14 @@ class Job:
         return self._write("POST", f"{self._path}/{verb}", {"id": self._id, **body})
 
     def _write(self, method: str, path: str, body: dict[str, Any]) -> JobStatus:
-        return self._seen(self._http.send(method, path, body, repeatable=True, timeout=PATIENCE).json())
+        return self._note_status(self._http.send(method, path, body, repeatable=True, timeout=OUTAGE_TIMEOUT).json())
 
-    def _seen(self, view: Mapping[str, Any]) -> JobStatus:
+    def _note_status(self, view: Mapping[str, Any]) -> JobStatus:
         self._id, self._is_open = view["id"], view["state"] == "open"
         return status_of(view)
 
 
-def _obstacle(job: Mapping[str, Any]) -> str:
+def _awaited_task(job: Mapping[str, Any]) -> str:
     """Return the task that a waiting attempt reports, so that the cluster can detect a deadlock."""
     return job.get("first_unfinished") or ""
 

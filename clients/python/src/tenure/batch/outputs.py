@@ -13,7 +13,7 @@ from typing import Any
 from .._calls.results import read_result
 from .._forms.fields import decoded, encoded
 from .._http import Transport, escape
-from .._http.polling import PATIENCE
+from .._http.polling import OUTAGE_TIMEOUT
 from ..errors import Invalid, NotFound, TenureError
 from ..tasks import TaskFunction
 
@@ -95,7 +95,7 @@ def put_stream(result: dict[str, Any], stream: str, content: bytes) -> None:
 
 
 def _piece(http: Transport, path: str) -> bytes:
-    return http.send("GET", path, timeout=PATIENCE).body
+    return http.send("GET", path, timeout=OUTAGE_TIMEOUT).body
 
 
 def report_of(view: Mapping[str, Any]) -> dict[str, Any]:

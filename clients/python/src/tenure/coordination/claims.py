@@ -56,7 +56,7 @@ class Claim(Generic[G]):
                     return guard
             except (Held, Unavailable) as error:
                 # A wrong address must not be taken for an outage.
-                if time.monotonic() >= end or not (self.http.has_answered or error.code == "no-quorum"):
+                if time.monotonic() >= end or not (self.http.has_responded or error.code == "no-quorum"):
                     raise
                 time.sleep(PAUSE)
 
@@ -66,19 +66,19 @@ class Claim(Generic[G]):
     def _try(self, end: float) -> G | None:
         """Make one claim. Returns ``None`` if another one must follow."""
         # A claim made after the deadline does not queue, so that its refusal names the holders.
-        stays = time.monotonic() < end
+        may_wait = time.monotonic() < end
         with ExitStack() as undo:
             session = self.session or undo.enter_context(self.open_session())
             if self.session and not session.valid_for:
                 raise Lost(f"session {session.id} may have ended", code="lost", hint="open a new session")
             try:
-                view = self._enter(session, stays, end)
+                view = self._send_claim(session, may_wait, end)
                 if self.session:
                     undo.callback(session._release, f"{self.path}/claims/{view['claim']}")
-                view = self._after_wait(session, view, end)
+                view = self._wait_for_grant(session, view, end)
             except Lost:
                 # The cluster does not know the session, for example because it was restored.
-                if not self._may_replace(session, stays):
+                if not self._may_replace(session, may_wait):
                     raise
                 time.sleep(PAUSE)
                 return None
@@ -87,12 +87,12 @@ class Claim(Generic[G]):
                 guard = self.guard(session._http, session, self.path, view, owns_session=self.session is None)
                 undo.pop_all()
                 return guard
-            self._check_next_try(session, view, stays)
+            self._check_next_try(session, view, may_wait)
             return None
 
-    def _enter(self, session: Session, stays: bool, end: float) -> Any:
+    def _send_claim(self, session: Session, may_wait: bool, end: float) -> Any:
         """Send the claim until a node responds, for as long as the wait and the session last."""
-        identity, body = WriteIdentity(), {**self.fields, "session": session.id, "stay": stays}
+        identity, body = WriteIdentity(), {**self.fields, "session": session.id, "stay": may_wait}
         send = partial(session._http.send, "POST", self.path, body, identity=identity)
         try:
             while True:
@@ -113,8 +113,8 @@ class Claim(Generic[G]):
             elif self.session:
                 session.close()
             # A barrier may have counted the claim, so no further claim must follow.
-            is_over = self._is_barrier or (self.session and not session.valid_for)
-            if is_over and isinstance(error, TenureError):
+            must_stop = self._is_barrier or (self.session and not session.valid_for)
+            if must_stop and isinstance(error, TenureError):
                 ended = "" if session.valid_for and self.session else f", and its session {session.id} has ended"
                 message = f"a claim got no response{ended}"
                 raise Lost(message, code="lost", hint="claim again", maybe_applied=True) from error
@@ -128,7 +128,7 @@ class Claim(Generic[G]):
             if error.maybe_applied:
                 raise
 
-    def _after_wait(self, session: Session, view: Any, end: float) -> Any:
+    def _wait_for_grant(self, session: Session, view: Any, end: float) -> Any:
         """Wait until a claim has left the queue, its session may have ended, or ``end`` has passed. Returns it."""
         while view.get("state") == "waiting" and session.valid_for and (left := end - time.monotonic()) > 0:
             span = min(LONG_POLL, left)
@@ -142,7 +142,7 @@ class Claim(Generic[G]):
                 time.sleep(PAUSE)  # The claim keeps its place as long as its session lives.
         return view
 
-    def _check_next_try(self, session: Session, view: Any, stays: bool) -> None:
+    def _check_next_try(self, session: Session, view: Any, may_wait: bool) -> None:
         """Raise an error unless a claim that has not become a guard may be made again."""
         state, is_valid = view.get("state"), session.valid_for > 0
         if state == "settled":
@@ -150,16 +150,16 @@ class Claim(Generic[G]):
         if state == "waiting" and is_valid:
             if self._is_barrier:
                 raise Held(f"the {view['right']} has not opened in time", code="held", hint="wait longer")
-        elif view.get("fence") is not None and not stays:
+        elif view.get("fence") is not None and not may_wait:
             message = f"session {session.id} expired before the response to its claim arrived"
             raise Lost(message, code="lost", hint="try again, or increase `wait` or `ttl`")
-        elif not self._may_replace(session, stays):
+        elif not self._may_replace(session, may_wait):
             message = f"the claim of session {session.id} ended before it was granted"
             raise Lost(message, code="lost", maybe_applied=self._is_barrier)
 
-    def _may_replace(self, session: Session, stays: bool) -> bool:
+    def _may_replace(self, session: Session, may_wait: bool) -> bool:
         """Return true if the claim may be made again with a new session. Closing the client ends the wait."""
-        return stays and session._is_open() and not self.session and not self._is_barrier
+        return may_wait and session._is_open() and not self.session and not self._is_barrier
 
     @property
     def _is_barrier(self) -> bool:

@@ -11,7 +11,7 @@ from typing import Any
 
 from .._forms.fields import decoded
 from .._http import Transport, escape
-from .._http.polling import PATIENCE, PENDING, Pending, Steps, ready
+from .._http.polling import OUTAGE_TIMEOUT, PENDING, Pending, Steps, ready
 from .._http.watching import Poller
 from ..errors import Unavailable
 from ..sessions import Session
@@ -92,7 +92,7 @@ class Primitive:
             if (holders := holders_of(view)) != shown:
                 shown = holders
                 yield list(holders)
-            elif poller.is_over():
+            elif poller.is_expired():
                 return
             else:
                 yield PENDING
@@ -104,7 +104,7 @@ class Primitive:
 
     def _completed(self, view: Any) -> Any:
         """Add the holders of the remaining pages. Starts again if the primitive has changed in the meantime."""
-        end = time.monotonic() + PATIENCE
+        end = time.monotonic() + OUTAGE_TIMEOUT
         while view["more"]:
             page = self.http.send("GET", f"{self.path}?after_fence={view['holders'][-1]['fence']}").json()
             if page["revision"] == view["revision"]:

@@ -27,7 +27,7 @@ from .._base.leases import Flag
 from .._base.text import printable
 from .._fork import process
 from .._forms.fields import millis
-from .._http import may_pass
+from .._http import is_transient
 from .._http.bound import CLUSTER_ID, cluster_header
 from .._http.idempotency import WriteIdentity
 from .._http.threads import in_own_thread
@@ -98,7 +98,7 @@ class Registration:
                 self._listed.clear()
                 if not has_failed:
                     log.warning("cannot confirm the membership in the group `%s`: %s; retrying", self._name, error)
-                pause, has_failed = RETRY_PAUSE if may_pass(error) else INTERVAL_MAX, True
+                pause, has_failed = RETRY_PAUSE if is_transient(error) else INTERVAL_MAX, True
             else:
                 self._listed.set()
                 if has_failed:

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from .._base.leases import spans
 from .._forms.fields import millis
-from .._http import LONG_POLL, may_pass
+from .._http import LONG_POLL, is_transient
 from .._http.bound import SessionTransport
 from ..errors import Lost, TenureError
 from ..sessions import LOSS_HINT, Session
@@ -252,7 +252,7 @@ class ShardMembership:
             try:
                 return self._http.send(method, self._path + rest, body, repeatable=True, wait=wait, timeout=left).json()
             except TenureError as error:
-                if not may_pass(error):
+                if not is_transient(error):
                     raise
             time.sleep(PAUSE)
         raise Lost("the session may have ended", code="lost")

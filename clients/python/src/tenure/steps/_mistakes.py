@@ -32,7 +32,7 @@ def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
     """Return the pause that replaces an error of a step or of the function itself, and log the traceback."""
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
-    if not (is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes) and not _is_chosen(attempt, error):
+    if not (is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes) and not _is_in_pause_on(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
@@ -49,7 +49,7 @@ def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
 
 def is_slip(attempt: Attempt, error: BaseException) -> bool:
     """Return true if an error, or a member of its group, is a flaw in the program that no data can cause."""
-    return any(_is_slip(attempt, it) for it in members_of(error))
+    return any(_is_programming_error(attempt, it) for it in members_of(error))
 
 
 def name_task(attempt: Attempt, ending: BaseException) -> None:
@@ -66,7 +66,7 @@ def warn(attempt: Attempt, text: str) -> None:
     Context().run(logging.getLogger("tenure").warning, "%s: %s", attempt.attempt, text)
 
 
-def _is_slip(attempt: Attempt, error: BaseException) -> bool:
+def _is_programming_error(attempt: Attempt, error: BaseException) -> bool:
     if isinstance(error, Fatal):  # A stored failure also has the class of its cause.
         return isinstance(error, Mistake)
     classes = type(attempt), _WithOptions, Started, First  # A function uses its workflow through these.
@@ -93,7 +93,7 @@ def _is_wrong_call(error: BaseException, classes: tuple[type, ...]) -> bool:
     return any(str(error).startswith(f"{getattr(it, label)}() ") for it in methods if inspect.isfunction(it))
 
 
-def _is_chosen(attempt: Attempt, error: Exception) -> bool:
+def _is_in_pause_on(attempt: Attempt, error: Exception) -> bool:
     """Return true if the task's option ``pause_on`` names this error."""
     function = state_of(attempt).assignment.function
     chosen, errors = function.pause_on if function else (), [error, *members_of(error)]
@@ -101,5 +101,5 @@ def _is_chosen(attempt: Attempt, error: Exception) -> bool:
     return not has_meaning and any(isinstance(one, chosen) for one in errors)
 
 
-#: The errors that no program raises on purpose.
+#: Slips: the programming errors that no program raises on purpose.
 SLIPS = (NameError, ImportError, SyntaxError)

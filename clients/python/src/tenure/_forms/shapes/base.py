@@ -7,7 +7,7 @@ from enum import Enum
 from functools import cached_property
 from typing import Any
 
-from ..losses import PLAIN, carried, loss_in
+from ..losses import PLAIN, as_received, loss_in
 from ..sets import plain_type
 
 
@@ -16,7 +16,7 @@ class Notes:
 
     #: A description of the first part that does not match the annotation, and that part itself.
     misfit: str | None = None
-    stray: Any = None
+    mismatched_part: Any = None
     #: True if a part that does not fit may have fitted before it became JSON, even with the same code at the sender.
     is_doubtful = False
     #: A description of the first part whose type the receiver cannot restore. Only a sender looks for it.
@@ -59,7 +59,7 @@ class Notes:
     def add(self, other: Notes) -> None:
         """Merge the findings for a part of the value into these."""
         if self.misfit is None:
-            self.misfit, self.stray = other.misfit, other.stray
+            self.misfit, self.mismatched_part = other.misfit, other.mismatched_part
         self.is_doubtful |= other.is_doubtful
         self.loss = self.loss or other.loss
         self.is_ambiguous |= other.is_ambiguous
@@ -69,7 +69,7 @@ class Notes:
     def reject(self, value: Any, name: str, *, is_doubtful: bool = False) -> Any:
         """Note that a value is not of the type with this name, and return it."""
         if self.misfit is None:
-            self.misfit, self.stray = f"found `{plain_type(value).__name__}` in place of `{name}`", value
+            self.misfit, self.mismatched_part = f"found `{plain_type(value).__name__}` in place of `{name}`", value
         self.is_doubtful |= is_doubtful
         return value
 
@@ -173,7 +173,7 @@ class OneOf(Shape):
         if len(self._members) == 1:
             return self._members[0].restore(value, notes)
         member, restored, found = self._closest(value, notes)
-        if found.misfit and found.stray is value:
+        if found.misfit and found.mismatched_part is value:
             return notes.reject(value, self.name, is_doubtful=found.is_doubtful)
         notes.add(found)
         if notes.is_sending and not found.misfit and member is not self._received_as(value, notes):
@@ -194,13 +194,13 @@ class OneOf(Shape):
                 return tried[-1]
         if errors and all(found.misfit for _, _, found in tried):
             raise errors[0]
-        closest = min(tried, key=lambda it: (bool(it[2].misfit), it[2].stray is value, it[2].distance))
+        closest = min(tried, key=lambda it: (bool(it[2].misfit), it[2].mismatched_part is value, it[2].distance))
         closest[2].is_doubtful = bool(closest[2].misfit) and any(found.is_doubtful for _, _, found in tried)
         return closest
 
     def _received_as(self, value: Any, notes: Notes) -> Shape | None:
         """Return the member that the receiver will choose once the value has become JSON."""
         try:
-            return self._closest(carried(value), notes.fresh(is_sending=False))[0]
+            return self._closest(as_received(value), notes.fresh(is_sending=False))[0]
         except ValueError:
             return None

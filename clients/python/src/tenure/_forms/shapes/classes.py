@@ -13,7 +13,7 @@ from typing import Any
 from uuid import UUID
 
 from .. import models
-from ..losses import PLAIN, carried
+from ..losses import PLAIN, as_received
 from ..values import as_builtin, decoder_of
 from .base import Notes, Shape
 
@@ -62,22 +62,22 @@ class Parsed(Instance):
     def _from_other(self, value: Any, notes: Notes) -> Any:
         is_number = self._cls is Decimal and type(value) in (int, float)
         if notes.converts and (isinstance(value, str) or is_number):
-            return self._built(PARSERS[self._cls], carried(value))
+            return self._built(PARSERS[self._cls], as_received(value))
         return notes.reject(value, self.name)
 
 
-class Member(Instance):
+class EnumMember(Instance):
     """An enum."""
 
     def _from_other(self, value: Any, notes: Notes) -> Any:
-        plain = carried(value)
+        plain = as_received(value)
         if plain is None or type(plain) not in PLAIN:
             return self._reject(value, notes)
         member = self._built(self._cls, plain)
         return value if notes.has_enum_values else member
 
 
-class Derived(Instance):
+class Subclass(Instance):
     """A subclass that is sent as its base class. Only those from numpy and pandas are known to be restorable."""
 
     def __init__(self, cls: type, base: Any) -> None:
@@ -94,7 +94,7 @@ class Derived(Instance):
                 notes.loss = notes.loss or f"a `{self.name}` arrives as a `{self._base.__name__}`"
             return value
         notes.distance += 1
-        plain = carried(value)
+        plain = as_received(value)
         if not isinstance(plain, (int, float) if self._base is float else self._base):
             return notes.reject(value, self.name, is_doubtful=True)
         return self._built(self._cls, plain) if self._is_restored and not self._is_abstract else value
@@ -144,12 +144,12 @@ class Model(Instance):
         is_root = getattr(self._cls, "__pydantic_root_model__", False) and value is not None
         if not (notes.converts and (isinstance(value, dict) or is_root)):
             return self._reject(value, notes)
-        model = models.validated(self._cls, carried(value))
+        model = models.validated(self._cls, as_received(value))
         notes.distance += 0 if is_root else max(0, len(value) - len(model.model_fields_set))
         return model
 
 
-class Constants(Shape):
+class LiteralValues(Shape):
     """The values of a ``Literal`` that have one class."""
 
     unchanged = frozenset()
@@ -157,14 +157,14 @@ class Constants(Shape):
 
     def __init__(self, values: Sequence[Any]) -> None:
         self.name = f"Literal[{', '.join(map(repr, values))}]"
-        self._values = {(type(carried(value)), carried(value)): value for value in values}
+        self._values = {(type(as_received(value)), as_received(value)): value for value in values}
 
     @property
     def own_classes(self) -> Sequence[type]:
         return [type(value) for value in self._values.values() if isinstance(value, Enum)]
 
     def restore(self, value: Any, notes: Notes) -> Any:
-        plain = carried(value)
+        plain = as_received(value)
         if not isinstance(plain, (*PLAIN, bytes, Enum)) or (type(plain), plain) not in self._values:
             return notes.reject(value, self.name)
         constant = self._values[type(plain), plain]
@@ -172,7 +172,7 @@ class Constants(Shape):
         return constant
 
 
-def _moment(cls: type) -> Callable[[str], Any]:
+def _time_parser(cls: type) -> Callable[[str], Any]:
     def parse(text: str) -> Any:
         # Python before 3.11 reads no `Z`, and only three or six decimals.
         text = re.sub(r"\.\d+", lambda decimals: decimals[0].ljust(7, "0")[:7], re.sub("Z$", "+00:00", text))
@@ -183,8 +183,8 @@ def _moment(cls: type) -> Callable[[str], Any]:
 
 #: The classes that can be parsed from a string. ``bytes`` is missing because its string could have any encoding.
 PARSERS: dict[type, Callable[[Any], Any]] = {
-    datetime: _moment(datetime),
-    time: _moment(time),
+    datetime: _time_parser(datetime),
+    time: _time_parser(time),
     date: date.fromisoformat,
     Decimal: lambda value: Decimal(str(value)),
     UUID: UUID,

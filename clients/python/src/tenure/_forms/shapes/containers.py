@@ -24,18 +24,18 @@ class Container(Shape):
         self._cls: Any = cls
 
     def restore(self, value: Any, notes: Notes) -> Any:
-        if isinstance(value, self._opened) and not decoder_of(type(value)):
+        if isinstance(value, self._json_classes) and not decoder_of(type(value)):
             return self._restore(value, notes)
         return value if isinstance(value, self._cls) else notes.reject(value, self.name)
 
     #: The classes that are sent as the JSON container of this shape. Any other value keeps the types of its parts.
-    _opened: tuple[type, ...] = (list, tuple)
+    _json_classes: tuple[type, ...] = (list, tuple)
 
     def _restore(self, value: Any, notes: Notes) -> Any:
         raise NotImplementedError
 
 
-class Items(Container):
+class Homogeneous(Container):
     """A container whose items have one shape, such as ``list[int]``, ``tuple[int, ...]`` or ``Sequence[int]``."""
 
     def __init__(self, cls: type, item: Shape) -> None:
@@ -85,7 +85,7 @@ class Items(Container):
             raise ValueError(f"the items of the list cannot be members of a `{self.name}`") from None
 
 
-class Row(Container):
+class FixedTuple(Container):
     """A tuple with a shape for each position, which may be a named tuple."""
 
     def __init__(self, cls: type, items: Sequence[Shape]) -> None:
@@ -113,10 +113,10 @@ class Row(Container):
         return tuple.__new__(type(value) if isinstance(value, self._cls) else self._cls, items)
 
 
-class Entries(Container):
+class Dictionary(Container):
     """A dictionary whose keys have one shape, and whose values have another."""
 
-    _opened = (dict,)
+    _json_classes = (dict,)
 
     def __init__(self, cls: type, key: Shape, item: Shape) -> None:
         super().__init__(cls)
@@ -163,7 +163,7 @@ class Entries(Container):
 
     def _restore_key(self, key: Any, notes: Notes) -> Any:
         is_doubtful = False
-        for reading in _readings(key):
+        for reading in _key_candidates(key):
             with suppress(ValueError):
                 restored = self._key.restore(reading, found := notes.fresh())
                 if not found.misfit:
@@ -173,10 +173,10 @@ class Entries(Container):
         return notes.reject(key, f"{self._key.name} as a key", is_doubtful=is_doubtful)
 
 
-class Fields(Container):
+class TypedDictionary(Container):
     """A ``TypedDict``. Missing and unknown keys count only for the choice in a union."""
 
-    _opened = (dict,)
+    _json_classes = (dict,)
 
     def __init__(self, cls: Any, fields: Mapping[str, Shape]) -> None:
         super().__init__(dict)
@@ -188,7 +188,7 @@ class Fields(Container):
         return [*self._fields.values()]
 
     def _restore(self, value: Any, notes: Notes) -> Any:
-        notes.distance += _PER_KEY * (len(self._required - value.keys()) + len(value.keys() - self._fields.keys()))
+        notes.distance += _KEY_DISTANCE * (len(self._required - value.keys()) + len(value.keys() - self._fields.keys()))
         if notes.is_sending and is_plain_object(value):
             notes.loss = notes.loss or loss_in(dict.fromkeys(value))
         return {key: self._fields.get(key, ANY).restore(item, notes) for key, item in value.items()}
@@ -200,7 +200,7 @@ def _each(shape: Shape, items: Collection[Any], notes: Notes) -> Collection[Any]
     return [shape.restore(item, notes) for item in items]
 
 
-def _readings(key: Any) -> Iterable[Any]:
+def _key_candidates(key: Any) -> Iterable[Any]:
     """Yield a key, and then the number or constant that JSON would have turned into this string key."""
     yield key
     if type(key) is str and not key.startswith(("[", "{", '"')):
@@ -210,4 +210,4 @@ def _readings(key: Any) -> Iterable[Any]:
 
 
 #: The distance for a missing or unknown key. The keys say more about a dictionary than the types of its values do.
-_PER_KEY = 1 << 20
+_KEY_DISTANCE = 1 << 20

@@ -23,8 +23,8 @@ from .. import models
 from ..hints import MAPPINGS, UNIONS, Scope, evaluated, fields_of, scope_of
 from ..values import is_named_tuple
 from .base import ANY, NONE, Deferred, OneOf, Shape
-from .classes import PARSERS, Constants, Dataclass, Derived, Instance, Member, Model, Parsed
-from .containers import Entries, Fields, Items, Row
+from .classes import PARSERS, Dataclass, EnumMember, Instance, LiteralValues, Model, Parsed, Subclass
+from .containers import Dictionary, FixedTuple, Homogeneous, TypedDictionary
 
 
 class Reader:
@@ -34,8 +34,7 @@ class Reader:
         #: The shapes of classes, aliases and string annotations, by their name and the ``id`` of their owner. Each
         #: entry also holds the owner, so that its ``id`` is not reused.
         self._named: dict[tuple[Any, int], tuple[Shape, Any]] = {}
-        #: The parts of annotations that this process cannot evaluate. Another process with the same code may be able
-        #: to.
+        #: The parts of annotations that this process cannot evaluate. Another process with the same code might.
         self.unresolved: list[ast.expr] = []
 
     def shape_of(self, annotation: Any, scope: Scope) -> Shape:
@@ -51,18 +50,20 @@ class Reader:
             return OneOf([self.shape_of(argument, scope) for argument in arguments])
         if origin is Literal:
             classes = dict.fromkeys(map(type, arguments))
-            return OneOf([Constants([it for it in arguments if type(it) is cls]) for cls in classes])
+            return OneOf([LiteralValues([it for it in arguments if type(it) is cls]) for cls in classes])
         if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
             return self.shape_of(arguments[0], scope)
         if origin in (abc.Awaitable, abc.Coroutine):
             return self.shape_of(arguments[-1], scope)
         if isinstance(annotation, (str, ForwardRef)):
             text = annotation if isinstance(annotation, str) else annotation.__forward_arg__
-            return self._once(text, scope, lambda: self.shape_of(evaluated(annotation, scope, self.unresolved), scope))
+            return self._cached(
+                text, scope, lambda: self.shape_of(evaluated(annotation, scope, self.unresolved), scope)
+            )
         if annotation is None or annotation is type(None):
             return NONE
         if isinstance(cls := origin or annotation, type):
-            return self._of_class(cls, annotation, scope)
+            return self._class_shape(cls, annotation, scope)
         if isinstance(annotation, dataclasses.InitVar):
             return self.shape_of(annotation.type, scope)
         # A `NewType`.
@@ -70,48 +71,51 @@ class Reader:
             return self.shape_of(annotation.__supertype__, scope)
         # An alias from a `type` statement.
         if hasattr(cls, "__value__"):
-            return self._once(repr(annotation), cls, lambda: self.shape_of(_aliased(cls, arguments), scope_of(cls)))
+            return self._cached(
+                repr(annotation), cls, lambda: self.shape_of(_alias_value(cls, arguments), scope_of(cls))
+            )
         return ANY
 
-    def _of_class(self, cls: Any, annotation: Any, scope: Scope) -> Shape:
+    def _class_shape(self, cls: Any, annotation: Any, scope: Scope) -> Shape:
         """Return the shape of a class, which ``annotation`` may give type arguments, as in ``list[int]``."""
+
         def argument(place: int) -> Shape:
             return self.shape_of(arguments[place], scope) if place < len(arguments) else ANY
 
         arguments = get_args(annotation)
         if cls is tuple and _has_fixed_length(annotation):
-            return Row(tuple, [] if arguments == ((),) else [*map(argument, range(len(arguments)))])
-        if cls in _OF_ITEMS:
-            return Items(cls, argument(0))
-        if cls in _OF_ENTRIES:
-            return Entries(cls, argument(0), ANY if cls is Counter else argument(1))
+            return FixedTuple(tuple, [] if arguments == ((),) else [*map(argument, range(len(arguments)))])
+        if cls in _HOMOGENEOUS_CLASSES:
+            return Homogeneous(cls, argument(0))
+        if cls in _DICTIONARY_CLASSES:
+            return Dictionary(cls, argument(0), ANY if cls is Counter else argument(1))
         if cls in (object, inspect.Parameter.empty) or _is_unchecked(cls):
             return ANY
-        return self._once(cls.__name__, cls, lambda: self._of_plain_class(cls))
+        return self._cached(cls.__name__, cls, lambda: self._plain_class_shape(cls))
 
-    def _of_plain_class(self, cls: Any) -> Shape:
+    def _plain_class_shape(self, cls: Any) -> Shape:
         """Return the shape of a class that is not a generic container."""
         if issubclass(cls, Enum):
-            return Member(cls)
+            return EnumMember(cls)
         if models.is_model(cls):
             return Model(cls)
         if dataclasses.is_dataclass(cls):
             return Dataclass(cls, self._fields(cls))  # type: ignore[arg-type]
         # A `TypedDict`.
         if hasattr(cls, "__required_keys__"):
-            return Fields(cls, self._fields(cls))
+            return TypedDictionary(cls, self._fields(cls))
         if is_named_tuple(cls):
             fields = self._fields(cls)
-            return Row(cls, [fields.get(name, ANY) for name in cls._fields])
+            return FixedTuple(cls, [fields.get(name, ANY) for name in cls._fields])
         if cls in PARSERS:
             return Parsed(cls)
         base = _base_of(cls)
-        return Instance(cls) if base in (None, cls) else Derived(cls, base)
+        return Instance(cls) if base in (None, cls) else Subclass(cls, base)
 
     def _fields(self, cls: type) -> dict[str, Shape]:
         return {name: self.shape_of(*field) for name, field in fields_of(cls).items()}
 
-    def _once(self, name: str, owner: Any, read: abc.Callable[[], Shape]) -> Shape:
+    def _cached(self, name: str, owner: Any, read: abc.Callable[[], Shape]) -> Shape:
         """Return the cached shape for a name, or read it. A recursive reference to it gets a ``Deferred`` shape."""
         key = name, id(owner)
         if key not in self._named:
@@ -123,7 +127,7 @@ class Reader:
         return self._named[key][0]
 
 
-def _aliased(alias: Any, arguments: tuple[Any, ...]) -> Any:
+def _alias_value(alias: Any, arguments: tuple[Any, ...]) -> Any:
     """Return the value of a ``type`` statement."""
     given = dict(zip(alias.__type_params__, arguments))
     used = getattr(alias.__value__, "__parameters__", ()) if given else ()
@@ -153,9 +157,9 @@ def _base_of(cls: type) -> type | None:
 #: The wrappers in ``typing`` that do not change the type inside them.
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly", "Final")
 
-_OF_ITEMS = {list, tuple, set, frozenset, abc.Set, abc.MutableSet}
-_OF_ITEMS |= {abc.Iterable, abc.Collection, abc.Reversible, abc.Sequence, abc.MutableSequence}
-_OF_ENTRIES = {dict, abc.Mapping, abc.MutableMapping, *MAPPINGS}
+_HOMOGENEOUS_CLASSES = {list, tuple, set, frozenset, abc.Set, abc.MutableSet}
+_HOMOGENEOUS_CLASSES |= {abc.Iterable, abc.Collection, abc.Reversible, abc.Sequence, abc.MutableSequence}
+_DICTIONARY_CLASSES = {dict, abc.Mapping, abc.MutableMapping, *MAPPINGS}
 
 #: The classes with a known encoding, which their subclasses share.
 _BASES = {bool, int, float, str, bytes, list, tuple, dict, set, frozenset}

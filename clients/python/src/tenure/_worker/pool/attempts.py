@@ -86,7 +86,7 @@ class Pool:
 
     def open(self, is_stopping: threading.Event) -> None:
         """Start the children, and wait until all are ready. Raises an error if one cannot start."""
-        threading.Thread(target=self._keep_time, name="tenure-timers", daemon=True).start()
+        threading.Thread(target=self._run_timers, name="tenure-timers", daemon=True).start()
         with self.changed:
             self._processes.replenish()
             while (
@@ -185,7 +185,7 @@ class Pool:
     def _child_for(self, start: Start, is_suspect: bool) -> Child | None:
         if start.env and self._plan.has_processes:
             return self._environments.child_for(start, is_suspect=is_suspect)
-        child = self._processes.apart() if is_suspect else None
+        child = self._processes.quarantine_process() if is_suspect else None
         return child or self._processes.least_busy(self._takes_plain) or self._processes.launch()
 
     def _takes_plain(self, state: State) -> bool:
@@ -238,7 +238,7 @@ class Pool:
 
     # ---- children ----
 
-    def hear(self, child: Child, messages: list[Message]) -> None:
+    def on_messages(self, child: Child, messages: list[Message]) -> None:
         state = self._children[child]
         for message in messages:
             if isinstance(message, Output):
@@ -264,9 +264,9 @@ class Pool:
                     child.send(Answer(message.number, {"code": "lost", "detail": "the attempt has ended"}))
             else:
                 with self.changed:
-                    self._on_news(child, state, message)
+                    self._on_status(child, state, message)
 
-    def bury(self, child: Child, end: str) -> None:
+    def on_child_exit(self, child: Child, end: str) -> None:
         """Handle the end of a child: report, fail or hand back each of its attempts."""
         self._children[child].lines.flush()
         with self.changed:
@@ -330,7 +330,7 @@ class Pool:
         if output.stream is not None:
             state.lines.write(output.fence, output.stream, output.data)
 
-    def _on_news(self, child: Child, state: State, message: Message) -> None:
+    def _on_status(self, child: Child, state: State, message: Message) -> None:
         if isinstance(message, Ready):
             self.ready = self.ready or message
             self._processes.note_ready(state)
@@ -395,7 +395,7 @@ class Pool:
 
     # ---- time ----
 
-    def _keep_time(self) -> None:
+    def _run_timers(self) -> None:
         while True:
             self._timers.clear()
             with self.changed:

@@ -19,7 +19,7 @@ class Environments:
 
     def __init__(self, plan: Plan, processes: Processes) -> None:
         self._processes = processes
-        self._kept = max(plan.children, min(plan.children * plan.slots, KEPT))
+        self._limit = max(plan.children, min(plan.children * plan.slots, EXTRA_PROCESSES_MAX))
 
     def child_for(self, start: Start, *, is_suspect: bool) -> Child | None:
         """Return a process with the variables of an attempt. It is a new one if none has a free slot."""
@@ -38,7 +38,7 @@ class Environments:
                 self._processes.retire(child, state)
         others = sorted(self._open(), key=lambda pair: pair[1].spare_until)
         idle = [(child, state) for child, state in others if not state.runs]
-        for child, state in idle[: max(0, len(others) + 1 - self._kept)]:
+        for child, state in idle[: max(0, len(others) + 1 - self._limit)]:
             self._processes.retire(child, state)
         return self._processes.launch(env=start.env, gpu_ids=start.gpu_ids)
 
@@ -48,4 +48,4 @@ class Environments:
 
 #: Number of extra processes above which a new one replaces an idle one. The limit is at least the plan's number of
 #: children, and at most its total number of slots.
-KEPT = 8
+EXTRA_PROCESSES_MAX = 8

@@ -14,13 +14,13 @@ class Lines:
 
     def __init__(self) -> None:
         #: The time of the first byte and all bytes, by fence and stream.
-        self._rests: dict[tuple[int, int], tuple[float, bytes]] = {}
+        self._unfinished: dict[tuple[int, int], tuple[float, bytes]] = {}
         self._has_timer = False
 
     def write(self, fence: int, stream: int, data: bytes) -> None:
         """Show the lines that these bytes complete."""
         with WRITING:
-            since, rest = self._rests.pop((fence, stream), (now(), b""))
+            since, rest = self._unfinished.pop((fence, stream), (now(), b""))
             if end := max(data.rfind(b"\n"), data.rfind(b"\r")) + 1:
                 _show(stream, rest + data[:end])
                 since, rest = now(), b""
@@ -28,31 +28,31 @@ class Lines:
             if len(rest) >= REST_MAX:
                 _show(stream, rest)
             elif rest:
-                self._rests[fence, stream] = since, rest
+                self._unfinished[fence, stream] = since, rest
                 self._set_timer()
 
     def flush(self, fence: int | None = None) -> None:
         """Show the unfinished lines of an attempt, or all."""
-        if self._rests:
+        if self._unfinished:
             with WRITING:
-                self._show_rests([key for key in self._rests if fence in (None, key[0])])
+                self._show_unfinished([key for key in self._unfinished if fence in (None, key[0])])
 
-    def _show_rests(self, keys: list[tuple[int, int]]) -> None:
+    def _show_unfinished(self, keys: list[tuple[int, int]]) -> None:
         for fence, stream in keys:
-            _show(stream, self._rests.pop((fence, stream))[1])
+            _show(stream, self._unfinished.pop((fence, stream))[1])
 
     def _set_timer(self) -> None:
         """Start a timer for the oldest unfinished line. A write may block, so the pool's timers must not do it."""
-        if self._rests and not self._has_timer:
+        if self._unfinished and not self._has_timer:
             self._has_timer = True
-            oldest = min(since for since, _ in self._rests.values())
+            oldest = min(since for since, _ in self._unfinished.values())
             timer = threading.Timer(oldest + REST_TIME - now(), self._on_timer)
             timer.name, timer.daemon = "tenure-lines", True
             timer.start()
 
     def _on_timer(self) -> None:
         with WRITING:
-            self._show_rests([key for key, (since, _) in self._rests.items() if since + REST_TIME <= now()])
+            self._show_unfinished([key for key, (since, _) in self._unfinished.items() if since + REST_TIME <= now()])
             self._has_timer = False
             self._set_timer()
 

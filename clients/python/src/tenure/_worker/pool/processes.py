@@ -54,7 +54,7 @@ class State:
     """The state of a child."""
 
     #: True if it runs only suspects (see :mod:`.suspects`), and ends with them.
-    is_apart: bool
+    is_quarantine: bool
     #: Its additional variables. It runs only attempts that have the same.
     env: Mapping[str, str] | None = None
     gpu_ids: frozenset[str] = frozenset()
@@ -91,7 +91,7 @@ class State:
     @property
     def is_extra(self) -> bool:
         """True if it is not one of the children of the plan."""
-        return self.is_apart or bool(self.env)
+        return self.is_quarantine or bool(self.env)
 
     @property
     def takes_plain(self) -> bool:
@@ -100,7 +100,7 @@ class State:
 
     @property
     def takes_suspects(self) -> bool:
-        return self.is_apart and self.exit_at is None and not self.is_killed
+        return self.is_quarantine and self.exit_at is None and not self.is_killed
 
     @property
     def is_serving(self) -> bool:
@@ -161,14 +161,14 @@ class Processes:
         return min(wanted, key=lambda it: (not wanted[it].is_ready, wanted[it].busy, wanted[it].waiting), default=None)
 
     def launch(
-        self, *, is_apart: bool = False, env: Mapping[str, str] | None = None, gpu_ids: Iterable[str] = ()
+        self, *, is_quarantine: bool = False, env: Mapping[str, str] | None = None, gpu_ids: Iterable[str] = ()
     ) -> Child | None:
         try:
-            child = self._plan.launch(self._listener, is_apart or self._plan.slots == 1, env)
+            child = self._plan.launch(self._listener, is_quarantine or self._plan.slots == 1, env)
         except OSError as error:
             self.pause(str(error))
             return None
-        self.states[child] = State(is_apart, env, frozenset(gpu_ids), is_retiring=is_apart)
+        self.states[child] = State(is_quarantine, env, frozenset(gpu_ids), is_retiring=is_quarantine)
         child.start()
         self.admit()
         return child
@@ -216,18 +216,20 @@ class Processes:
             state.exit_at = now() + (EXIT_TIME if state.is_ready else 0.0)
             self._timers.set()
 
-    def apart(self) -> Child | None:
+    def quarantine_process(self) -> Child | None:
         """Return a process for a suspect. If there are many, they share some, and each crash divides them further."""
-        is_full = sum(state.takes_suspects for state in self.states.values()) >= APART_MAX
+        is_full = sum(state.takes_suspects for state in self.states.values()) >= QUARANTINE_MAX
         spare = self.least_busy(lambda state: state.takes_suspects and state.is_ready and not state.runs)
-        return spare or (self.least_busy(lambda state: state.takes_suspects) if is_full else self.launch(is_apart=True))
+        return spare or (
+            self.least_busy(lambda state: state.takes_suspects) if is_full else self.launch(is_quarantine=True)
+        )
 
     def expect_suspects(self, count: int) -> None:
         """Start the processes that so many suspects will need."""
         present = [state for state in self.states.values() if state.takes_suspects]
-        missing = min(count - sum(not state.runs for state in present), APART_MAX - len(present))
+        missing = min(count - sum(not state.runs for state in present), QUARANTINE_MAX - len(present))
         for _ in range(0 if self.is_closed else missing):
-            self.launch(is_apart=True)
+            self.launch(is_quarantine=True)
 
     def find_slow_starts(self) -> bool:
         """Return true if the start of another child has become slow."""
@@ -282,7 +284,7 @@ class Processes:
 
 
 #: Number of processes for suspects. Each needs the memory of a child.
-APART_MAX = 8
+QUARANTINE_MAX = 8
 
 #: Number of further processes for the slots of waiting functions: the larger of a fixed number and a number per child.
 HELD_MAX = 32

@@ -90,9 +90,9 @@ class Stops:
         blocked = self._blocked_by(set(late))
         for run, stop in late.items():
             others = (other for other in self._processes.states[stop.child].runs.values() if other not in blocked)
-            neighbour = next((other for other in others if self._goes_on(other, stop)), None)
+            neighbour = next((other for other in others if self._is_responsive(other, stop)), None)
             if neighbour is not None and now() < stop.kill_by:
-                self._wait(run, stop, neighbour)
+                self._wait_for_neighbour(run, stop, neighbour)
             else:
                 stop.is_killed = True
                 self._processes.kill(stop.child)
@@ -125,7 +125,7 @@ class Stops:
             blocked |= found
         return blocked
 
-    def _wait(self, run: Run, stop: _Stop, neighbour: Run) -> None:
+    def _wait_for_neighbour(self, run: Run, stop: _Stop, neighbour: Run) -> None:
         text = f"it has not stopped; killing its process must wait for {neighbour.start.attempt}"
         # Blocked code still holds the resources of its attempt.
         if stop.notice is None and run.ending is not None and not run.start.resources:
@@ -138,7 +138,7 @@ class Stops:
             state.ping_at = now() + PING_PAUSE
             stop.child.send(Ping())
 
-    def _goes_on(self, neighbour: Run, stop: _Stop) -> bool:
+    def _is_responsive(self, neighbour: Run, stop: _Stop) -> bool:
         """Return true unless a function has ended, or is held up by the interpreter lock or a blocked event loop."""
         return not neighbour.withheld and now() < max(self._alive_at.get(neighbour, -inf), stop.kill_at) + PING_TIMEOUT
 
