@@ -153,13 +153,13 @@ class Session:
             self._background_calls.put(call)
 
     def _sleep(self, span: float) -> None:
-        """Start the chores that arrive within this time. Returns early if the session is closed."""
+        """Start the background calls that arrive within this time. Returns early if the session is closed."""
         end = time.monotonic() + span
         with suppress(Empty):
             while not self._closed.is_set() and (left := end - time.monotonic()) > 0:
                 if call := self._background_calls.get(timeout=left):
                     with suppress(RuntimeError):  # The interpreter is shutting down.
-                        threading.Thread(target=call, name=f"tenure-{self.id}-chore", daemon=True).start()
+                        threading.Thread(target=call, name=f"tenure-{self.id}-background", daemon=True).start()
 
     def _renew(self) -> None:
         self._sleep(self._interval)
