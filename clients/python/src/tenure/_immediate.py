@@ -13,12 +13,14 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._calls.options import given
 from ._calls.status import TaskStatus
+from ._forms.marks import INPUT_MAX
 from ._submission.describe import describe
 from ._submission.functions import function_of
 from ._submission.hooks import tell_submitted
 from ._workflows.local.attempts import ResumingTask
 from ._workflows.local.loop import Finish, LocalLoop
 from ._workflows.local.task import LocalTask, NeedsCluster
+from .errors import TenureError
 from .submitted import Task
 from .tasks import Call, TaskFunction
 
@@ -71,6 +73,8 @@ class LocalRunner:
     def _submit(self, call: Call[T], options: Mapping[str, Any], finish: Finish) -> Task[T]:
         options, function = given(options), function_of(call.kind)
         new = describe(call, options=options)
+        if (size := len(new["payload_text"].encode())) > INPUT_MAX:
+            raise TenureError(f"the input has {size} bytes, more than the {INPUT_MAX} allowed", code="too-large")
         task = self.task(Call(function or call.kind, call.args, call.kwargs), new, finish)
         tell_submitted(new, ID)
         if any(isinstance(one, FinishedTask) and one.status().state != "done" for one in options.get("after", ())):

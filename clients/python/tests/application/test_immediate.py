@@ -68,6 +68,11 @@ class Immediate(unittest.TestCase):
         with tenure.testing.immediate(), tenure.testing.signals(answer="yes"):
             assert approval.delay().result() == "yes"
 
+    def test_an_input_that_a_cluster_would_refuse_is_refused(self):
+        with tenure.testing.immediate(), self.assertRaises(tenure.TenureError) as refusal:
+            invert.delay("x" * (1 << 20))
+        assert refusal.exception.code == "too-large"
+
     def test_a_name_needs_a_cluster(self):
         with tenure.testing.immediate():
             self.assertRaisesRegex(TypeError, "only a name", tenure.Call("other").submit)
