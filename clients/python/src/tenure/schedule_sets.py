@@ -5,7 +5,7 @@ Invariants:
 * Only a deployment changes the cluster. Importing a set or starting a worker never does, so an old worker that restarts
   cannot undo a deployment.
 * A deployment replaces and removes only schedules whose field ``app`` names its application, and those that it adopts.
-* A deployment leaves no waiting run that the deployed code cannot start: see :mod:`._deployment.obsolete_runs`.
+* A deployment cancels or reports each run that the deployed code cannot run: see :mod:`._deployment.obsolete_runs`.
 * Deployments of one application take turns under a lock. One that was interrupted is completed by running it again.
 """
 
@@ -82,26 +82,27 @@ class ScheduleSet:
         returns what would happen. A paused schedule stays paused. This needs cluster version 10.
 
         A waiting run is cancelled if no task function of this process accepts its task type and input, because it would
-        block the later runs of its schedule.
+        block the later runs of its schedule. If such a run may have begun its work, it stays, and a warning is logged.
         """
         client = client or default_client()
         wanted = self._described(client)
         if dry_run:
             plan, suspects = self._plan(client, wanted, adopt)
-            cancelled = _cancel_obsolete_runs(client, [*suspects, *plan.removed], wanted, dry_run=True)
-            return replace(plan, cancelled=cancelled)
+            runs = _obsolete_runs(client, [*suspects, *plan.removed], wanted)
+            return replace(plan, cancelled=_cancel(runs, runs.keys(), dry_run=True))
         with client.lock(f"{self.app}#schedules", wait=LOCK_WAIT) as guard:
             plan, suspects = self._plan(client, wanted, adopt)
             # Removals come last, so that a definition which the cluster rejects leaves no work unscheduled.
             for name, new in wanted.items():
                 guard.check()
                 client.schedules._set(name, new)
+            runs = _obsolete_runs(client, [*suspects, *plan.removed], wanted)
             # If this deployment is interrupted after a removal, the next one cannot find the runs of that schedule.
-            cancelled = _cancel_obsolete_runs(client, [*suspects, *plan.removed], wanted)
+            cancelled = _cancel(runs, runs.keys())
             for name in plan.removed:
                 guard.check()
                 client.schedules.remove(name)
-            cancelled += _cancel_obsolete_runs(client, plan.removed, wanted)
+            cancelled += _cancel(runs, plan.removed)
         return replace(plan, cancelled=cancelled)
 
     def differences(self, client: Client | None = None) -> list[str]:
@@ -159,11 +160,14 @@ class Deployment:
     cancelled: tuple[tuple[str, str], ...] = field(default=(), compare=False)
 
 
-def _cancel_obsolete_runs(
-    client: Client, names: Iterable[str], wanted: Mapping[str, Any], *, dry_run: bool = False
+def _obsolete_runs(client: Client, names: Iterable[str], wanted: Mapping[str, Any]) -> dict[str, ObsoleteRuns]:
+    return {name: ObsoleteRuns(client._http, name, wanted.get(name)) for name in names}
+
+
+def _cancel(
+    runs: Mapping[str, ObsoleteRuns], names: Iterable[str], *, dry_run: bool = False
 ) -> tuple[tuple[str, str], ...]:
-    runs = {name: ObsoleteRuns(client._http, name, wanted.get(name, {}).get("task")) for name in names}
-    return tuple((name, id) for name, obsolete in runs.items() for id in obsolete.cancel(dry_run=dry_run))
+    return tuple((name, id) for name in names for id in runs[name].cancel(dry_run=dry_run))
 
 
 def _kind_of(call: Call[Any]) -> str:

@@ -10,6 +10,8 @@ from pathlib import Path
 from coordination.shared import LONG, SharedCluster, until
 
 import tenure
+from tenure._deployment.obsolete_runs import _has_never_begun
+from tenure._testing.cluster import running
 
 
 @tenure.task
@@ -24,6 +26,21 @@ def unserved(count: int): ...
 @tenure.task
 def await_go():
     return tenure.current().signal("go")
+
+
+@tenure.task(name="escalate")
+def escalate_hours(hours):
+    tenure.current().signal("go")
+    return hours
+
+
+@tenure.task(name="escalate")
+def escalate_after(after): ...
+
+
+@tenure.task(retries=1, backoff=3600)
+def break_down():
+    raise OSError
 
 
 def declared(app, *names, cron="0 2 1 1 *"):
@@ -45,7 +62,7 @@ def sweep(): ...
 
 
 class ScheduleSets(SharedCluster):
-    functions = (await_go, back_up)
+    functions = (await_go, back_up, break_down)
 
     def setUp(self):
         super().setUp()
@@ -181,6 +198,54 @@ class ScheduleSets(SharedCluster):
         assert code == 0 and f"{run.id} of the schedule `flow` needs the old code" in output, output
         run.signal("go", 1)
         assert run.result(LONG) == 1
+
+    def assert_kept(self, run, program):
+        """Check that a deployment leaves a run alone, and that it prints the command which cancels the run once."""
+        code, output = self.deploy(program)
+        assert code == 0 and "cancelled" not in output and not run.status().is_final, output
+        assert output.count(f"`tenure task cancel {run.id}`") == 1, output
+        return output
+
+    def test_a_begun_run_outlasts_a_pause_and_the_absence_of_workers(self):
+        new = PROGRAM.format("flow").replace("sweep()", "escalate(after=1)")
+        self.client.schedule("flow", tenure.Call("escalate", kwargs={"hours": 1}), cron="0 2 1 1 *")
+        run = self.client.schedules.run("flow")
+        with running(tenure.Worker([escalate_hours])):
+            until(lambda: run.status().waits_for)
+        self.deploy(new, "--adopt")
+        assert "blocks the schedule" in self.assert_kept(run, new)
+        with running(tenure.Worker([escalate_after])):
+            run.signal("go")
+            until(lambda: run.status().pause)
+            self.assert_kept(run, new)
+        with running(tenure.Worker([escalate_hours])):
+            run.resume()
+            assert run.result(LONG) == 1
+
+    def test_a_run_that_waits_for_its_retry_is_kept(self):
+        self.client.schedule("flow", break_down, cron="0 2 1 1 *")
+        run = self.client.schedules.run("flow")
+        self.addCleanup(run.cancel)
+        until(lambda: any(event["event"] == "failed" for event in run.status()["history"]))
+        self.deploy(PROGRAM.format("flow"), "--adopt")
+        assert "blocks the schedule" in self.assert_kept(run, PROGRAM.format("flow"))
+        assert "blocks" not in self.assert_kept(run, PROGRAM.format("other"))
+
+    def test_only_refusals_of_the_input_count_as_no_work(self):
+        assigned, refusal = {"event": "assigned"}, {"step": "", "why": "the input does not fit `f`: …"}
+        run = {"state": "pending", "attempts": 2, "history": [assigned] * 2, "pause": refusal}
+        assert _has_never_begun(run)
+        for change in (
+            {"state": "assigned"},
+            {"pause": None},
+            {"pause": {"step": "", "why": "the disk is full"}},
+            {"step_count": 1},
+            {"restarts": 1},
+            {"history": [assigned, {"event": "failed"}, assigned]},
+            {"history": [assigned, {"event": "released"}, assigned]},
+            {"attempts": 3},  # The history has lost its first events.
+        ):
+            assert not _has_never_begun({**run, **change}), change
 
     def test_mistakes_are_refused_at_the_declaration(self):
         add = declared("shop", "a").add

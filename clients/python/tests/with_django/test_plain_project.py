@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
 import shutil
 import subprocess
@@ -80,12 +81,29 @@ class PlainProject(unittest.TestCase):
                     self.assertIn(f"cancelled {run.id}, a run of orders.sweep", cancelled)
                     until(lambda order=order: int(order) in shipped(cluster))
                     self.assertEqual(cluster.schedules.get("orders.sweep").kind, kind)
+                    # A run that the stopping worker handed back would count as begun.
+                    cluster.schedules.pause("orders.sweep")
+                    until(lambda kind=kind: all(task.is_final for task in cluster.tasks(kind=kind)))
+                cluster.schedules.resume("orders.sweep")
 
     def test_the_variable_for_the_settings_also_names_the_project(self):
         with tenure.testing.cluster():
             words = ("-m", "tenure", "deploy-schedules", "orders/tasks.py")
             self.python(*words, cwd=self.old, DJANGO_SETTINGS_MODULE="settings")
             self.assertEqual(self.deploy(self.old, "--dry-run"), ["orders: no changes"])
+
+    def test_a_run_of_a_django_task_outlasts_its_schedule(self):
+        tasks = self.old / "orders" / "tasks.py"
+        interface = "django.tasks" if importlib.util.find_spec("django.tasks") else "django_tasks"
+        code = f"{tasks.read_text()}\nfrom {interface} import task\n@task\ndef digest(): ...\n"
+        tasks.write_text(f"{code}schedules.add('orders.digest', digest, cron='0 2 1 1 *')\n")
+        with tenure.testing.cluster() as cluster:
+            self.deploy(self.old)
+            run = cluster.schedules.run("orders.digest")
+            tasks.write_text(code)
+            words = ("-m", "tenure", "deploy-schedules", "orders.tasks")
+            lines = self.python(*words, cwd=self.old, DJANGO_SETTINGS_MODULE="settings")
+            self.assertEqual((lines, run.status().state), (["orders: removed orders.digest"], "waiting"))
 
     def test_a_reloading_worker_waits_for_broken_tasks(self):
         tasks = self.old / "orders" / "tasks.py"

@@ -10,13 +10,15 @@ repeated.
 Invariants:
 
 * No other run is cancelled, even if the schedule has been removed or has other arguments.
-* An obsolete run that has had an attempt is cancelled only if it is paused or has no worker. Old workers can therefore
-  finish a workflow, whose steps a cancellation would undo.
+* An obsolete run is cancelled only if its record shows that its function has never been called. A cancellation undoes
+  steps, and neither a pause nor the list of workers proves that no old worker will continue the run. So the operator
+  decides about any other obsolete run, and gets a warning with the command that cancels it.
 """
 
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Iterator, Mapping
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -25,31 +27,37 @@ from .._base.text import printable
 from .._forms.fields import decoded
 from .._forms.header import header_in
 from .._http import Transport
+from .._submission.project import Project
 from ..errors import Fatal, TenureError
-from ..tasks import MARKED
+from ..tasks import MARKED, TaskFunction
 
 View = Mapping[str, Any]
 
 
 class ObsoleteRuns:
-    """The obsolete runs of a schedule. ``task`` describes its new task, or is ``None`` if the schedule is removed."""
+    """The obsolete runs of a schedule. ``new`` is its new definition, or ``None`` if the schedule is removed."""
 
-    def __init__(self, http: Transport, schedule: str, task: View | None) -> None:
-        self._http, self._schedule, self._task = http, schedule, task or {}
+    def __init__(self, http: Transport, schedule: str, new: View | None) -> None:
+        self._http, self._schedule = http, schedule
+        self._task: View = new["task"] if new else {}
+        self._can_be_blocked = new is not None and new["overlap"] != "parallel"
+        #: The runs about which a warning has been logged.
+        self._kept: set[str] = set()
 
-    def cancel(self, *, dry_run: bool) -> Iterator[str]:
-        """Cancel the runs that cannot continue, and yield their ids. Log a warning for each other obsolete run."""
+    def cancel(self, *, dry_run: bool = False) -> Iterator[str]:
+        """Cancel the runs that have not begun their work, and yield their ids. Log a warning for each other one."""
         # The newest comes first, because the end of a run releases the one that is queued behind it.
-        for id in reversed(list(self._unfinished())):
+        for id in reversed([id for id in self._unfinished() if id not in self._kept]):
             try:
-                run = self._read(id)
+                run = self._read_settled(id)
                 if run["is_final"] or run.get("is_held") or not self._is_obsolete(run):
                     continue
-                if self._is_stuck(run) and (dry_run or self._cancel(run)):
+                # The comparison may have imported a whole project, and an old worker may have taken the run meanwhile.
+                run = self._read_settled(id)
+                if _has_never_begun(run) and (dry_run or self._cancel(run)):
                     yield id
-                else:
-                    warning = f"{id} of the schedule `{self._schedule}` needs the old code; {REMEDY}"
-                    logging.getLogger("tenure").warning("%s", printable(warning))
+                elif not run["is_final"]:
+                    self._keep(id)
             except TenureError as error:
                 if error.code not in ("ended", "not-found"):  # Otherwise the run has finished meanwhile.
                     raise
@@ -71,7 +79,7 @@ class ObsoleteRuns:
         """Return true if the new code can take the input of a run."""
         stored = self._read(run["id"], "/input")
         payload, header = decoded(stored, "input"), header_in(stored.get("headers", {}), run["kind"])
-        functions = [one._as_defined() for one in list(MARKED.values()) if one.kind == run["kind"]]
+        functions = _functions_of(run["kind"])
         for function in functions:
             try:
                 function._arguments(payload, header)
@@ -83,11 +91,6 @@ class ObsoleteRuns:
         # The schedule has only the name of its task type, so only a worker can judge the input.
         return not run.get("pause") or payload.strip() == self._task["payload_text"].encode().strip()
 
-    def _is_stuck(self, run: View) -> bool:
-        if run["state"] != "pending":
-            return False
-        return not run["attempts"] or bool(run.get("pause") or self._reasons(run) & {"no-handler", "no-label"})
-
     def _cancel(self, run: View) -> bool:
         """Cancel a run. Returns false if its first attempt has begun meanwhile."""
         reason = {"reason": f"the deployed code of the schedule `{self._schedule}` cannot run this task"}
@@ -97,6 +100,25 @@ class ObsoleteRuns:
         body = {"tasks": [run["id"]], **reason}
         return bool(self._http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
 
+    def _keep(self, id: str) -> None:
+        self._kept.add(id)
+        effect = " and blocks the schedule until it ends" if self._can_be_blocked else ""
+        warning = (
+            f"{id} of the schedule `{self._schedule}` needs the old code{effect}; it may have begun its work, so keep "
+            f"an old worker until it has finished, or cancel it and undo its steps with `tenure task cancel {id}`"
+        )
+        logging.getLogger("tenure").warning("%s", printable(warning))
+
+    def _read_settled(self, id: str) -> View:
+        """Read a run. If it has only paused so far and has a worker again, wait briefly for that attempt to end."""
+        deadline = time.monotonic() + SETTLE_TIMEOUT
+        while True:
+            run = self._read(id)
+            may_pause_again = run["state"] == "assigned" and run["attempts"] > 1 and _has_no_trace_of_work(run)
+            if not may_pause_again or time.monotonic() > deadline:
+                return run
+            time.sleep(SETTLE_POLL)
+
     def _reasons(self, run: View) -> set[str]:
         return {reason["code"] for reason in self._read(run["id"], "/explain")["reasons"]}
 
@@ -105,4 +127,27 @@ class ObsoleteRuns:
         return view
 
 
-REMEDY = "keep an old worker until it has finished, or deploy the schedules again once the old workers have stopped"
+def _functions_of(kind: str) -> list[TaskFunction[Any, Any]]:
+    """Return the functions for a task type, including those that only a worker of the project would have loaded."""
+    if all(one.kind != kind for one in list(MARKED.values())):
+        Project.current.load_tasks()
+    return [one._as_defined() for one in list(MARKED.values()) if one.kind == kind]
+
+
+def _has_never_begun(run: View) -> bool:
+    """Return true if a run is waiting, and no worker has done more than refuse its input."""
+    if run["state"] != "pending":
+        return False
+    # A pause has no typed cause. If a worker words it differently, the run stays, which is the safe side.
+    is_refused = run.get("pause") and run["pause"]["why"].startswith("the input does not fit")
+    return not run["attempts"] or bool(is_refused and _has_no_trace_of_work(run))
+
+
+def _has_no_trace_of_work(run: View) -> bool:
+    """Return true if a run has no steps, and its history is complete and has no failed or interrupted attempt."""
+    events = [event["event"] for event in run["history"]]
+    return events == ["assigned"] * run["attempts"] and not run.get("step_count") and not run.get("restarts")
+
+
+#: The time for which a deployment waits for a worker to refuse an input again, and the interval of its checks. Seconds.
+SETTLE_TIMEOUT, SETTLE_POLL = 5.0, 0.05

@@ -21,5 +21,8 @@ class Project:
         """Return the runner of the project's tasks if they run without a cluster."""
         return None
 
+    def load_tasks(self) -> None:
+        """Create all task functions that a worker of the project has."""
+
 
 Project.current = Project()

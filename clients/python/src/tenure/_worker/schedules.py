@@ -19,7 +19,8 @@ Make the cluster's schedules match each tenure.ScheduleSet that these modules cr
 This adds and replaces the declared schedules, and removes those that the same
 application has deployed before and does not declare. It leaves all others alone.
 It cancels waiting runs that the new code cannot run, because they would block
-their schedules.
+their schedules. If such a run may have begun its work, it only prints the
+command that cancels the run.
 
 For a Django project, give manage.py: it loads the same modules as the worker."""
 

@@ -1,4 +1,4 @@
-"""The time zone and the immediate mode that a Django project gives to the default client."""
+"""The time zone, the immediate mode and the tasks that a Django project gives to the rest of the package."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
 from asgiref.sync import async_to_sync, sync_to_async
+from django.apps import apps
 from django.conf import ENVIRONMENT_VARIABLE, settings
 from django.db import connections
 
@@ -18,6 +19,7 @@ from .._workflows.local.loop import Finish
 from .._workflows.local.task import LocalTask
 from ..tasks import Call
 from ._settings import configured
+from ._tasks import discover, make_declared_functions
 
 T = TypeVar("T")
 
@@ -30,6 +32,11 @@ class DjangoProject(Project):
 
     def runner(self) -> LocalRunner | None:
         return RUNNER if settings.configured and configured().is_immediate else None
+
+    def load_tasks(self) -> None:
+        if apps.ready:  # The URLs cannot be imported earlier.
+            discover()
+        make_declared_functions()
 
 
 class DjangoRunner(LocalRunner):

@@ -86,7 +86,12 @@ def discover() -> None:
 def make_functions() -> None:
     """Make the functions of all tasks of the project. A worker runs each function that exists in its process."""
     discover()
-    for path in DECLARED:
+    make_declared_functions()
+
+
+def make_declared_functions() -> None:
+    """Make the functions of the tasks that have been declared so far."""
+    for path in list(DECLARED):
         function_of(path)
 
 
