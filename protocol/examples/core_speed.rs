@@ -1,4 +1,5 @@
-//! Speed of the consensus core: steps per CPU-second of three cores that elect, replicate, commit and beat.
+//! A benchmark of the consensus core, the state machine `Consensus`. It measures the steps per CPU-second of three such
+//! cores that elect a leader, replicate and commit entries, and send heartbeats.
 //!
 //! `cargo run -p tenure-protocol --example core_speed`
 //!
@@ -16,11 +17,12 @@ use protocol::durable::{Ballot, Durable, Genesis};
 use protocol::effects::Role;
 use protocol::{ClusterId, Incarnation, Nanos, NodeId, Profile};
 
-/// Three cores and what is on its way to them.
+/// Three cores, and the inputs that are in flight to them. Each input has the index of its core.
 struct Cluster {
     cores: Vec<Consensus>,
     queue: VecDeque<(usize, Input)>,
     effects: Vec<Effect>,
+    /// The simulated time, in nanoseconds.
     now: u64,
     steps: u64,
     applied: u64,
@@ -48,7 +50,8 @@ impl Cluster {
         cluster
     }
 
-    /// One round: a few proposals, what follows from them, and every deadline that has come.
+    /// Advances the time by 100 µs, proposes four entries at the leader, ticks the cores whose deadlines have passed,
+    /// and delivers all resulting inputs.
     fn round(&mut self, payload: &Bytes) {
         self.now += 100_000;
         let epoch = self.cores[0].epoch();
@@ -63,6 +66,7 @@ impl Cluster {
         self.settle();
     }
 
+    /// Delivers inputs until none is left.
     fn settle(&mut self) {
         while let Some((at, input)) = self.queue.pop_front() {
             self.now += 1;
@@ -72,6 +76,7 @@ impl Cluster {
         }
     }
 
+    /// Turns the effects of the core with the index `at` into inputs. Node ids are the indexes plus one.
     fn carry_out(&mut self, at: usize) {
         let from = NodeId(at as u64 + 1);
         for effect in self.effects.drain(..) {

@@ -24,6 +24,7 @@ fn main() {
     let value = Bytes::from(vec![7; 100]);
     let put = |key: u64| Operation::Put(Put::new(format!("key/{key:08}"), value.clone()));
     run.measure("put, new key", |run, n| run.request(put(n)));
+    // Multiplying by a prime visits the existing keys in a scattered order.
     run.measure("put, known key", |run, n| run.request(put(n * 7919 % COUNT)));
     run.measure("renew, two sessions", |_, _| Command::Renew { sessions: vec![SessionId(1), SessionId(2)] });
 
@@ -49,12 +50,14 @@ fn main() {
         let attempt = Attempt { task: TaskId(n + 1), number: 1 };
         Command::Master(MasterCommand::Assign { attempt, session: SessionId(2) })
     });
+    // Each assignment has taken the next revision as its fencing token. This is the token of the first one.
     let first = run.state.revision().0 + 1 - COUNT;
     run.measure("finish", |_, n| {
         let (task, fence) = (TaskId(n + 1), Fence(first + n));
         Command::Master(MasterCommand::Finish { task, fence, outcome: Outcome::done(value.clone()) })
     });
     let began = Clock::now();
+    // One command expires only a limited number of tasks, so it is repeated.
     let rounds = COUNT.div_ceil(2048);
     for _ in 0..rounds {
         run.apply(&Command::Expire { before: ClusterTime::NEVER });
@@ -88,19 +91,21 @@ impl Run {
 
     fn request(&mut self, operation: Operation) -> Command {
         self.seq += 1;
+        // Simulates a client with 100 writes in flight.
         let first_incomplete = Seq(self.seq.saturating_sub(100).max(1));
         Command::Client { session: SessionId(1), seq: Seq(self.seq), first_incomplete, operation }
     }
 
     fn apply(&mut self, command: &Command) {
         self.changes.clear();
-        // Slow enough that no session ends while it is measured, and never the same.
+        // The time advances by 1 ms per command: each command has a new time, but no session expires during the run.
         let time = ClusterTime(self.state.time().0 + 1);
         black_box(self.state.apply(time, command, &mut self.changes));
     }
 }
 
-/// Time on the CPU where the system tells it, else time on the wall: other processes must not spoil the figures.
+/// A stopwatch. It measures this thread's CPU time, so that other processes do not distort the results. It falls back
+/// to wall-clock time if the system does not report CPU time.
 struct Clock {
     cpu: Option<Duration>,
     wall: Instant,

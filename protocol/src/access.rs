@@ -3,8 +3,8 @@
 //! For example, a token with the role `submitter` and the prefix `photos/` may submit a task of the type
 //! `photos/resize`, but may not read the key `billing/total`.
 //!
-//! [`judge`] decides for all of them, whether they arrive over HTTP or over a link. A client has a role, and its names
-//! may be limited to a prefix. Both come from its token. Clients that need no token have [`Access::all`].
+//! [`judge`] decides about all requests, whether they arrive over HTTP or over a link. A client has a role, and its
+//! names may be limited to a prefix. Both come from its token. Clients that need no token have [`Access::all`].
 //!
 //! # Invariants
 //!
@@ -91,7 +91,7 @@ pub fn judge(access: &Access, request: AccessRequest<'_>) -> Result<Vec<Unnamed>
     judged.map(|()| judge.unnamed)
 }
 
-/// Returns true if an operation submits a command, or stores one that runs later.
+/// Returns true if an operation submits a shell command, or stores one that runs later.
 #[must_use]
 pub fn runs_commands(operation: &Operation) -> bool {
     let access = Access::all();
@@ -153,10 +153,11 @@ impl Unnamed {
     }
 }
 
+/// The check of one request. It collects the objects whose names the caller must still look up.
 struct Judge<'a> {
     access: &'a Access,
     unnamed: Vec<Unnamed>,
-    /// True if one of the judged tasks is a command.
+    /// True if one of the judged tasks is a shell command.
     has_command: bool,
 }
 
@@ -177,6 +178,7 @@ impl<'a> Judge<'a> {
         Self { access, unnamed: Vec::new(), has_command: false }
     }
 
+    /// Fails unless the client has at least this role, and its prefix covers the scope.
     fn need(&self, needed: ClientRole, scope: AccessScope<'_>) -> Result<(), Forbidden> {
         let Access { role, prefix } = self.access;
         if *role < needed {
@@ -186,6 +188,7 @@ impl<'a> Judge<'a> {
             AccessScope::Name(name) | AccessScope::Key(name) if !self.access.covers(name) => {
                 Err(Forbidden::Name { name: name.to_owned(), prefix: prefix.clone() })
             }
+            // Tenure's own keys need more than a matching prefix: it must include their whole directory.
             AccessScope::Key(key) if !self.access.covers_key(key) => {
                 Err(Forbidden::Everything { prefix: prefix.clone() })
             }

@@ -1,5 +1,9 @@
 //! The data that a node keeps over a restart, and the batches that change it.
 //!
+//! The *image* of a snapshot is the encoded state, divided into chunks. An image that arrives from another node is
+//! *staged* chunk by chunk, and installed when it is complete. A *founder* is a node that tries to bootstrap the
+//! cluster.
+//!
 //! # Invariants
 //!
 //! * One [`Persist`] becomes durable as a whole or not at all. Batches become durable in the order of their `seq`.
@@ -247,7 +251,8 @@ impl Durable {
         self.former.take_if(|former| former.meta.last == last);
     }
 
-    /// Returns the number of chunks and one chunk, from the current or the previous snapshot.
+    /// Returns the number of chunks and the chunk with the index `place`, from the current or the previous snapshot,
+    /// whichever ends with the entry `last`.
     #[must_use]
     pub fn chunk(&self, last: LogId, place: u32) -> Option<(u32, Bytes)> {
         let held = self.snapshot.iter().chain(&self.former).find(|held| held.meta.last == last)?;

@@ -74,7 +74,7 @@ pub enum Event {
     Part(Part),
     /// An operator removed this node from the cluster. The node should shut down when it is ready.
     Removed,
-    /// The mastership that the application may see. `None` ends it.
+    /// This node's lease as the master, as the application may see it. `None` means that the lease has ended.
     Authority(Option<MasterAuthority>),
     /// Start this task attempt.
     Start(worker::Run),

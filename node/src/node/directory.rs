@@ -17,6 +17,7 @@ use crate::files::peers::{Directory, Peer};
 /// Files travel over TCP, so a linked node is up even if gossip, which uses UDP, does not reach it.
 pub(super) struct MemberDirectory {
     pub(super) membership: Membership,
+    /// Lists the node's open links. It is unrelated to tracing.
     pub(super) traces: Traces,
     pub(super) mastership: watch::Receiver<KnownMaster>,
 }
@@ -55,7 +56,7 @@ impl Directory for MemberDirectory {
 }
 
 /// Combines what gossip lists about a node with the fact that a link to it is up. Gossip's entry is used if it says
-/// that the node is up, or that this process has left.
+/// that the node is up, or that the linked process, or a later one of that node, has left.
 fn with_link(listed: Option<Peer>, link: &links::Peer) -> Peer {
     match listed {
         Some(peer) if peer.is_up || (peer.has_left && peer.incarnation >= link.incarnation) => peer,

@@ -120,6 +120,7 @@ impl Node {
         let zone = plan.offer.zone().map(str::to_owned);
         let kinds: BTreeSet<String> = plan.offer.kinds.clone();
         let runtime = tokio::runtime::Handle::current();
+        // An attached task is one that ends when the session of its client ends.
         let (attachments, attachment_requests) = SessionWatcher::new();
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
@@ -175,6 +176,7 @@ impl Node {
             is_join_recalled: startup_join_list.is_recalled,
             had_others: !known.is_empty() || startup_join_list.is_damaged,
             known: known.iter().map(|known| known.link).collect(),
+            // Small files that the next start reads: the join list, and the cluster's name once it is bootstrapped.
             notes: NoteFiles {
                 at_start: startup_join_list.note.into_iter().collect(),
                 at_genesis: name_file.iter().map(|file| file.note(&plan.cluster)).collect(),
@@ -212,6 +214,7 @@ impl Node {
             never_votes: plan.offer.never_votes,
         };
         let mut keys = plan.keyring.as_ref().map(|keyring| keyring.subscribe());
+        // The first tags say that the node is in no cluster yet. `publish_tags` updates them.
         let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
         let mut names = node_runtime.join_addresses();
         // A slow name server delays this by two seconds at most. An error means that the node has stopped already.
@@ -224,6 +227,7 @@ impl Node {
             keyring: plan.keyring.as_ref(),
             is_insecure: plan.is_insecure,
         };
+        // Frees the UDP port just before gossip binds it.
         drop(reserved);
         let (membership, events) = gossip::start(&identity, &settings, tags)?;
         if let (Some(credentials), Some(keyring)) = (credentials, &plan.keyring) {
@@ -232,8 +236,10 @@ impl Node {
             service_thread.spawn("the renewal of the certificate", keep);
         }
         let membership_feed = node_runtime.membership_feed();
+        // Tells the actors about the members that this node saved before it restarted.
         known.iter().for_each(|known| membership_feed.tell(MemberUpdate::Was { node: known.node, link: known.link }));
         service_thread.spawn("the watch of the join list", gossip::follow_names(names, known, membership.clone()));
+        // `Sightings` distributes the events of gossip to the streams of `Node::members`.
         let sightings = Arc::new(Sightings::new(&membership));
         let gossip = gossip::forward_events(
             events,
@@ -320,6 +326,7 @@ impl Node {
         let (probe, mastership) = (node_runtime.probe(), node_runtime.mastership());
         let hosts = ActorHosts::start(&client, &identity.name, plan.hosted);
         let readiness = Readiness::new(Some(node_runtime.store()), hosts.joining());
+        // Other nodes read this node's task logs through this exchange.
         let output = node_runtime.output();
         if let Some(output) = &output {
             let logs = task_logs.clone();

@@ -30,6 +30,7 @@ pub(crate) struct LocalBackend {
     host: protocol::state::Host,
     probe: StatusReader,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
+    /// It is `None` until `watched` is called.
     watch_client: Option<WatchClient>,
     files: Weak<Files>,
 }
@@ -52,7 +53,8 @@ impl LocalBackend {
         Self { files: Arc::downgrade(files), ..self }
     }
 
-    /// Lets other nodes of this machine watch this process.
+    /// Lets other nodes of this machine watch this process. `Look` tells them its linked peers and its worker's
+    /// session, which they need to end that session if the process dies.
     pub(super) fn watched(mut self, node_runtime: &NodeRuntime) -> Self {
         let traces = node_runtime.traces();
         let look =
@@ -117,6 +119,7 @@ impl Backend for LocalBackend {
     fn version(&self) -> BoxFuture<'_, Option<Version>> {
         async {
             let status = tokio::time::timeout(TIMEOUT, self.probe.status()).await.ok().flatten()?;
+            // A node that does not store the log (`Part::Outside`) does not know the cluster version.
             (status.part != Part::Outside).then_some(status.version)
         }
         .boxed()

@@ -274,6 +274,8 @@ impl Node {
         // ZooKeeper clients move their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
+        // The number of outputs that only this node stores. The others must learn its final value before the node
+        // leaves.
         let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
@@ -317,9 +319,10 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
 ) {
     let began = std::time::Instant::now();
     let time_left = || drain.saturating_sub(began.elapsed());
+    // `joining` is `None` if the node hosts no actors.
     if hosts.joining().is_some() {
         node_runtime.finish_attempts(drain, is_cluster_stopping()).await;
-        // The second half is kept for `post_stop`.
+        // Sharded actors get half of the time for their messages. The other half is for their `post_stop` methods.
         #[cfg(feature = "ractor-0-16")]
         sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_cluster_stopping()))
             .await;

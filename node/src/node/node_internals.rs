@@ -34,10 +34,13 @@ pub(super) struct NodeInternals {
     pub(super) identity: NodeIdentity,
     pub(super) client: Client,
     pub(super) probe: StatusReader,
+    /// The node's open links and failed connection attempts. It is unrelated to tracing.
     pub(super) traces: Traces,
+    /// The linked nodes that gossip does not reach.
     pub(super) without_gossip: watch::Receiver<WithoutGossip>,
     pub(super) membership: Membership,
     pub(super) mastership: watch::Receiver<KnownMaster>,
+    /// Distributes the events of gossip to the streams of `Node::members`.
     pub(super) sightings: Arc<Sightings>,
     pub(super) is_leaving: AtomicBool,
     pub(super) join: Vec<String>,
@@ -45,8 +48,10 @@ pub(super) struct NodeInternals {
     pub(super) keyring: Option<Arc<Keyring>>,
     pub(super) http_workers: Arc<HttpWorkers>,
     pub(super) task_logs: TaskLogs,
+    /// The exchange of logs, outputs and files with other nodes.
     pub(super) output: Option<Output>,
     pub(super) files: Arc<Files>,
+    /// Set when the node begins to serve only reads, because its disk is full.
     pub(super) read_only_since: OnceLock<std::time::Instant>,
 }
 

@@ -3,6 +3,8 @@
 //! The worker state machine decides which attempt runs and when it loses its grant, for example because its task was
 //! cancelled or the worker's session was lost. This file only starts and stops handlers.
 //!
+//! An attempt of an external worker (the *program*) is *relayed*: its handler on this node only waits for that program.
+//!
 //! # Invariants
 //!
 //! * Every attempt that ends without being stopped is reported exactly once. That includes a panic.
@@ -68,7 +70,7 @@ pub(crate) struct Handlers {
     client: ClientPlace,
     files: FilesPlace,
     lease: SharedLease,
-    /// Watches the clients of attached tasks.
+    /// Watches the clients of attached tasks, which end when their client's session ends.
     attachments: Option<Arc<SessionWatcher>>,
     /// The external workers, which run all other task types.
     http_workers: Option<Arc<HttpWorkers>>,
@@ -86,7 +88,7 @@ pub(crate) type FilesPlace = Arc<OnceLock<Weak<Files>>>;
 
 type RunningHandlers = Mutex<HashMap<Fence, StopSignals>>;
 
-/// The handler of an attempt, with its slot and the facts about an external worker that runs it.
+/// The handler of an attempt, with its slot and, if an external worker runs it, the facts about that worker.
 struct HandlerRun {
     handler: Arc<dyn RawHandler>,
     slot: Slot,
@@ -175,6 +177,7 @@ impl Handlers {
     /// Spawns the Tokio task of one attempt. The task waits for the node's client, runs the handler, waits until the
     /// resources are free and the files have been copied, and then passes the outcome to `finish`.
     fn spawn(&self, run: Run, mut work: HandlerRun, finish: impl FnOnce(Outcome) + Send + 'static) {
+        // A hook is told about the failure that has caused it.
         if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
             work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
         }
@@ -184,6 +187,7 @@ impl Handlers {
         let stop = StopSignals { ending: ending.clone(), stop_immediately: self.cancel.child_token() };
         let stop_immediately = stop.stop_immediately.clone();
         self.running.lock().insert(fence, stop);
+        // The attempt stays in `running`, and can be aborted, until this guard is dropped.
         let entry = RemoveAttemptOnDrop { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
         let owner = run.options.attached_to.zip(attachments.clone());
@@ -196,7 +200,8 @@ impl Handlers {
         let lease = self.lease.clone();
         // The future is large, and without the box tokio would copy it several times.
         let attempt = Box::pin(async move {
-            // The program of an external worker may have the attempt already, so only its handler can report the end.
+            // An external worker may already be running the attempt, and only its handler can tell it to stop. So an
+            // ordinary stop does not keep that handler from starting; only `stop_immediately` does.
             let cancel = if is_relayed { &stop_immediately } else { ending.token() };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
@@ -227,7 +232,7 @@ impl Handlers {
                 }
             };
             cx.resources_freed().await;
-            // The log is complete when the cluster learns of the end.
+            // Closes the attempt's log and reports, so that the log is complete when the cluster learns of the end.
             drop(until_end);
             span.end(cx.client(), end.as_ref().and_then(HandlerEnd::outcome));
             let is_command = !is_relayed && run.grant.kind == exec::KIND;
@@ -282,6 +287,7 @@ async fn supervise_handler(
     stop_immediately: CancellationToken,
 ) -> HandlerEnd {
     let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
+    // Resolves when the handler must be dropped: the attempt was cancelled, and its grace period has passed.
     let deadline = async {
         cx.cancelled().await;
         let forced_stop = async {
@@ -303,6 +309,7 @@ async fn supervise_handler(
             () = forced_stop => {}
         }
     };
+    // Resolves at the attempt's time limit, and cancels the attempt with a grace period.
     let late = async {
         let ran = match &timing {
             Some(timing) => *timing.began.wait().await,
@@ -318,6 +325,7 @@ async fn supervise_handler(
     };
     let (mut has_limit, mut is_late) = (!limit.is_zero(), false);
     let (mut work, mut deadline, mut late) = (pin!(work), pin!(deadline), pin!(late));
+    // Reports to the cluster for which other task the handler is waiting. It never resolves.
     let mut waits = pin!(waits::follow_in(cx, || slot.awaited()));
     let result = loop {
         tokio::select! {
@@ -351,7 +359,7 @@ async fn supervise_handler(
     })
 }
 
-/// Waits for the copies of an attempt's files, as long as the attempt may run. Zero means no limit.
+/// Waits for the copies of an attempt's files, as long as the attempt may run. A `limit` of zero means no limit.
 async fn await_copies(copies: impl Future<Output = ()>, cx: &TaskCx, began: Instant, limit: Duration) {
     tokio::select! {
         () = copies => {}

@@ -12,7 +12,8 @@
 //!    attempt (`polls`) and has sent its result.
 //! 3. If the program leaves or is silent for too long, its attempts are handed back or fail.
 //!
-//! A worker with a session can move to another node and keep its attempts. Its time at one node is called a *stay*.
+//! A worker with a session can move to another node and keep its attempts. Its time at one node is called a *stay*. An
+//! attempt that it has *brought* is one that it began at an earlier node.
 //!
 //! # Invariants
 //!
@@ -78,9 +79,11 @@ struct HttpWorkerTable {
 /// A program that has registered.
 struct HttpWorkerRecord {
     kinds: BTreeSet<String>,
+    /// The state machine that decides how many attempts the worker may fetch.
     intake: PollFacts,
     /// Time for which it may be silent.
     ttl: Duration,
+    /// The time of its last request.
     seen: Instant,
     /// The token with which it has registered.
     token: Option<TokenHash>,
@@ -101,11 +104,13 @@ struct Relayed {
     /// The worker to which it is granted. `None` if any share may fetch it.
     owner: Option<Address>,
     timing: Arc<RelayTiming>,
+    /// The tasks that may use the attempt's slot while its handler waits.
     loan: Loan,
     /// The worker that has fetched it.
     holder: Option<String>,
     /// True if the response to a heartbeat has listed it in `stop`.
     has_stop_order: bool,
+    /// The state machine that tracks whether the attempt is queued, fetched or ended.
     handout: Handout,
     /// Passes the result to the handler. `None` after it has come.
     reply: Option<oneshot::Sender<Result<Bytes, TaskError>>>,
@@ -186,7 +191,8 @@ impl HttpWorkers {
         self.table.lock().attempts.get(fence).is_some_and(|relayed| !relayed.handout.has_ended())
     }
 
-    /// Returns an attempt that a worker has named, if the worker has it.
+    /// Returns an attempt that a worker has named in a request, if the worker has it. Naming it proves that the worker
+    /// has received it.
     pub(crate) fn held(&self, id: &str, fence: Fence) -> Option<RelayedAttempt> {
         let mut table = self.table.lock();
         let relayed = table.attempts.get_mut(fence).filter(|relayed| relayed.is_running_at(id))?;
@@ -278,7 +284,8 @@ impl HttpWorkers {
         }
     }
 
-    /// Hands back the attempts that no worker runs, after a change of this worker or of a share.
+    /// Handles a change of the worker `changed`, or of a share if that is `None`. Hands back the attempts that no
+    /// worker can run any more. For a share, it also updates the node's offer.
     fn update(&self, table: &mut HttpWorkerTable, changed: Option<Address>) {
         self.hand_back_unserved(table, changed);
         if changed.is_none() {
@@ -382,8 +389,9 @@ impl RelayedAttempt {
     /// Returns the number of this attempt, not counting earlier attempts that certainly never began or were suspended
     /// at a step.
     fn tries(&self) -> u32 {
-        // The history is not read for an attempt that comes from another node. In a task with steps, each earlier
-        // attempt may have been suspended.
+        // Without `previous`, this is normally the first try. But `previous` is not looked up for a brought attempt, so
+        // its number is used instead. In a task with steps, that number could be too high, because each earlier attempt
+        // may have been suspended.
         let unknown = if self.is_brought && !self.cx.has_steps() { self.cx.attempt().number } else { 1 };
         self.previous.as_ref().map_or(unknown, |previous| previous.number - previous.skipped + 1)
     }

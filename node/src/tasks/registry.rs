@@ -69,6 +69,7 @@ impl Registry {
         self.handlers.insert(kind.clone(), handler);
         let Some(old) = self.origins.insert(kind.clone(), new) else { return };
         let are_types = (old.source, source) == (HandlerSource::AsType, HandlerSource::AsType);
+        // Registering the same handler again is harmless, unless it is a value that may carry different data.
         if old.id == new.id && (are_types || size_of::<H>() == 0) {
             return;
         }

@@ -87,4 +87,5 @@ impl<T, F: FnOnce(T)> Drop for ScheduleThread<T, F> {
     }
 }
 
+/// Time limit for the workload's last call, after the last fault has healed.
 const LAST_CALL: Duration = Duration::from_secs(120);

@@ -51,7 +51,8 @@ impl PortAdmission {
     }
 }
 
-/// The first byte of TLS. A frame of ZooKeeper begins with zero, and a four-letter word with a letter.
+/// The first byte of TLS. A frame of ZooKeeper begins with zero, and one of its four-letter admin commands, such as
+/// `ruok`, with a letter.
 const TLS_HANDSHAKE: u8 = 22;
 
 /// The time that a client has for its handshake. ZooKeeper allows as much.

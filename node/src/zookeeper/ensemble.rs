@@ -17,8 +17,8 @@ use crate::compat;
 
 /// Tells the gateway periodically what this node can serve.
 ///
-/// Clients keep their connections during an election. Only a node that has had no master for longer than a slow
-/// failover takes turns them away, so that they try the other nodes.
+/// Clients keep their connections during an election. A node turns them away only if it has been without a master for
+/// four election timeouts, which is longer than a slow failover. They then try the other nodes.
 pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: ZooKeeperServer) {
     let (failover, mut master_seen_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
     loop {
@@ -27,6 +27,7 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
                 master_seen_at = Instant::now();
             }
             let service = match status.part {
+                // The node does not store the log.
                 Part::Outside => Service::None,
                 _ if compat::lacks_tree(&status) => Service::None,
                 _ if master_seen_at.elapsed() > failover => Service::ReadOnly,

@@ -147,7 +147,7 @@ impl ZooKeeperPort {
         self.tls()
     }
 
-    /// Lets clients log in by SASL with DIGEST-MD5. The section `ZooKeeperServer` of this JAAS file has the users, as
+    /// Lets clients log in by SASL with DIGEST-MD5. The section `Server` of this JAAS file has the users, as
     /// for ZooKeeper. The file is reloaded when it changes.
     pub fn jaas_file(mut self, file: impl Into<PathBuf>) -> Self {
         self.users = Some(file.into());
@@ -298,9 +298,10 @@ impl Bound {
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
+/// The lower bound on `max_request` and `max_reply`, in bytes.
 const SIZE_MIN: usize = 1024;
 
-/// Half of the memory that all connections may take.
+/// The upper bound on `max_reply`, in bytes. It is half of the memory that all connections together may take.
 const REPLY_MAX: usize = 256 * 1024 * 1024;
 
 /// The number of connections that may wait to be accepted.

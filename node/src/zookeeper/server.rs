@@ -55,8 +55,10 @@ struct State {
 struct Socket {
     stream: Box<dyn Stream>,
     unsent: VecDeque<Bytes>,
+    /// True if the gateway has asked not to read from the socket.
     is_paused: bool,
     is_closed: bool,
+    /// Wakes the Tokio task that serves the socket.
     task: Waker,
 }
 
@@ -109,6 +111,7 @@ impl ZooKeeperServer {
         self.step_in(&mut self.0.state.lock(), input);
     }
 
+    /// Steps the gateway when the feed has changes that cannot wait for the next input. Each step takes the changes.
     async fn follow_tree(self) {
         loop {
             self.0.feed.urgent().await;
@@ -145,7 +148,7 @@ impl ZooKeeperServer {
         let Some(socket) = socket.filter(|_| !is_broken) else { return };
         let unsent = u32::try_from(socket.unsent.iter().map(Bytes::len).sum::<usize>()).unwrap_or(u32::MAX);
         if let Ok(_permit) = self.0.closing_bytes.try_acquire_many(unsent) {
-            // If the client does not read the rest in time, it is discarded.
+            // The client gets `LINGER`, and as much again for each MiB, to read the rest. After that, it is discarded.
             let _ = tokio::time::timeout(LINGER * (1 + (unsent >> 20)), socket.close()).await;
         }
     }
@@ -190,6 +193,7 @@ impl ZooKeeperServer {
             state.gateway.step(actors::now(), UnixTime(actors::unix_ms()), input, &mut effects);
             inputs.extend(effects.drain(..).filter_map(|effect| self.carry_out(state, effect)));
         }
+        // Tells the feed if the gateway needs each change of the tree immediately.
         self.0.feed.set_eager(state.gateway.is_eager());
         let deadline = state.gateway.next_deadline();
         if deadline < state.timer {
@@ -241,7 +245,7 @@ impl State {
 
 impl Socket {
     /// Sends as much as the system accepts without blocking, and returns that number of bytes. The task of the socket
-    /// sends the rest, and finds an error again.
+    /// sends the rest. After an error, that task is woken, and meets the same error at its own write.
     fn send(&mut self, bytes: Bytes) -> Option<usize> {
         self.unsent.push_back(bytes);
         let sent = self.write();
@@ -288,7 +292,8 @@ impl Socket {
 /// The greatest number of bytes that one connection may deliver before it yields to the others.
 const READ_BYTES: usize = 64 * 1024;
 
-/// The greatest number of bytes that all closed connections still send: enough for several long responses to `dump`.
+/// The greatest number of bytes that all closed connections still send: enough for several long responses to
+/// ZooKeeper's admin command `dump`.
 const CLOSING_BYTES_MAX: usize = 128 * 1024 * 1024;
 
 /// The time that a client has to take the last bytes of a closed connection, and again for each MiB of them.

@@ -1,4 +1,4 @@
-//! The file with the users of SASL. The port follows its changes.
+//! The JAAS file with the users who may log in to the ZooKeeper port by SASL. It is reloaded when it changes.
 
 use std::io::Read as _;
 use std::path::Path;

@@ -3,7 +3,8 @@
 //! Suppose that a token with the prefix `photos/` lists all schedules. The replica knows nothing of tokens, so the node
 //! that has received the request narrows the query and filters the response. That may take several queries:
 //!
-//! * Keys, counters, schedules, jobs, surveys, sets of shards and kinds of actor are queried with the client's prefix.
+//! * Keys, counters, schedules, jobs, reports about stuck work (`Survey`), sets of shards and kinds of actor are
+//!   queried with the client's prefix.
 //! * Lists in the order of names begin at the prefix, and end after its last name.
 //! * Tasks and sessions are in the order of their ids, so the rows of other teams are read and left out.
 //!
@@ -37,7 +38,8 @@ enum Goal {
     Answer,
     /// A page with this number of rows, or the end of the list.
     Rows(usize),
-    /// A list of nodes whose visible parts have a different checksum than this.
+    /// A list of nodes that differs from the one that the client knows. The number is the checksum of the known list,
+    /// and only the parts that the client may see are compared.
     OtherNodes(u64),
 }
 
@@ -115,8 +117,10 @@ impl<'a> CheckedRead<'a> {
 /// Narrows a query to the first one that is sent for a client with this prefix. Other queries stay as they are, for
 /// [`judge`].
 fn narrow(query: &mut Query, prefix: &str) -> Goal {
+    // Asks the cluster for a full page, and makes the client's own limit the goal.
     let page = |limit: &mut u32| Goal::Rows(std::mem::replace(limit, PAGE).min(PAGE) as usize);
     match query {
+        // These guards hold if the query's prefix is wider than the token's. It is then narrowed to the token's.
         Query::List(list) if prefix.starts_with(&*list.prefix) => list.prefix = prefix.into(),
         Query::TaskHistory(search) if prefix.starts_with(&search.prefix) => search.prefix = prefix.into(),
         Query::SearchTasks { search, .. } if prefix.starts_with(&search.prefix) => search.prefix = prefix.into(),
@@ -147,6 +151,7 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
             return page(limit);
         }
         Query::Rights { limit, .. } | Query::Sessions { limit, .. } => return page(limit),
+        // `OLDEST_NODE` is a special value of this query, which asks for the cluster version and does not wait.
         &mut Query::AwaitNodes { known } if (Query::AwaitNodes { known }) != Query::OLDEST_NODE => {
             *query = Query::Nodes;
             return Goal::OtherNodes(known);

@@ -66,7 +66,8 @@ impl Judge<'_> {
             }
             Operation::Withdraw { right, .. } => self.need(Submitter, AccessScope::Name(&right.name)),
             Operation::Idempotent(request) => {
-                // The scopes of idempotency keys share their memory evenly, so a team may use only its own scope.
+                // Idempotency keys are stored in scopes, and all scopes get equal shares of memory. So a team may use
+                // only the scope that equals its prefix. Otherwise it could take more than its share.
                 let is_own = *request.scope == *self.access.prefix;
                 self.need(Submitter, if is_own { AccessScope::Common } else { AccessScope::Everything })?;
                 self.operation(&request.write.clone().into())
@@ -190,12 +191,13 @@ impl Judge<'_> {
         self.has_command |= task.kind == EXEC;
         let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
         self.need(role, AccessScope::Name(&task.kind))?;
-        // A command can reach all names through its node. A prefix such as `e`, which happens to cover `exec`, must not
-        // allow that.
+        // A command can reach all names through its node, so it needs a token without a prefix, or with exactly `exec`.
+        // A prefix such as `e`, which happens to cover `exec`, must not allow that.
         if task.kind == EXEC && self.access.prefix != EXEC {
             self.need(role, AccessScope::Everything)?;
         }
         let Some(key) = &task.once_key else { return Ok(()) };
+        // An idempotency key may name the session to which its task is attached, or the schedule that submits it.
         match attached_to(key) {
             Some(session) => self.session(session),
             // This key belongs to another team's schedule, which would submit nothing if the key were already used.

@@ -28,7 +28,8 @@ impl Judge<'_> {
             Query::Progress(tasks) | Query::Details(tasks, TaskPart::Brief | TaskPart::View | TaskPart::Notable | TaskPart::Row) => {
                 self.tasks(Observer, tasks)
             }
-            // A parent needs no check, because the client finds only its own tasks, and these name their parents.
+            // A search by parent needs no check of that parent: the client finds only its own tasks, and may see their
+            // parents' ids anyway. The idempotency key of a scheduled task is judged by the name of its schedule.
             Query::SearchTasks { search, .. } => {
                 let key = search.key.as_deref().map(|key| schedule_of(key).unwrap_or(key));
                 let mut names = search.names().map(String::as_str).chain(key);
@@ -122,7 +123,7 @@ impl Judge<'_> {
             | Query::Version
             | Query::OutsideWorkers { .. }
             | Query::OutsideAttempts(_)
-            // The hash proves that its sender knows the token.
+            // A lookup by the hash of a token needs no admin, because the hash proves that its sender knows the token.
             | Query::Tokens { with: Some(_) } => self.need(Observer, AccessScope::Common),
             Query::Freeze { .. } | Query::FrozenChunk { .. } | Query::ArchiveFile { .. } | Query::Tokens { with: None } => {
                 self.need(Admin, AccessScope::Everything)

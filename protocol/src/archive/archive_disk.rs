@@ -44,9 +44,10 @@ pub trait ArchiveDisk {
 /// The sizes for which the cluster needs disk space, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskDemand {
-    /// The quota, from which the greatest size of the log follows.
+    /// The cluster's quota. It determines how large the log can become.
     pub quota: u64,
-    /// The size of the archive if the disk did not limit it. A budget above this size need not be exact.
+    /// The size of the archive if the disk did not limit it. If the archive's budget (`ArchiveSpace::budget`) is larger
+    /// than this, the disk need not measure it exactly.
     pub archive: u64,
 }
 

@@ -3,6 +3,10 @@
 //! The *catalog* is the replicated list of *bundles*, the groups of archived tasks that share one file. Whenever it
 //! changes, and every ten seconds, a *review* compares it with the disk. The review removes files that are no longer
 //! listed, writes new bundles, fetches missing or damaged files from other nodes, and reports to the replica.
+//!
+//! A bundle is first *sealed*, which fixes its tasks and gives it a serial number. Each node then writes its file from
+//! the replicated state. Once a quorum has the file, the bundle is *stored*: its tasks leave the state, and a node that
+//! lacks the file must fetch it from another node.
 
 mod reads;
 mod repair;
@@ -30,6 +34,7 @@ pub struct Archiver<S> {
     copies: LocalCopies<S>,
     fetcher: Fetcher,
     scrubber: Scrubber,
+    /// The latest catalog and list of nodes from the replica. `None` until the first one arrives.
     view: Option<Box<ReplicaView>>,
     /// The time of the present step.
     now: Nanos,
@@ -249,6 +254,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     /// stops after a few files, so that reads are not delayed.
     fn update_files(&mut self, catalog: &Catalog) {
         let (mut writes, mut outdated) = (0, Vec::new());
+        // New files wait while a stored file is missing that another node may still have.
         let waits = self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
         self.fills_gaps_first = waits || (self.fills_gaps_first && !self.may_write());
         for (bundle, name) in files(catalog) {
@@ -296,7 +302,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
     }
 
-    /// Tells the replica which files this node has, if that has changed.
+    /// Tells the replica which files this node has, if that has changed. Both serial numbers of the report begin at the
+    /// last sealed bundle, and are lowered to just before the first bundle that the node lacks.
     fn report(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let (catalog, last) = (&view.catalog, view.catalog.sealed_through());
         let (guaranteed, wanted) = (catalog.guaranteed_bytes(), self.settings.bytes);
@@ -311,6 +318,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             if !bundle.is_stored() {
                 report.written = report.written.min(before);
             }
+            // A file that no voter has intact does not hold the report back, unless a better copy is only in memory.
             let has_all_that_is_left = self.fetcher.lost_since(name).is_some() && !self.copies.is_borrowed(name);
             if !has_all_that_is_left && (bundle.is_guaranteed() || !is_on(Bug::LeavesOldResultsBehind)) {
                 report.complete = report.complete.min(before);

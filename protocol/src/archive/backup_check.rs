@@ -55,6 +55,7 @@ impl BackupCheck {
         if listed.is_some_and(|listed| listed.has_bundle_of(name) && listed.tasks > name.tasks)
             && let Ok(contents) = BundleContents::decode(name, content)
         {
+            // A task stays in the state if other tasks depend on it. The file lacks it, so it counts as lost.
             let needed = state.remove_archived_except(name.bundle, &contents.tasks().collect());
             *self.unreadable.entry(name.bundle).or_default() += needed as u32;
         }

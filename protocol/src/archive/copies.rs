@@ -94,6 +94,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         for copy in self.stored.values_mut() {
             let of_bundle = &names[names.partition_point(|name| name.bundle < copy.name.bundle)..];
             if !of_bundle.iter().take_while(|name| name.bundle == copy.name.bundle).any(|name| *name == copy.name) {
+                // The file has vanished, so all its tasks are unreadable. Zero would mean that it is intact.
                 copy.unreadable = copy.name.tasks.max(1);
             }
         }
@@ -250,6 +251,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             self.check(file).map_err(ReadError::Failed)?;
         }
         let FileCopy { name, unreadable } = self.best(file).ok_or(ReadError::Missing)?;
+        // One extra byte is read, to find out if this part is the last one.
         let read = if unreadable == 0 {
             self.read(name, offset, CHUNK_BYTES + 1)
         } else {

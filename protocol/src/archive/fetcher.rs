@@ -37,7 +37,8 @@ struct FileFetch {
     deadline: Nanos,
     /// False if a node that may have the only copy has not answered.
     is_conclusive: bool,
-    /// The former voter that has offered its copy, unless that copy cannot be fetched or written.
+    /// The former voter that has offered its copy. It is reset if that copy cannot be fetched or written, so that the
+    /// copy does not count as exhausted.
     offered_by: Option<NodeId>,
 }
 
@@ -47,7 +48,7 @@ struct FetchFailure {
     retry_at: Nanos,
     /// The time since which no node has had an intact copy of the file.
     lost_since: Option<Nanos>,
-    /// The former voter whose copy has no further intact task that this node lacks.
+    /// The former voter whose copy is *exhausted*: it has no further intact task that this node lacks.
     exhausted: Option<NodeId>,
 }
 
@@ -113,6 +114,7 @@ impl Fetcher {
         let all = holders.learners.iter().chain(&holders.voters).filter(|node| **node != me);
         let (silent, answering): (Vec<_>, Vec<_>) =
             all.map(|node| (*node, holders.voters.contains(node))).partition(|(node, _)| self.silent.contains(node));
+        // The list is asked from its end: first the nodes that respond, then the silent ones, then the former voter.
         let nodes = offered_by.map(|node| (node, false)).into_iter().chain(silent).chain(answering).collect();
         let assembly = Assembly::default();
         self.running = Some(FileFetch { file, nodes, assembly, deadline: now, is_conclusive: true, offered_by });

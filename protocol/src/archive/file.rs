@@ -96,21 +96,21 @@ impl BundleContents {
     /// Returns the content of a file with these tasks.
     #[must_use]
     pub fn encode(&self, name: FileName) -> Vec<u8> {
-        let mut table = Vec::with_capacity(LINE_BYTES * self.0.len());
-        let mut add_line = |task: TaskId, len: usize, checksum| {
+        let mut table = Vec::with_capacity(ROW_BYTES * self.0.len());
+        let mut add_row = |task: TaskId, len: usize, checksum| {
             table.put_u64_le(task.0);
             table.put_u32_le(len as u32);
             table.put_u32_le(checksum);
         };
         for (&task, frames) in &self.0 {
             match frames {
-                Some(frames) => frames.iter().for_each(|bytes| add_line(task, bytes.len(), crc32c::crc32c(bytes))),
-                None => add_line(task, 0, !crc32c::crc32c(&[])),
+                Some(frames) => frames.iter().for_each(|bytes| add_row(task, bytes.len(), crc32c::crc32c(bytes))),
+                None => add_row(task, 0, !crc32c::crc32c(&[])),
             }
         }
         let mut content = Vec::with_capacity(HEAD_BYTES + table.len() + self.bytes() as usize);
         content.put_slice(&MAGIC);
-        content.put_u32_le((table.len() / LINE_BYTES) as u32);
+        content.put_u32_le((table.len() / ROW_BYTES) as u32);
         content.put_u32_le(checksum_of(name, &table));
         content.put_slice(&table);
         self.frames().for_each(|bytes| content.put_slice(bytes));
@@ -140,7 +140,7 @@ impl BundleContents {
 
     fn read_by_task(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         let table = FrameTable::read(name, read)?;
-        let tasks = table.0.chunk_by(|line, next| line.task == next.task).map(|lines| lines[0].task);
+        let tasks = table.0.chunk_by(|row, next| row.task == next.task).map(|rows| rows[0].task);
         let frames_of = |task| match table.frames(task, read) {
             Ok(frames) => Ok((task, Some(frames))),
             Err(ReadError::Damaged) => Ok((task, None)),
@@ -163,33 +163,33 @@ impl FrameTable {
     pub(super) fn read(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         let head = read(0, HEAD_BYTES)?;
         let mut head = head.strip_prefix(&MAGIC[..]).filter(|rest| rest.len() == 8).ok_or(ReadError::Damaged)?;
-        let (len, checksum) = ((head.get_u32_le() as usize).saturating_mul(LINE_BYTES), head.get_u32_le());
+        let (len, checksum) = ((head.get_u32_le() as usize).saturating_mul(ROW_BYTES), head.get_u32_le());
         let table = read(HEAD_BYTES as u64, len.min(FILE_MAX))?;
         if table.len() != len || checksum_of(name, &table) != checksum {
             return Err(ReadError::Damaged);
         }
         let mut end = (HEAD_BYTES + len) as u64;
-        let lines = table.chunks_exact(LINE_BYTES).map(|mut line| {
-            let (task, len, checksum) = (TaskId(line.get_u64_le()), line.get_u32_le(), line.get_u32_le());
+        let rows = table.chunks_exact(ROW_BYTES).map(|mut row| {
+            let (task, len, checksum) = (TaskId(row.get_u64_le()), row.get_u32_le(), row.get_u32_le());
             end += u64::from(len);
             FramePosition { task, offset: end - u64::from(len), len, checksum }
         });
-        let lines = lines.collect();
-        if end > FILE_MAX as u64 { Err(ReadError::Damaged) } else { Ok(Self(lines)) }
+        let rows = rows.collect();
+        if end > FILE_MAX as u64 { Err(ReadError::Damaged) } else { Ok(Self(rows)) }
     }
 
     /// Returns the frames of a task. There are none if the file does not have it.
     pub(super) fn frames(&self, task: TaskId, read: ReadAt<'_>) -> Result<Vec<Bytes>, ReadError> {
-        let later = &self.0[self.0.partition_point(|line| line.task < task)..];
-        let lines = &later[..later.iter().take_while(|line| line.task == task).count()];
-        let Some(first) = lines.first() else { return Ok(Vec::new()) };
-        let all = read(first.offset, lines.iter().map(|line| line.len as usize).sum())?;
-        let frame = |line: &FramePosition| {
-            let bytes = part_of(&all, line.offset - first.offset, line.len as usize);
-            let is_intact = bytes.len() == line.len as usize && crc32c::crc32c(&bytes) == line.checksum;
+        let later = &self.0[self.0.partition_point(|row| row.task < task)..];
+        let rows = &later[..later.iter().take_while(|row| row.task == task).count()];
+        let Some(first) = rows.first() else { return Ok(Vec::new()) };
+        let all = read(first.offset, rows.iter().map(|row| row.len as usize).sum())?;
+        let frame = |row: &FramePosition| {
+            let bytes = part_of(&all, row.offset - first.offset, row.len as usize);
+            let is_intact = bytes.len() == row.len as usize && crc32c::crc32c(&bytes) == row.checksum;
             if is_intact { Ok(bytes) } else { Err(ReadError::Damaged) }
         };
-        lines.iter().map(frame).collect()
+        rows.iter().map(frame).collect()
     }
 }
 
@@ -234,7 +234,7 @@ fn checksum_of(name: FileName, table: &[u8]) -> u32 {
 
 const MAGIC: [u8; 8] = *b"tenurear";
 const HEAD_BYTES: usize = 16;
-const LINE_BYTES: usize = 16;
+const ROW_BYTES: usize = 16;
 
 /// The greatest size of a file, in bytes. A bundle is sealed at 4 MiB, and its last task may be a large workflow.
 pub(super) const FILE_MAX: usize = 256 << 20;

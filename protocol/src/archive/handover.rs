@@ -20,6 +20,7 @@ use crate::types::{Nanos, NodeId};
 /// The progress of a hand-over.
 #[derive(Debug)]
 pub(super) struct Handover {
+    /// The earliest time at which a file may be deleted.
     delete_from: Nanos,
     /// The bundles whose files are confirmed, and not deleted yet.
     confirmed: BTreeSet<u64>,

@@ -70,7 +70,7 @@ pub enum Message {
     Part(FilePart),
     /// The response of a node that does not.
     Lacks(FileName),
-    /// From an archiver to its own replica, which shows them in [`ArchiveStats`].
+    /// From an archiver to its own replica, which shows the losses in [`ArchiveStats`].
     Losses(Losses),
     /// From a node that no longer holds the log to the master: it wants to delete this file. Since cluster version 11.
     Offer(FileName),

@@ -2,9 +2,10 @@
 //! `docs/internals/rules.md`).
 //!
 //! The archive must keep the *guaranteed* results, which are within their retention period, and keeps old ones as far
-//! as the disk's *budget* allows. A lower limit removes results permanently, whereas a full disk only makes new files
-//! wait. So the limit follows the growth of the archive immediately, but follows a smaller budget only after a while.
-//! Another program may have filled the disk for a moment, or an operator may have raised the quota by mistake.
+//! as its *budget* allows: the disk space that is not reserved for the log. A lower limit removes results permanently,
+//! whereas a full disk only makes new files wait. So the limit follows the growth of the archive immediately, but
+//! follows a smaller budget only after a while. Another program may have filled the disk for a moment, or an operator
+//! may have raised the quota by mistake.
 
 use std::time::Duration;
 
@@ -35,7 +36,7 @@ impl SizeLimit {
     }
 }
 
-/// The part of the budget that old results leave free is the quota divided by this number.
+/// Old results leave a margin of the budget free. That margin is at most the quota divided by this number.
 pub(super) const MARGIN_SHARE: u64 = 8;
 
 /// A smaller budget counts after one to two of these periods.

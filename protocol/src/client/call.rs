@@ -24,7 +24,7 @@ pub(super) struct PendingCall {
     pub(super) begun: Nanos,
     /// The time at which the client gives up.
     pub(super) deadline: Nanos,
-    /// The duration between these two.
+    /// The duration from `begun` to `deadline`.
     pub(super) timeout: Duration,
     /// The number of the last try, counted from the beginning and never reset.
     pub(super) turn: u32,
@@ -125,7 +125,8 @@ impl PendingCall {
         self.sent - self.refused
     }
 
-    /// Returns the node that holds this call until something changes, if the call is such a query.
+    /// Returns the node at which this call waits, if it is a query that the node answers only when something changes,
+    /// such as a watch.
     pub(super) fn waits_at(&self) -> Option<NodeId> {
         let (CallPurpose::Read { query, .. }, CallPhase::Asked(node, _)) = (&self.purpose, self.phase) else {
             return None;
@@ -150,7 +151,8 @@ impl PendingCall {
         PAUSE_MIN + Duration::from_micros(split_mix::next(&mut seed) % (spread + 1))
     }
 
-    /// Returns true for one try in four. Such a try may go to a node that is otherwise not asked.
+    /// Returns true for every fourth retry. Such a try may go to a node that is otherwise not asked, such as the silent
+    /// one.
     pub(super) fn has_paused_often(&self) -> bool {
         self.pauses % 4 == 3
     }

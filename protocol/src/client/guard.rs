@@ -1,10 +1,10 @@
 //! Guards for work under a lock or another coordination primitive: they decide whether the next step of the work may
 //! begin.
 //!
-//! A lock ends with its session, whose end is counted by the holder's clock (F10 in `docs/internals/rules.md`). It ends
-//! earlier if another client releases this one claim in the holder's name, and the cluster reports that. A timer is not
-//! enough to detect the end, because it may be late, and it stands still while the machine sleeps. So the clock is read
-//! before each step of the work.
+//! A lock ends with its session, and the holder computes that end by its own clock (F10 in `docs/internals/rules.md`).
+//! The lock ends earlier if another client releases the holder's claim while the session stays alive, and the cluster
+//! reports that. A timer is not enough to detect the end, because it may be late, and it stands still while the machine
+//! sleeps. So the clock is read before each step of the work.
 //!
 //! # Invariants
 //!

@@ -1,9 +1,10 @@
 //! The number of writes that a client keeps in flight.
 //!
-//! The window of a session limits how much the cluster must store for one client. A slow cluster, for example an
-//! unoptimised build on a busy machine, needs a lower limit. Writes in flight delay the leader's heartbeats, and a
-//! leader that works on them for an election timeout loses its role. So the limit follows the time that responses take,
-//! as in TCP Vegas: it doubles with every round of quick responses and halves with every round of slow ones.
+//! A session allows at most `WINDOW` unanswered writes, which bounds the responses that the cluster must store for one
+//! client. A slow cluster, for example an unoptimised build on a busy machine, needs a lower limit. Writes in flight
+//! delay the leader's heartbeats, and a leader that works on them for an election timeout loses its role. So the limit
+//! follows the time that responses take, as in TCP Vegas: it doubles with every round of quick responses and halves
+//! with every round of slow ones.
 //!
 //! # Invariants
 //!

@@ -83,6 +83,7 @@ impl KeepAlive {
 
     /// Returns the sessions for the next renewal, if one is due. Sessions that are due soon are included.
     pub(super) fn take_due(&mut self, now: Nanos) -> Vec<SessionId> {
+        // With `ahead` set to 1, a session also counts if it is due within a sixth of its TTL.
         let is_due = |ahead: u32, session: &SessionId| {
             let kept = &self.kept[session];
             kept.renew_at <= now + kept.ttl / 6 * ahead

@@ -39,8 +39,9 @@ pub struct Client {
     next_number: u64,
     /// All calls by request number. They are boxed, because the map moves its values whenever one leaves.
     asked: BTreeMap<u64, Box<PendingCall>>,
-    /// The request number of each call of the application.
+    /// The request number of each call of the application, by the number that the application gave the call.
     numbers: BTreeMap<u64, u64>,
+    /// The time at which each call next needs attention, with its request number.
     wakes: BTreeSet<(Nanos, u64)>,
     session: ClientSession,
     /// The number of writes that may be in flight in the session.
@@ -54,7 +55,8 @@ pub struct Client {
     put_off: BTreeSet<u64>,
     /// True if the session is to be closed as soon as no write of it is in flight.
     is_closing: bool,
-    /// The factor by which pauses are longer while there is no master.
+    /// The factor by which pauses are longer while there is no master. It exceeds 1 if so many processes lose the
+    /// master together that their retries would overload the next one.
     crowd: u32,
 }
 
@@ -194,7 +196,7 @@ impl Client {
             CallPurpose::HandOver { to, epoch, .. } => RequestBody::HandOver { to: *to, epoch: *epoch },
             CallPurpose::Write { operation, place, .. } => {
                 let (session, seq) = place.expect("a write is asked only with a place in a session");
-                // An ended session has no stored responses, so the number of this call will do.
+                // If the session has ended, the cluster has no stored responses for it, so any number is correct.
                 let first_incomplete = self.open(session).map_or(seq, |open| open.first_incomplete());
                 RequestBody::Write { session, seq, first_incomplete, operation: operation.clone() }
             }
@@ -257,6 +259,7 @@ impl Client {
                 self.give_up(now, number, effects);
                 continue;
             }
+            // No write waits for a session any more, so the client stops asking for one.
             if call.purpose == CallPurpose::Register && self.queue.is_empty() {
                 self.take(number);
                 self.session = ClientSession::None;
@@ -337,8 +340,8 @@ impl Client {
         let number = response.origin.number;
         self.probes.on_response(number);
         let Some(call) = self.asked.get(&number).filter(|_| response.origin.node == self.config.node) else { return };
-        // A refusal is about its own try only. If it arrives twice, or after the next try was sent, it says nothing
-        // about that next try, and the client no longer waits for its own.
+        // A refusal applies only to the try that it answers. A duplicate, or a refusal that arrives after the next try
+        // was sent, says nothing about the latest try, so it is ignored.
         let is_latest = response.origin.turn == call.turn && matches!(call.phase, CallPhase::Asked(..));
         let is_refusal =
             matches!(response.result, Err(_) | Ok(Answer::Refused(Refused::SessionExpired | Refused::Busy)));
@@ -478,6 +481,7 @@ impl Client {
         match call.purpose {
             CallPurpose::Write { place: Some((session, _)), .. } => {
                 self.lose(session);
+                // The try that has just been refused is still counted, so only a second one is in doubt.
                 if unknown_tries > 1 {
                     return self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
                 }
@@ -697,6 +701,7 @@ impl Client {
         }
     }
 
+    /// Forgets the client's own session, if it has this id.
     fn lose(&mut self, session: SessionId) {
         if self.open(session).is_some() {
             self.session = ClientSession::None;

@@ -86,8 +86,8 @@ pub enum Consistency {
     Stale,
 }
 
-/// A request to a node. Lost: sent again under the same number. Repeated: a write is recognised by its session and
-/// number.
+/// A request to a node. If it is lost, the client sends it again under the same number. If a write arrives twice, the
+/// cluster recognises it by its session and number.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Request {
     /// The origin of the request, by which the response finds its way back.
@@ -161,7 +161,7 @@ pub enum RequestBody {
     },
 }
 
-/// The response to a request. Lost: the client sends the request again. Repeated: ignored.
+/// The response to a request. If it is lost, the client sends the request again. A duplicate is ignored.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Response {
     /// The origin of the request.

@@ -138,6 +138,7 @@ impl Consensus {
             true => self.pending_for() <= within,
             false => self.keeps_up(node, within),
         };
+        // Each voter counts as 1 if it keeps up, so `reached` returns 0 unless a quorum does.
         let of_quorum = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
         if quorum::reached(&new, of_quorum) == 0 && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
@@ -235,8 +236,8 @@ impl Consensus {
         }
     }
 
-    /// Tells a node that it has no place in the committed configuration, so that a removed node stops asking for votes
-    /// (C6).
+    /// Tells a node that it is neither a voter nor a learner in the committed configuration, so that a removed node
+    /// stops asking for votes (C6).
     pub(super) fn answer_outsider(&self, from: NodeId, effects: &mut Vec<Effect>) {
         let Some((since, conf)) = self.confs.last() else { return };
         if self.role == Role::Leader && *since <= self.commit.index && !quorum::holds(conf, from) {
@@ -245,7 +246,8 @@ impl Consensus {
     }
 
     /// Returns the message for a node that has no place in the committed configuration, and `None` for all others. The
-    /// caller sends it to nodes that do not ask: a learner that was removed while it was disconnected has no reason to.
+    /// caller sends it unprompted, because a learner that was removed while it was disconnected never sends the leader
+    /// a message that `answer_outsider` could answer.
     #[must_use]
     pub fn dismissal(&self, node: NodeId) -> Option<Message> {
         let (since, conf) = self.confs.last()?;

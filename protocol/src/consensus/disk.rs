@@ -54,7 +54,7 @@ impl Consensus {
         }
     }
 
-    /// Sets the epoch and the vote.
+    /// Sets the epoch and the vote, which Raft calls the hard state.
     pub(super) fn set_hard(&mut self, epoch: Epoch, vote: Option<NodeId>, effects: &mut Vec<Effect>) {
         let old = self.hard;
         self.hard = HardState { epoch, vote };
@@ -107,7 +107,8 @@ impl Consensus {
                 self.on_vote_durable(self.now.since(done.at));
             }
         }
-        // A follower that had all entries on this disk may lack some from now on, so its time to catch up starts here.
+        // A follower that had every entry of the leader's disk may lack the newly durable ones. The time that it gets
+        // to catch up starts at this moment.
         self.peers.iter_mut().filter(|peer| peer.matched >= held).for_each(|peer| peer.took = self.now);
         self.durable_seq = self.durable_seq.max(seq.min(self.seq));
         self.note_installed(effects);
@@ -126,7 +127,7 @@ impl Consensus {
         effects.push(Effect::Fatal(why));
     }
 
-    /// Removes the times at which batches were created.
+    /// Removes the times at which batches were created, so that the model checker treats equivalent states as equal.
     #[cfg(feature = "mutants")]
     pub(super) fn forget_batch_times(&mut self) {
         self.pending.iter_mut().for_each(|batch| batch.at = Nanos(1));

@@ -12,6 +12,9 @@
 //! the P of its own profile. A node that is restarted with a shorter P must therefore stay down until the old promise
 //! has ended. Only lease reads depend on that.
 //!
+//! In the code, `waived` is true while this node has evidence that the last leader is dead, and `hard` is its epoch and
+//! vote. The functions named `draw_*` return random times.
+//!
 //! # Invariants
 //!
 //! * A new epoch or vote is always part of a batch. No message reveals it before that batch is durable.
@@ -61,6 +64,7 @@ impl Consensus {
         if self.hard_pending().is_some() {
             return;
         }
+        // The election has timed out without any rejection. The voters' disks may be slow, so the next one gets longer.
         let is_unanswered = self.role == Role::Candidate && self.votes.iter().all(|(_, granted)| *granted);
         if is_unanswered {
             self.extend_elections((self.election_grace * 2).max(self.profile.election_timeout));
@@ -299,8 +303,8 @@ impl Consensus {
     }
 
     /// Handles evidence that a node is dead (F4). If it is the last leader, this node may help to elect another one as
-    /// soon as its promise has ended. Evidence has no stronger effect than that, so the incarnation does not matter
-    /// here.
+    /// soon as its promise has ended. That is safe even if the evidence is about an earlier process of that node, so
+    /// the incarnation is not checked.
     pub(super) fn on_evidence(&mut self, node: NodeId) {
         if self.role == Role::Leader {
             return self.on_unreachable(node);

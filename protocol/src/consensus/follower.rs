@@ -38,7 +38,8 @@ impl Consensus {
     }
 
     /// Notes that a leader has called `entry` committed. Epoch 0 stands for an unknown epoch. If this node lacks the
-    /// entry, it stores the epoch and index that a log must reach to hold it (E10).
+    /// entry, it stores in `required` the epoch and index that a log must reach to hold it. It then votes for no
+    /// candidate whose log does not reach them (E10).
     pub(super) fn note_committed(&mut self, entry: LogId) {
         let is_held = self.log.last().index >= entry.index && self.log.epoch_at(entry.index) >= Some(entry.epoch);
         if entry.index > self.commit.index && !is_held {
@@ -58,7 +59,7 @@ impl Consensus {
         }
         self.follow(epoch, Some(from), effects);
         self.contact = Some((self.now, from));
-        // A leader sends only to members of its configuration. So an earlier message that this node has no place was
+        // A leader sends only to members of its configuration. So an earlier message that this node is not a member was
         // wrong or is outdated.
         self.excluded_at = Index(0);
         (self.waived, self.election_grace) = (false, Duration::ZERO);

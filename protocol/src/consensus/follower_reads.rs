@@ -29,12 +29,13 @@ use super::{Consensus, Drop, Effect, Message, ReadMode};
 /// The pending reads of a node that does not lead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct FollowerReads {
-    /// Reads that wait for the next request.
+    /// Reads that wait for the next request. Here and below, a read is identified by the caller's context number.
     waiting: Vec<(u64, ReadMode)>,
     /// The pending request.
     asked: Option<ReadIndexRequest>,
     /// Confirmed reads that wait until their index is applied on this node.
     confirmed: VecDeque<Confirmed>,
+    /// The total number of reads in the three fields above.
     count: usize,
 }
 

@@ -40,9 +40,10 @@ pub(super) struct LeaderHealth {
     tried_at: Option<Nanos>,
     /// The last delay of the timer, and the time of its measurement.
     lag: Option<(Nanos, Duration)>,
-    /// The time that the oldest entry of the last commit has taken, if the other disks committed it without this one.
+    /// The duration of the last commit that the followers' disks completed without the leader's disk, measured from the
+    /// creation of its oldest entry. It shows how fast the other disks are.
     pub(super) commit_time: Duration,
-    /// The same time for the last commit of any kind.
+    /// The duration of the last commit, with or without the leader's disk.
     pub(super) last_commit_time: Duration,
 }
 
@@ -90,8 +91,8 @@ impl Consensus {
             return;
         }
         let (last, durable, commit) = (self.log.last().index, self.log.durable(), self.commit.index);
-        // No session is renewed during the three syncs of an election. A leader whose disk hangs must still give up its
-        // role eventually.
+        // An election takes three disk syncs, during which no session is renewed. So the leader starts one only if the
+        // other disks are fast, or if its own disk has hung for so long that it must give up its role anyway.
         let can_elect = self.health.commit_time <= profile.election_timeout / 2
             || self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUT
             || mutants::is_on(mutants::Bug::LeavesSlowQuorum);

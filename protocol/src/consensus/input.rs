@@ -4,7 +4,7 @@
 //!
 //! * The caller carries out effects in their order. A message waits for the batch that its `after` names.
 //! * The caller applies entries in the step that says so. The core counts them as applied from then on, unless the
-//!   caller pauses at one of them before the next step.
+//!   caller takes some back with `pause_applying` before the next step.
 
 use std::time::Duration;
 
@@ -77,8 +77,9 @@ pub enum Input {
         /// The number of log entries before the end of the snapshot that are kept.
         trailing: u64,
     },
-    /// The image that [`Effect::Fetch`] asked for is staged, complete and readable. The core answers with
-    /// [`Effect::Installed`] when it is installed, or not at all if the snapshot is no longer needed.
+    /// The image that [`Effect::Fetch`] asked for is staged: it is completely on this node's disk and readable, but not
+    /// yet in use. The core answers with [`Effect::Installed`] when it is installed, or not at all if the snapshot is
+    /// no longer needed.
     Staged {
         /// The description of the snapshot.
         meta: SnapMeta,

@@ -1,5 +1,8 @@
 //! Replication on the leader: it writes log entries, sends them to the followers and commits them.
 //!
+//! The leader first *probes* a follower with one append at a time, until it has found where their logs agree. It then
+//! streams entries without waiting for responses. In this file, the parameter `at` is a follower's index in `peers`.
+//!
 //! # Invariants
 //!
 //! * Only an entry of the leader's own epoch is committed by counting replicas. Older entries are committed with it
@@ -24,6 +27,7 @@ impl Consensus {
     /// Appends one entry, if this node leads the epoch in which it was proposed (F7), and not too much is uncommitted
     /// or waits for this node's disk.
     pub(super) fn on_propose(&mut self, context: u64, epoch: Epoch, payload: Bytes, effects: &mut Vec<Effect>) {
+        // This is the hard limit, which includes the space for urgent commands. A single entry of any size passes.
         let exceeds = |held: usize, limit: usize| held > 0 && held + payload.len() > limit + URGENT_MAX;
         let is_full = exceeds(self.uncommitted, UNCOMMITTED_MAX) || exceeds(self.unsaved, UNSAVED_MAX);
         let why = self.refuses_proposals(epoch).or(is_full.then_some(Drop::Busy));
@@ -92,7 +96,8 @@ impl Consensus {
                 self.peers[at].lose_flight();
             }
             let peer = &self.peers[at];
-            // A probe without entries is answered like a heartbeat.
+            // A probe without entries is answered like a heartbeat, so it needs no additional one.
+            // A late probe with entries, like any late append, may be waiting for the follower's disk.
             let waits_for_disk = is_late && (!is_probe || peer.next <= self.log.last().index);
             if !self.send_entries(at, effects) || waits_for_disk {
                 self.send_heartbeat(at, effects);
@@ -146,6 +151,7 @@ impl Consensus {
         let most = if is_probe { PROBE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let fits = |entry: &&Entry| {
             bytes += size(entry);
+            // The first entry always fits.
             bytes == size(entry) || (bytes <= most && peer.has_room(bytes) && bytes <= BYTES_MAX)
         };
         let count = waiting.iter().take(MESSAGE_ENTRIES_MAX).take_while(fits).count();

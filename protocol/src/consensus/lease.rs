@@ -8,6 +8,9 @@
 //!
 //! A read is confirmed by the lease, or by one round of heartbeats.
 //!
+//! The *no-op* is the empty entry with which a leader begins its epoch. Once it is committed, the leader knows that its
+//! commit index covers all earlier epochs.
+//!
 //! # Invariants
 //!
 //! * A won election gives no lease. Only acknowledgements in this epoch do (L2 in `docs/internals/rules.md`).
@@ -101,6 +104,7 @@ impl Consensus {
             self.answer_read(read.asker, index, effects);
         }
         let newest = self.reads.back().map_or(Nanos(0), |read| read.at);
+        // Only one round is in flight at a time. It has ended when a quorum has answered it.
         let is_round_over = self.read_round <= confirmed;
         if newest > confirmed && is_round_over && newest > self.read_round {
             self.read_round = self.now;

@@ -42,7 +42,8 @@ impl Log {
     }
 
     /// Replaces the beginning of the log by a snapshot that ends at `base`. Keeps the entries after it if
-    /// `keeps_suffix` is true. `durable` is the position that counts as durable until the batch of this change is.
+    /// `keeps_suffix` is true. Until the installation itself is on disk, only the log up to `durable` counts as
+    /// durable.
     pub(super) fn install(&mut self, base: LogId, base_time: ClusterTime, keeps_suffix: bool, durable: Index) {
         self.entries.retain(|entry| keeps_suffix && entry.id.index > base.index);
         (self.base, self.base_time, self.durable) = (base, base_time, durable);

@@ -184,7 +184,8 @@ impl Message {
         }
     }
 
-    /// Returns true if this message is small and useless when late. It then travels in the control class.
+    /// Returns true if this message is small and useless when late. Links then send it in the message class for control
+    /// traffic, and not with the log entries.
     #[must_use]
     pub fn is_control(&self) -> bool {
         !matches!(self, Self::Append(append) if !append.entries.is_empty())

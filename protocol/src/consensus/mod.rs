@@ -90,24 +90,30 @@ pub struct Config {
 pub struct Consensus {
     node: NodeId,
     profile: Profile,
+    /// The state of the random number generator.
     random: u64,
     now: Nanos,
 
-    // Durable data. Some of it may still be in a batch on its way to the disk.
+    // Durable data. Some of it may still be in a batch that the disk has not confirmed.
+    /// The epoch and the vote.
     hard: HardState,
     log: Log,
     /// The configurations in the log, each with the index where it begins. The last one is in force (C1). Empty before
     /// the genesis.
     confs: Vec<(Index, ConfState)>,
+    /// The number of the last batch that was created.
     seq: u64,
+    /// The number of the last batch that is durable.
     durable_seq: u64,
     /// The number of the last batch that changed the epoch or the vote.
     hard_seq: u64,
+    /// The batches that are not durable yet, oldest first.
     pending: VecDeque<PendingBatch>,
     /// The size of the commands in these batches, in bytes.
     unsaved: usize,
     /// The position of this step's batch in the caller's effects. `None` between steps.
     open: Option<usize>,
+    /// The commit index that was last written to a batch, as a hint for the next start.
     hinted: Index,
 
     commit: LogId,
@@ -138,6 +144,7 @@ pub struct Consensus {
     election_grace: Duration,
     /// The index of a configuration in which this node has no place, according to a leader (C6).
     excluded_at: Index,
+    /// The responses in the current election or pre-vote. True means that the voter has granted its vote.
     votes: Vec<(NodeId, bool)>,
     /// The epoch and the index that the last entry of a log must both reach. Only such a log can hold the entries that
     /// a leader has called committed and that this node lacks. Zero if there are none (E10).
@@ -150,12 +157,15 @@ pub struct Consensus {
 
     // Used only on a leader, except `is_leaving`.
     elected_at: Nanos,
+    /// The cluster time at `elected_at`.
     time_base: ClusterTime,
+    /// The index of the empty entry with which this leader has begun its epoch.
     noop: Index,
     peers: Vec<FollowerProgress>,
     heartbeat_due: Nanos,
     /// The time at which the leader reports the commit index to followers that have not received it with an append.
     tell_at: Nanos,
+    /// The size of the commands of this epoch that are not committed yet, in bytes.
     uncommitted: usize,
     health: LeaderHealth,
     transfer: Option<LeadershipTransfer>,
@@ -173,7 +183,9 @@ pub struct Consensus {
     /// The start of the last round of heartbeats for reads.
     read_round: Nanos,
 
+    /// The role, the epoch and the leader that were last reported to the caller.
     told_role: (Role, Epoch, Option<NodeId>),
+    /// The lease that was last reported to the caller.
     told_authority: Option<MasterAuthority>,
 }
 

@@ -1,4 +1,6 @@
 //! Deliberate bugs in the consensus core, which the simulator and the model checker must find.
+//!
+//! A test switches one bug on, and the code asks for it with `is_on`. Without the feature `mutants`, all bugs are off.
 
 #[cfg(feature = "mutants")]
 use crate::durable::ConfState;
@@ -91,7 +93,7 @@ pub(super) fn is_on_for_votes() -> bool {
 
 #[cfg(feature = "mutants")]
 impl super::Consensus {
-    /// Returns the configuration as this core counts it, with the effect of its bug.
+    /// Returns the configuration by which this core counts quorums: `conf`, distorted by the bug that is switched on.
     pub(super) fn bent(&self, conf: &ConfState) -> ConfState {
         let mut bent = conf.clone();
         if is_on(Bug::NewHalfDecides) {
@@ -103,7 +105,8 @@ impl super::Consensus {
         bent
     }
 
-    /// Returns the configuration that this core enters, with the effect of its bug.
+    /// Returns the configuration that this core enters. With `ChangesTooEarly`, a change of one voter skips the joint
+    /// configuration.
     pub(super) fn unjoined(&self, joint: ConfState) -> ConfState {
         let only = |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
         let moved = only(&joint.voters, &joint.outgoing) + only(&joint.outgoing, &joint.voters);

@@ -27,7 +27,8 @@ pub(super) struct FollowerProgress {
     pub(super) pace: ReplicationMode,
     /// The latest send time of a message that it has answered in this epoch. Zero if there is none.
     pub(super) acked: Nanos,
-    /// The promise in that response, at most the leader's own election timeout.
+    /// The promise in that response: the time for which the follower helps no other node to be elected. It is at most
+    /// the leader's own election timeout.
     pub(super) promise: Duration,
     /// The time at which it last acknowledged new entries, or began to lack entries that are on the leader's disk.
     /// Without meaning while it lacks none.
@@ -38,6 +39,7 @@ pub(super) struct FollowerProgress {
     pub(super) is_eager_for_commits: bool,
     /// The appends in flight, oldest first.
     flight: VecDeque<InFlight>,
+    /// The total size of these appends, in bytes.
     bytes: usize,
 }
 
@@ -139,6 +141,7 @@ impl FollowerProgress {
     /// heartbeat is not enough: it proves that the entries before the probe match, but not that the follower takes new
     /// ones.
     pub(super) fn note_matched(&mut self, index: Index, base: Index, now: Nanos) {
+        // Verified: the entry before the probe matches. Taken: the follower also has the probe's first entry.
         let (is_verified, is_taken) = (index.next() >= self.next, index >= self.next);
         if index > self.matched {
             (self.matched, self.took) = (index, now);

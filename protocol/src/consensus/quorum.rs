@@ -5,8 +5,9 @@
 //! * A decision needs a majority in every voter set: in `voters`, and in `outgoing` if that is not empty.
 //! * An empty set of voters decides nothing.
 //!
-//! The values are sorted again each time, on the stack. Incremental algorithms for this were wrong elsewhere
-//! (openraft#1802), and nine values are sorted in a few nanoseconds.
+//! To find the value that a majority has reached, such as the commit index, the voters' values are sorted again each
+//! time, on the stack. Incremental algorithms for this were wrong elsewhere (openraft#1802), and nine values are sorted
+//! in a few nanoseconds.
 
 use crate::durable::ConfState;
 use crate::types::NodeId;
@@ -30,6 +31,7 @@ pub(super) fn reached(conf: &ConfState, value: impl Fn(NodeId) -> u64) -> u64 {
 
 /// Returns the state of an election or pre-vote. `vote` returns the response of a voter, if there is one.
 pub(super) fn tally(conf: &ConfState, vote: impl Fn(NodeId) -> Option<bool>) -> VoteTally {
+    // Each voter counts as 1 or 0, so `reached` returns 1 exactly if the condition holds for a quorum.
     let granted = reached(conf, |node| u64::from(vote(node) == Some(true)));
     let possible = reached(conf, |node| u64::from(vote(node) != Some(false)));
     match (granted, possible) {
@@ -72,7 +74,7 @@ fn reached_by(set: &[NodeId], value: &impl Fn(NodeId) -> u64) -> u64 {
         *slot = value(*node);
     }
     values.sort_unstable();
-    // Of n ascending values, a majority is equal to or greater than the one before the middle.
+    // Of n ascending values, a majority is equal to or greater than the one at index (n - 1) / 2.
     if values.is_empty() { 0 } else { values[(values.len() - 1) / 2] }
 }
 

@@ -1,7 +1,8 @@
 //! Snapshots and the log: the removal of old entries, and the installation of a snapshot on a follower that needs them.
 //!
 //! The consensus core handles only the description of a snapshot, [`SnapMeta`]. The image of the state travels between
-//! replicas in other messages, chunk by chunk. The caller tells the core when an image is staged.
+//! replicas in other messages, chunk by chunk. The caller tells the core when an image is *staged*: completely
+//! received, but not installed yet. The *base* of the log is the entry before the first one that it still holds.
 //!
 //! # Invariants
 //!
@@ -31,7 +32,7 @@ pub(super) struct Installing {
 }
 
 impl Installing {
-    /// Renumbers the batch after [`Consensus::forget_steps`].
+    /// Renumbers the batch for the model checker, after [`Consensus::forget_steps`].
     #[cfg(feature = "mutants")]
     pub(super) fn count_from(&mut self, seq: u64) {
         self.seq -= seq;

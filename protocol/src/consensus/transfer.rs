@@ -15,7 +15,8 @@
 //! * The leader neither uses nor shows a lease after step 1, even if the transfer fails.
 //! * The target is a voter of the latest configuration and holds the whole log.
 //! * One transfer is in progress at a time. The next one starts only when the master has answered the previous one.
-//! * A transfer ends with a new leader, or with the old one after one election timeout. Slow disks get up to four.
+//! * A transfer ends with a new leader, or with the old one after one election timeout. If commits are slow, the limit
+//!   grows to at most four election timeouts.
 
 use std::time::Duration;
 

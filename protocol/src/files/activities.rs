@@ -1,6 +1,9 @@
 //! The running activities of a node. An activity is a stack of [procedures](super::procedures), of which the top one
 //! waits for one thing: a response, a time, or a group of transfers.
 //!
+//! For example, a sweep of the disk is an activity. Its procedure calls another one for each page of files, and
+//! continues with that one's result, like a function call. A transfer of a file runs as an activity of its own.
+//!
 //! # Invariants
 //!
 //! * A waiting activity is stored under a number that is used only once. So a late response to an abandoned request
@@ -18,13 +21,15 @@ use crate::Nanos;
 /// The reason for which an activity runs. It decides what happens with the activity's result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileActivity {
+    /// Periodic work, which the timetable has started.
     Routine(Routine),
+    /// A pass over all files that was ordered, for example the hand-over before a shutdown.
     Pass(MaintenancePass),
     /// A call that gets the result as its reply.
     Call(CallId),
     /// The copying of new files. Its call may get its reply earlier.
     NewFiles(CallId),
-    /// The search for a staying voter at the end of a shutdown.
+    /// The search, at the end of a shutdown, for a voter that stays in the cluster and can take this node's files.
     LastProbe,
     Transfer(FileId),
 }

@@ -1,4 +1,8 @@
 //! The inputs and effects of [`FileReplica`](super::FileReplica).
+//!
+//! The *driver* is the code that performs the I/O for this state machine. The *store* is the shared directory or bucket
+//! for outputs. A file's *partner* is its second place: another node, or the store. A *pass* is a run over all files of
+//! a node, for example to hand them over, and a *sweep* is the periodic check which files are still needed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -125,7 +129,7 @@ pub enum Request {
     Sync(Vec<FileId>),
     /// Writes the end of an attempt's log to a file of its own: `Hashes`, with that file.
     KeepLog(Attempt),
-    /// Asks if the replicated log lacks its reserve of disk space: `Answer`.
+    /// Asks if the disk has less free space than is reserved for the replicated log: `Answer`.
     IsDiskShort,
     /// Asks if the disk has any output, log or history: `Answer`.
     HasAnyData,
@@ -137,7 +141,7 @@ pub enum Request {
     Erase {
         /// All erased tasks.
         tasks: TaskSet,
-        /// The time of the cluster, which is the only clock for the history of a former voter.
+        /// The cluster time. A former voter applies no log entries, so its history learns the time only from this.
         time: ClusterTime,
         /// True if all outputs and logs of these tasks shall be deleted, too.
         includes_files: bool,
@@ -301,7 +305,8 @@ pub enum StoreStatus {
     Working,
 }
 
-/// One process of a node. A partner is a process, because a restart may lose a copy that was not synced.
+/// One process of a node. A file's partner is a process and not a node, because a restart may lose a copy that was not
+/// synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PeerProcess {
     /// The node.

@@ -1,4 +1,9 @@
-//! The ledger: the files that a node must keep, each with its partner. It is only in memory, and the sweeps rebuild it.
+//! The ledger: the files that a node must keep, each with its partner. It is only in memory, and the periodic sweeps of
+//! the disk rebuild it.
+//!
+//! A file's *partner* is its second place: a process of another node, or the shared store. A *retry* is the next
+//! attempt to find a partner, or to put the file into the store. The `Intent` says how good a partner must be: for
+//! `Pair`, it only has to have the file. For `Leave`, it must have the file durably, because this node is leaving.
 //!
 //! # Invariants
 //!
@@ -40,6 +45,7 @@ struct LedgerEntry {
 }
 
 struct ScheduledRetry {
+    /// The time at which the first retry was scheduled.
     since: Nanos,
     due: Nanos,
     failures: u32,
@@ -54,7 +60,8 @@ impl Ledger {
         }
     }
 
-    /// Adds a file that the result of its task names. If another node has claimed other content, the result is right.
+    /// Adds a file that the result of its task names. If the ledger has another length or hash for it, which another
+    /// node has reported, the result takes precedence.
     pub(super) fn enter_from_result(&mut self, file: FileRef, now: Nanos) {
         if self.file(file.id) != Some(file) {
             self.release(file.id);

@@ -11,16 +11,16 @@
 //! node leaves, what may be evicted or deleted, and what is lost. It never sees the bytes of a file. It emits a
 //! [`Request`] for each disk operation, transfer and read of the cluster, and gets a [`Response`] as an input.
 //!
-//! The work is divided into activities, such as a sweep or the transfer of one file. Each activity runs a short
-//! procedure, which waits for one response at a time. All activities share the *ledger*, which lists the needed files
-//! with their partners.
+//! The work is divided into activities, such as the transfer of one file, or a *sweep*, the periodic check which files
+//! are still needed. Each activity runs a short procedure, which waits for one response at a time. All activities share
+//! the *ledger*, which lists the needed files with their partners.
 //!
 //! The rules are O1 to O6 and O9 in `docs/internals/rules.md`.
 //!
 //! # Invariants
 //!
-//! * No file is sent or moved until the cluster version has the exchange of files, because the previous release may
-//!   return to the data directory.
+//! * No file is sent or moved until the cluster version supports the exchange of files. Until then, the node may be
+//!   downgraded to the previous release, which must still find its files.
 //! * Each call gets exactly one [`Effect::Reply`], provided that each request gets a response.
 
 mod activities;
@@ -55,8 +55,10 @@ use crate::{Nanos, NodeId, TaskId};
 
 /// The files of one node, and their copies at other places.
 pub struct FileReplica {
+    /// The state that all activities share, such as the ledger.
     knowledge: Knowledge,
     activities: FileActivities,
+    /// The times of the periodic activities.
     timetable: Timetable,
     /// The calls that wait for the copies of new files.
     awaited_copies: BTreeMap<CallId, StallCheck>,
@@ -203,7 +205,8 @@ impl FileReplica {
         });
     }
 
-    /// The last hand-over begins after the files of all ended attempts are known, so that it covers them.
+    /// Moves a shutdown to its next stage. The last hand-over of files begins only after the files of all ended
+    /// attempts are known, so that it covers them.
     fn advance_shutdown(&mut self, effects: &mut Vec<Effect>) {
         let is_busy = self.shutdown.is_some() && self.has_new_files();
         let hand_overs = self.knowledge.passes.get_mut(MaintenancePass::HandOver);
@@ -314,7 +317,8 @@ impl FileReplica {
         self.knowledge.suspects.is_confirmed(task)
     }
 
-    /// Returns true if the other voters have for long not seen the files that this node has put into its store.
+    /// Returns true if this node's store is probably not shared: for a long time, the other voters have not seen the
+    /// files that this node has put there.
     #[must_use]
     pub fn is_store_unshared(&self, now: Nanos) -> bool {
         self.knowledge.unseen_since.is_some_and(|since| now.since(since) >= UNSHARED_AFTER)

@@ -1,4 +1,8 @@
-//! The passes that other nodes order and then poll. A random number, the *round*, names each order.
+//! The bookkeeping of maintenance passes. A pass is a run over all files of this node, which repairs their copies,
+//! hands them over, or removes the files of erased tasks.
+//!
+//! Another node orders a pass, and then polls for its result with the same request. A random number, the *round*, names
+//! each order, so that a poll does not order another pass.
 //!
 //! # Invariants
 //!
@@ -19,6 +23,8 @@ pub(super) struct Passes([PassSeries; MaintenancePass::ALL.len()]);
 pub(super) struct PassSeries {
     /// The most recent rounds, each with the number of the pass that serves it.
     rounds: VecDeque<(u64, u64)>,
+    /// This field and the next two are the numbers of the last pass that was ordered, that has begun, and that has
+    /// ended.
     ordered: u64,
     begun: u64,
     ended: u64,
@@ -65,6 +71,7 @@ impl PassSeries {
         self.progress = Backlog { files, bytes, ..Backlog::default() };
     }
 
+    /// Ends the running pass. `obstacle` is the reason why it could not finish its work, if any.
     pub(super) fn end(&mut self, obstacle: Option<String>) {
         (self.ended, self.result) = (self.begun, Backlog { obstacle, ..self.progress });
     }

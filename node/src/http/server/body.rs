@@ -1,8 +1,9 @@
-//! Request bodies. An incomplete body is refused with the reason. JSON is accepted in every encoding that text editors
-//! write.
+//! Reads and parses request bodies, and the header `Idempotency-Key`. An incomplete body is refused with the reason.
+//! JSON is accepted in every text encoding that editors write, such as UTF-16.
 //!
 //! JSON takes many times its size when it is built in memory. So a route whose request has a list or a map calls
-//! [`counted`] first, with its entry in `shapes`.
+//! [`counted`] before it parses the body. That function compares the number of entries with the limits that the module
+//! `shapes` declares for the request.
 
 mod completion;
 mod long_texts;
@@ -79,7 +80,7 @@ fn header_text(value: &[u8]) -> String {
     }
 }
 
-/// The greatest size of an import, in bytes. It is enough for the largest znode in base64.
+/// The greatest size of a request that imports a tree of keys, in bytes. It is enough for the largest znode in base64.
 const IMPORT_MAX: usize = protocol::wire::MAX_TREE_VALUE / 2 * 3;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The steps that every request passes before and after its handler, in their order.
 //!
-//! They are functions around the router. As layers of tower, each would be cloned and boxed for each request, which
-//! costs more than most handlers. The request is boxed, because the future of each step holds it.
+//! The steps are middleware, written as plain functions around the router. As layers of the crate `tower`, each would
+//! be cloned and boxed for each request, which costs more than most handlers. The request is boxed, because the future
+//! of each step holds it and would otherwise grow by its size.
 
 use std::sync::Arc;
 
@@ -22,7 +23,7 @@ pub(crate) struct Entrance {
     pub(crate) router: HttpRouter,
     pub(crate) state: HttpState,
     pub(crate) admission: ClientAdmission,
-    /// True if only requests for a loopback host are served.
+    /// True if only requests whose header `Host` names a loopback host are served.
     pub(crate) is_guarded: bool,
 }
 
@@ -44,7 +45,7 @@ impl Entrance {
     }
 }
 
-/// The steps that follow one step, and the handler.
+/// The rest of the chain, as one step sees it: all later steps, and then the handler.
 pub(crate) trait NextLayer: Send {
     /// Passes the request on, and returns the response.
     fn run(self, request: Box<Request>) -> impl Future<Output = Response> + Send;

@@ -21,7 +21,9 @@ impl HttpState {
     pub(crate) fn client(&self, headers: &HeaderMap) -> Client {
         let asked = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         let timeout = asked.map_or(TIMEOUT, Duration::from_millis).min(TIMEOUT_MAX);
+        // If the request comes from a running attempt, the client names that attempt as the parent of its tasks.
         let slot = Slot::default().held_by(parent::of_headers(headers));
+        // `limited` checks the permissions of the request, and the witness writes calls to the audit log.
         let client =
             admission::limited(self.node.client()).timeout(timeout).lending(slot).witnessed_by(auditing::witness);
         if stale::is_requested(headers) { client.stale() } else { client }
@@ -31,12 +33,12 @@ impl HttpState {
     pub(crate) async fn answer<T>(&self, call: impl IntoFuture<Output = Result<T, Error>>) -> Result<T, Diagnostic> {
         match call.await {
             Ok(answer) => Ok(answer),
-            Err(error) => Err(self.explained(error).await),
+            Err(error) => Err(self.explain_error(error).await),
         }
     }
 
     /// Explains an error. This part of [`Self::answer`] is compiled once, and not for each of its callers.
-    fn explained(&self, error: Error) -> BoxFuture<'_, Diagnostic> {
+    fn explain_error(&self, error: Error) -> BoxFuture<'_, Diagnostic> {
         Box::pin(async move {
             match error {
                 Error::NoQuorum { maybe_applied, waited, .. } => {

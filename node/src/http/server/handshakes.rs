@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * A handshake has [`TIMEOUT`]. If there are too many at the same time, the oldest one is ended. So silent
-//!   connections cannot keep other clients out.
+//! * A handshake must finish within [`TIMEOUT`]. If there are too many at the same time, the oldest one is ended. So
+//!   silent connections cannot keep other clients out.
 //! * A client that sends plain HTTP gets a response that it can read.
 
 use std::collections::VecDeque;
@@ -25,7 +25,8 @@ pub(crate) struct TlsHandshakes {
     https: Arc<HttpsServer>,
     /// Maximum number of concurrent handshakes.
     max: usize,
-    /// The handshakes in progress, oldest first. The signal ends one.
+    /// The handshakes in progress, oldest first. Notifying an entry aborts its handshake. The entry of a finished
+    /// handshake has no strong reference.
     pending: Mutex<VecDeque<Weak<Notify>>>,
 }
 

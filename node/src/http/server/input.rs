@@ -1,4 +1,4 @@
-//! Parts of requests that several subjects read in the same way: ids, small bodies and pages.
+//! Parts of requests that several groups of routes read in the same way: ids, small bodies and pages.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Body;
@@ -16,7 +16,8 @@ pub(crate) struct WantedPage {
 }
 
 impl WantedPage {
-    /// Returns the last row of a full page. For lists in which only the last page is shorter than its limit.
+    /// Returns the row after which the next page begins, or `None` if this page is not full. This suits only lists in
+    /// which every page but the last one is full.
     pub(crate) fn continues_after<'a, T>(&self, rows: &'a [T]) -> Option<&'a T> {
         rows.get(self.limit as usize - 1)
     }

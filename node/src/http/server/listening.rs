@@ -7,14 +7,15 @@
 //!
 //! # Invariants
 //!
-//! * At most [`ConnectionLimits::connections`] and [`ConnectionLimits::reserve`] connections are open. A further one
+//! * At most [`ConnectionLimits::connections`] plus [`ConnectionLimits::reserve`] connections are open. A further one
 //!   gets an error and is closed immediately.
 //! * Connections take only a part of the node's file descriptors ([`open_files::for_http`]). The others are for links,
 //!   disk and commands.
 //! * At least a quarter of the connections is not used by streams.
 //! * A new or idle connection is closed if the complete head of a request does not arrive within
 //!   [`ConnectionLimits::head`]. Responses have no such limit. Each route limits its streams and long waits.
-//! * Clients without a valid token get fewer HTTPS connections, for a shorter time: see `newcomers`.
+//! * A *newcomer*, a connection whose client has not shown a valid token yet, has a shorter time limit with HTTPS, and
+//!   each address may have only some of them: see `newcomers`.
 //! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
 //! * Open connections do not keep the node alive. When it stops, responses in progress have [`SHUTDOWN_GRACE`] to
 //!   finish.
@@ -120,6 +121,7 @@ pub(crate) async fn serve(
             Some(_) = served.connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
+                    // `count` is the number of newcomers from this address. Beyond their limit, they use the reserve.
                     let (connection, count) = newcomers.add(from);
                     if count > most_newcomers {
                         warnings.log(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
@@ -152,7 +154,7 @@ pub(crate) async fn serve(
             }
         }
     }
-    // The kernel resets the connections that are still in the queue of a closed listener.
+    // The kernel would reset the connections that are still queued when the listener closes, so accept them first.
     if let Ok(listener) = listener.into_std() {
         while let Ok((stream, from)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
@@ -235,7 +237,8 @@ where
         ended
     } else {
         Pin::new(&mut connection).graceful_shutdown();
-        // An idle connection ends immediately. So does one whose last response is still in the buffer.
+        // Hyper reports the end immediately for an idle connection, but also if the last response is still in its
+        // buffer. Only `is_flushed` tells the two apart, and only the idle connection gets the refusal.
         match poll_fn(|cx| connection.poll_without_shutdown(cx)).now_or_never() {
             Some(Ok(())) if is_flushed.load(Ordering::Relaxed) => {
                 return refuse_late_request(connection.into_parts().io.into_inner()).await;

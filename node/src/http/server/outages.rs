@@ -1,9 +1,9 @@
 //! Outages end the streams and long polls of a node, so that their clients can turn to another node.
 //!
 //! A client cannot tell a quiet cluster from a node that is cut off. So while any request waits, the node checks that
-//! it hears the master. If it does not, it tries a linearizable read, which any other node may serve. If that read
-//! fails too, all waits end with the error `no-quorum`. A node that has lost only its link to the master therefore
-//! keeps serving its clients, through another voter.
+//! it has recently heard from the master. If it has not, it tries a linearizable read, which may go through any other
+//! node. If that read fails too, all waits end with the error `no-quorum`. A node that has lost only its link to the
+//! master therefore keeps serving its clients, through another voter.
 //!
 //! Requests with `?stale` have asked for the node's own state, and keep waiting.
 
@@ -65,9 +65,11 @@ pub(crate) async fn detect(state: HttpState) {
     let client = client.timeout(timeout);
     loop {
         tokio::time::sleep(CHECK_EVERY).await;
+        // The channel is closed while it has no receiver, which means that no request is waiting.
         if state.outages.0.is_closed() || state.node.status().await.is_some_and(|status| status.master_fresh) {
             continue;
         }
+        // The key does not matter. The read only tests for a quorum.
         if let Err(Error::NoQuorum { waited, .. }) = client.read(Query::Get(String::new())).await {
             state.outages.0.send_replace(Some(state.no_quorum(waited).await));
         }

@@ -27,13 +27,13 @@ pub(crate) struct HttpRouter(matchit::Router<Vec<RouteTarget>>);
 /// One method of one path, with its handler.
 pub(super) struct RouteTarget {
     pub(super) method: &'static Method,
-    /// The kind of primitive, if the route has a path for each kind.
+    /// The kind of coordination primitive, such as a lock, if the route has a separate path for each kind.
     pub(super) kind: Option<RightKind>,
     pub(super) has_body: bool,
     pub(super) handler: Handler,
 }
 
-/// A handler without its types.
+/// A type-erased handler. It parses the parameters and the body of its endpoint itself.
 pub(super) type Handler = Arc<dyn Fn(RoutedRequest<'_>) -> HandlerFuture + Send + Sync>;
 
 /// The future of a handler, or the error for invalid parameters.
@@ -74,7 +74,8 @@ impl HttpRouter {
         let Some(target) = found.value.iter().find(|target| target.serves(method)) else {
             return Ok(not_allowed(method, path, found.value));
         };
-        // A watch of keys reports another cluster as a gap, and continues.
+        // A request that names another cluster's id is rejected. Reads of keys are exempt, because a watch instead
+        // reports the change of cluster as a gap in its events, and continues.
         if !(method.is_safe() && path.starts_with("/v1/kv")) {
             state.check_cluster_id(&headers).await?;
         }
@@ -83,7 +84,8 @@ impl HttpRouter {
         let answer =
             (target.handler)(RoutedRequest { state: state.clone(), headers, kind: target.kind, names, query, body })?;
         let mut response = answer.await?;
-        // A watch may begin at the revision of a list.
+        // A client may start a watch at the revision of a list of keys. A revision is valid only in its own cluster, so
+        // the list carries the cluster's id.
         if method.is_safe()
             && path == "/v1/kv"
             && let Entry::Vacant(entry) = response.headers_mut().entry(CLUSTER_ID)

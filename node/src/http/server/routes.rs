@@ -40,7 +40,8 @@ impl Routes {
     ) where
         F: Future<Output = Answer<R>> + Send + 'static,
     {
-        // Only this closure is compiled for each endpoint.
+        // This function is compiled once for each endpoint, so all work but this closure is in the non-generic
+        // `insert`.
         let handler =
             move |RoutedRequest { state, headers, kind, names, query, body }: RoutedRequest<'_>| -> HandlerFuture {
                 let path = P::read(kind, &mut names.iter().map(|name| &**name));
@@ -51,7 +52,8 @@ impl Routes {
         self.insert(endpoint.route, I::HAS_BODY, Arc::new(handler));
     }
 
-    /// Adds the error for a path that has a name and then an unknown verb.
+    /// Adds a fallback for a path such as `/v1/kinds/{kind}/{verb}`, which responds with `error` if no endpoint has the
+    /// last segment, the verb.
     pub(crate) fn refuse_verbs(&mut self, path: &str, error: fn(name: &str, verb: &str) -> Diagnostic) {
         let handler: Handler =
             Arc::new(move |call: RoutedRequest<'_>| -> HandlerFuture { Err(error(&call.names[0], &call.names[1])) });

@@ -3,6 +3,9 @@
 //! A node has one if the operator names its path, or if its port needs HTTPS or tokens. Both users can read the secret
 //! of such a node, so the socket gives them no new power.
 //!
+//! If the port needs HTTPS or tokens, the node also serves a *signpost*: a second socket, named after the port, that
+//! tells commands on this machine the path of the first one.
+//!
 //! # Invariants
 //!
 //! * The kernel reports the user of each client, so the file mode of the socket does not matter.
@@ -38,8 +41,8 @@ pub(crate) struct Socket {
 struct SocketFile(PathBuf);
 
 impl Socket {
-    /// Creates the socket of a node with these settings, if it has one. Only a socket that the operator has asked for
-    /// must succeed.
+    /// Creates the socket of a node with these settings, if it has one. A failure is an error only if the operator has
+    /// named the path. For the default socket, it is a warning.
     pub(crate) fn from_settings(settings: &HttpSettings) -> Result<Option<Self>, Diagnostic> {
         let Some(path) = settings.socket_path() else { return Ok(None) };
         let mut socket = match Self::bind(path) {
@@ -105,7 +108,8 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve HTTP on a Unix socket"),
     };
-    // Another node may use the path as soon as this one does not listen, so the file is removed before.
+    // Another node may take the path as soon as this one stops listening, so the file must be removed first. Locals are
+    // dropped in reverse order, so this binding is dropped before `listener`.
     let _file = file;
     let semaphore = Arc::new(Semaphore::new(CONNECTIONS));
     let mut connections = JoinSet::new();

@@ -25,7 +25,8 @@ pub(crate) fn is_requested(headers: &HeaderMap) -> bool {
     headers.contains_key(STALE)
 }
 
-/// Returns true if the parameter is set in this URL. The steps before [`answer`] use this.
+/// Returns true if the parameter is set in this URL. Middleware that runs before [`answer`] uses this, because the
+/// header is not set yet.
 pub(crate) fn is_requested_by(uri: &Uri) -> bool {
     without_flag(uri).is_some_and(|(_, is_set)| is_set)
 }
@@ -33,6 +34,7 @@ pub(crate) fn is_requested_by(uri: &Uri) -> bool {
 /// Removes `stale` from the query of a read request, and marks the response. At a node that `is_read_only`, every read
 /// is treated like this, and every write is refused.
 pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: impl NextLayer) -> Response {
+    // Only this function may set the header, not the client.
     request.headers_mut().remove(STALE);
     let is_read = request.method().is_safe();
     if is_read_only && !is_read {

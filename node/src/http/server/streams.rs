@@ -58,6 +58,7 @@ impl StreamPermit {
     pub(crate) fn respond(self, events: impl Stream<Item = Event> + Send + 'static) -> Response {
         let Self { permit, stopping } = self;
         let events = events.map(move |event| {
+            // Moves the permit into the stream, so that it is released only when the stream is dropped.
             let _held = &permit;
             Ok::<_, Infallible>(event)
         });

@@ -22,6 +22,7 @@ use super::entrance::NextLayer;
 /// Returns an error if the body of a request stalls for `limit`, or if its response takes that long.
 pub(super) async fn bounded(limit: Duration, mut request: Box<Request>, next: impl NextLayer) -> Response {
     let (begin, is_read) = (Instant::now(), request.method().is_safe());
+    // A body of at most `RATE_MIN` bytes would gain at most a second, so it is not tracked.
     let is_large = request.body().size_hint().upper().is_none_or(|size| size > RATE_MIN);
     let gained_ms = is_large.then(|| track_upload(request.body_mut(), begin));
     let mut answer = std::pin::pin!(next.run(request));

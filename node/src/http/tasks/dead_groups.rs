@@ -31,11 +31,12 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQue
     let mut wanted = DeadTasks { kind: query.kind, since: query.since, after, before: None, lost: true };
     let mut groups = DeadTaskGroups::default();
     for _ in 0..PAGES_MAX {
-        // With a time limit of zero, the search reads one page. More would not fit into memory if the tasks have large
-        // outputs.
+        // With a time limit of zero, the search reads one page. Several pages might not fit into memory if the tasks
+        // have large outputs.
         let page = state.answer(find(&client, &wanted, PAGE, Duration::ZERO)).await?;
         page.tasks.into_iter().for_each(|task| groups.add(task));
         wanted.after = page.next;
+        // The search stops early, so that the response arrives before the client gives up.
         if page.next.is_none() || begin.elapsed() >= client.call_timeout() / 4 {
             break;
         }
@@ -64,7 +65,8 @@ impl DeadTaskGroups {
         group.ended_ms = group.ended_ms.max(ended.0);
     }
 
-    /// Sets [`DeadGroup::needs_others`]. A task that has had an attempt waits for no other one.
+    /// Sets [`DeadGroup::needs_others`]. It is true if the newest task of a group died with `unmet` dependencies: tasks
+    /// for which it was still waiting. Only a task that never started can have such dependencies.
     async fn read_needs(&mut self, client: &Client) -> Result<(), Error> {
         let (groups, tasks): (Vec<_>, Vec<_>) =
             self.0.values_mut().filter_map(|(group, task)| Some((group, (*task)?))).unzip();

@@ -31,9 +31,10 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     let wanted = wanted_tasks(body)?;
     let changes = wanted.changes.clone().unwrap_or_default().with_resources(wanted.resources.clone())?;
     let SelectedTasks { tasks, next, before, choice } = select_tasks(&state, &client, &wanted).await?;
+    // A search skips the tasks that the client could not submit again, so that they do not fail the whole request.
     let dead = if choice == ReplayChoice::Found {
         let found = state.answer(client.describe(&tasks)).await?;
-        found.into_iter().flatten().filter(|found| !has_foreign_part(&found.definition)).collect()
+        found.into_iter().flatten().filter(|found| !uses_forbidden_names(&found.definition)).collect()
     } else {
         state.answer(replays::describe_dead(&client, &tasks)).await?
     };
@@ -55,6 +56,8 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
     let mut new = Vec::new();
     for (task, key) in keys {
         let id = task.to_string();
+        // `need` is the task because of which this one was not replayed: a dependency without a result, its parent,
+        // a rival (an unfinished task with the same idempotency key), or the task itself.
         let left_out =
             |need: TaskId| LeftOutTask { id: task.to_string(), needs: need.to_string(), ..Default::default() };
         match results[&task] {
@@ -76,6 +79,7 @@ async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedD
             _ => answer.left_out.push(left_out(task)),
         }
     }
+    // The client's next request must end before the first new task. Otherwise it could find the replays themselves.
     let before = before.into_iter().chain(new).min().filter(|_| next.is_some());
     Ok(ReplayedTasks { next, before: before.map(|task| task.to_string()), ..answer })
 }
@@ -119,8 +123,9 @@ struct SelectedTasks {
     tasks: Vec<TaskId>,
     /// The value of `after` for the next request, if there may be more.
     next: Option<String>,
-    /// The end of the range that the request names.
+    /// The exclusive upper bound on the ids, if the request has one.
     before: Option<TaskId>,
+    /// The way in which the tasks were selected: one id (`Named`), several ids (`Listed`), or a search (`Found`).
     choice: ReplayChoice,
 }
 
@@ -162,7 +167,8 @@ async fn select_tasks(
 
 /// Returns true if the client may submit tasks of this task's type, but may not use its limits, its hook, or the
 /// schedule or the job whose hook it is.
-fn has_foreign_part(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> bool {
+fn uses_forbidden_names(TaskDefinition { spec, plan, options, .. }: &TaskDefinition) -> bool {
+    // The permissions are tested with a dummy submission that has only the type, the limits and the hook.
     let mut parts = TaskDefinition::from(TaskSpec::new(&spec.kind, ""));
     (parts.plan.limits, parts.options.on_failure) = (plan.limits.clone(), options.on_failure.clone());
     let mut owners = options.hook_for.iter().flat_map(|notice| notice.schedule.iter().chain(&notice.job));

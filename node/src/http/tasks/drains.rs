@@ -37,6 +37,8 @@ async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQue
         // A stopping node responds immediately, so that the client can continue at another node.
         () = state.stopping.cancelled() => state.answer(client.drain_worker(found.node, Duration::ZERO)).await?,
     };
+    // The response counts the output files that the node still stores. Once its attempts have ended, the node is
+    // also asked to hand these files over to other nodes. The random number identifies this round of the hand-over.
     let stored_outputs = if running == 0 {
         state.ask_to_hand_over(found.node, rand::random()).await.ok().map(|backlog| backlog.files)
     } else {
@@ -102,6 +104,7 @@ impl HttpState {
         if let Ok(StateAnswer::Roster(view)) = client.read_stale(Query::Roster).await {
             nodes.retain(|node| !view.roster.removed.contains(node));
         }
+        // An absent node counts as replaced if a running node has its name.
         let (running, absent): (Vec<_>, Vec<_>) =
             members.iter().partition(|member| matches!(member.presence, Presence::Alive | Presence::Suspect));
         let names = BTreeSet::from_iter(running.iter().map(|member| &member.name));

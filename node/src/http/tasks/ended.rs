@@ -47,14 +47,15 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     }
     tokio::select! {
         first = tasks.next() => first.into_iter().try_for_each(|(id, task)| found.add(id, task))?,
-        // Without a response, the cluster may have no quorum. This query finds out.
+        // No task has ended, or the cluster has no quorum. In the second case, this query fails.
         () = tokio::time::sleep(wait) => {
             state.answer(client.status()).await?;
         },
         why = state.outage(headers) => return Err(why),
         () = state.stopping.cancelled() => {}
     }
-    // The client asks again for all the others, which costs a query for each. So one response should report many ends.
+    // The client's next request costs one query for each task that is still unfinished. So wait a little for more tasks
+    // to end, until half of them have.
     let mut gathering =
         pin!(tokio::time::sleep((GATHER_EACH * tasks.len() as u32).min(wait.saturating_sub(begin.elapsed()))));
     while tasks.len() > ids.len() / 2 && !found.is_full() {
@@ -127,4 +128,5 @@ const OUTPUTS_MAX: usize = 4 * 1024 * 1024;
 /// query.
 const GATHER_EACH: Duration = Duration::from_micros(250);
 
+/// Time by which the query for each task outlasts the wait of the request.
 const MARGIN: Duration = Duration::from_secs(1);

@@ -35,11 +35,14 @@ fn without_quoted(mut rest: &str) -> String {
     text
 }
 
+/// Returns true if `word` is a small number that follows a word such as `code` or `HTTP`.
 fn is_code(previous: &str, word: &str) -> bool {
     let is_small_number = word.len() <= 3 && word.bytes().all(|byte| byte.is_ascii_digit());
     is_small_number && BEFORE_CODES.iter().any(|known| previous.to_ascii_lowercase().ends_with(known))
 }
 
+/// Returns true if a word probably differs between tasks, like a number, a path or an address. The name of an
+/// exception's type does not, although it may contain dots and digits.
 fn is_variable(word: &str) -> bool {
     let is_type = word.ends_with("Error") || word.ends_with("Exception");
     !is_type && word.contains(|sign: char| sign.is_ascii_digit() || "/\\@.".contains(sign))

@@ -32,7 +32,7 @@ async fn decide(
     headers: HeaderMap,
     body: Body<WantedHeldTasks>,
 ) -> Answer<DecidedTasks> {
-    // The role is checked even if no task is held.
+    // This check uses an operation without tasks, so that a client without the role is refused even if none is held.
     admission::allow_write(&Operation::DecideHeld(verdict, [].into()))?;
     let WantedHeldTasks { tasks, kind, all, after, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)?;
     let (client, mut answer) = (state.client(&headers), DecidedTasks::default());

@@ -52,6 +52,7 @@ impl KnownKinds {
             live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN_MAX).collect();
         let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
         let mut known = self.0.lock();
+        // Forgetting removes the kinds whose workers have left, and bounds the memory.
         if !is_known || known.len() > KNOWN_MAX {
             known.clear();
         }

@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * A client that may read the task may read its output.
-//! * A node holds one part or one piece per client in memory.
+//! * For each client, a node holds in memory either one *piece*, a whole response of at most `PIECE_MAX` bytes, or one
+//!   *part*, the result of one read for a longer response, which is streamed.
 //! * A response announces its length, so a client notices if it breaks off.
 
 use std::io;
@@ -34,6 +35,7 @@ async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery
     let mut reader =
         state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| naming_task(id, error))?;
     let tag = format!("\"{}\"", reader.sha256());
+    // The header `Range` counts only if the query has no parameters.
     let (size, range) = (reader.size(), range_start(&headers, &tag).filter(|_| query == OutputQuery::default()));
     if range.is_some_and(|start| start >= size) {
         return Ok((StatusCode::RANGE_NOT_SATISFIABLE, [("content-range", format!("bytes */{size}"))]).into_response());

@@ -84,7 +84,8 @@ async fn configure(
         Diagnostic::new(Code::Invalid, format!("invalid settings: {error}"))
             .hint(r#"send for example {"set": {"cron": "0 3 * * *"}, "clear": ["on_failure"]}"#)
     })?;
-    // An observer reads the schedule without its command, and would get an error about that.
+    // Checks the permission to change the schedule first; `Remove` only stands for any change. A client with the role
+    // `observer` would otherwise read the schedule without its command, and get a misleading error about that.
     admission::allow_write(&state::Operation::Schedule(state::ScheduleOperation::Remove(name.clone())))?;
     let (edit, client) = (Edit::new(&state, request).await?, state.client(&headers));
     for _ in 0..EDITS_MAX {
@@ -125,9 +126,9 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQ
     Ok(schedule)
 }
 
-/// Returns the client that reads schedules. An observer's own client gets no inputs, but the name of a crontab is
-/// stored in the input. An observer without a prefix may read all schedules, so it gets an unrestricted client, and
-/// [`answer`] leaves out the commands.
+/// Returns the client that reads schedules. A token with the role `observer` may not read inputs, but the response
+/// shows the name of the crontab from which a schedule was imported, and that name is stored in the input. An observer
+/// without a prefix may read all schedules, so it gets an unrestricted client, and [`answer`] leaves out the commands.
 fn reader(state: &HttpState, headers: &HeaderMap) -> Client {
     let observes_all = !sees_inputs() && admission::own().is_ok_and(|access| access.prefix.is_empty());
     if observes_all { state.report_reader(headers) } else { state.client(headers) }
@@ -213,7 +214,7 @@ fn unknown(field: &str, word: &str, known: &[&str]) -> Diagnostic {
         .hint(format!("use one of: {}", known.join(", ")))
 }
 
-/// Returns the response for a schedule, with its next scheduled times.
+/// Returns the response for a schedule, with its next `count` scheduled times.
 fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
     let (cron, zone, every_ms) = match &view.schedule.timing {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
@@ -285,5 +286,6 @@ const LIST_MAX: u32 = 1000;
 /// The greatest number of scheduled times in one response.
 const NEXT_MAX: u32 = 100;
 
-/// The number of times that one request reads and edits a schedule. Each conflict is the success of another client.
+/// The greatest number of times that one request tries to read, edit and replace a schedule. A try fails only if
+/// another client has changed the schedule meanwhile.
 const EDITS_MAX: usize = 32;

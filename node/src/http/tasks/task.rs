@@ -59,6 +59,7 @@ async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
+    // The idempotency key may belong to an earlier task with a different input.
     let is_other = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
     let ignored = is_other.then(|| {
         format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")
@@ -92,7 +93,7 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) 
         // A stopping node responds with the current state, so that the client can continue at another node.
         state.stopping.run_until_cancelled(state.await_change(&headers, end)).await
     };
-    // These futures are large, and most requests do not need them.
+    // These futures are boxed, because they are large and most requests do not need them.
     let (outcome, details) = match waited.transpose().map_err(|error| naming_task(id, error))? {
         Some(outcome) if outcome.view.state.is_final() => (outcome, None),
         // A wait must not fail because the details cannot be read.
@@ -118,6 +119,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
     let mut facts = state.answer(ExplanationFacts::read(&client, id)).await.map_err(|error| naming_task(id, error))?;
     let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
     facts.names.extend(members.map(|member| (member.node, member.name)));
+    // `unled` is set if the cluster has no master. This node knows the reason.
     if let Some(why) = &mut facts.unled {
         *why = state.no_quorum(client.call_timeout().min(explanation::TIMEOUT)).await.message;
     }
@@ -125,7 +127,8 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answ
 }
 
 /// Adds the output of a cancelled command if the outcome lacks it, because its node stores it only after the
-/// cancellation. The request for the task began at `begin`.
+/// cancellation. `begin` is the start of the request. If the request has waited, the task has only just ended, so this
+/// function also waits briefly for the output.
 pub(super) async fn with_output(client: &Client, mut outcome: TaskOutcome, begin: Instant) -> TaskOutcome {
     if outcome.cancelled_output.is_none() {
         outcome.cancelled_output = attached::output_of(client, &outcome.view, begin.elapsed() > NO_WAIT_MAX).await;

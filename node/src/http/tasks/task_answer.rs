@@ -15,7 +15,7 @@ use crate::cluster::node_access::NodeAccess;
 #[derive(Clone, Copy)]
 pub(super) enum Details<'a> {
     None,
-    /// Those of a row in a list.
+    /// The details that a row of a list shows.
     Row(&'a TaskDetails),
     All(&'a TaskDetails),
 }
@@ -56,7 +56,7 @@ pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
         ..Task::default()
     };
     match &view.state {
-        // The time is not known while the last attempt is being undone.
+        // The start time is not known while the undo tasks of the last attempt are running.
         TaskState::Pending { not_before: ClusterTime::NEVER } => {}
         TaskState::Pending { not_before } => task.not_before_ms = Some(not_before.0),
         TaskState::Assigned { number, fence, node, session, since } => {
@@ -89,7 +89,8 @@ pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
     task
 }
 
-/// Returns true if an attempt has ended at a step.
+/// Returns true if an attempt was suspended at a step. The history has no event for that, so such an attempt is one
+/// that was granted, has no recorded end, and is not running.
 pub(super) fn was_suspended(view: &TaskView, attempt: u32) -> bool {
     let is_live = matches!(view.state, TaskState::Assigned { number, .. } if number == attempt);
     !is_live && view.history.iter().any(|line| line.attempt == attempt && line.is_open_grant(&view.history))

@@ -1,5 +1,5 @@
-//! Adds the facts that a `TaskView` lacks to the response about a task. The *remarks* of a task are the warning about
-//! its result and the cause of its failure.
+//! Adds the facts that a `TaskView` lacks to the response about a task. They come from the task's `TaskDetails`. The
+//! fields of `api::types::Task` document their meanings.
 
 use api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskState};
 use protocol::state::{Calendar, PackedHook, PlanView, TaskDetails};
@@ -9,7 +9,8 @@ use super::hooks;
 use super::task_dates::date_of;
 use super::worker_sessions::add_runners;
 
-/// Adds the facts that lists show. The task may have changed between the reads of its view and its details.
+/// Adds the facts that lists show. The task may have changed between the reads of its view and its details, so a fact
+/// is shown only if it fits the state in the view.
 pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
     let options = &details.definition.options;
     task.summary = summary::summarize(details);

@@ -122,11 +122,13 @@ fn output_headers(attempt: Attempt, offset: u64) -> [(&'static str, String); 4] 
     ]
 }
 
-/// Returns the header for a part that lacks all the output from `asked` on, if it does.
+/// Returns the header `x-removed` if the requested output was removed.
 fn removal_header(part: &Part, view: LogView, asked: u64) -> Option<[(&'static str, &'static str); 1]> {
     is_removed(part, view, asked).then_some([(REMOVED, "true")])
 }
 
+/// Returns true if the output from the position `asked` on is not stored any more. The part is then empty and begins
+/// later. A request for a tail of zero bytes gets such a part, too, although nothing was removed.
 fn is_removed(part: &Part, view: LogView, asked: u64) -> bool {
     part.bytes.is_empty() && part.offset > asked && view.tail_bytes != Some(0)
 }
@@ -152,7 +154,7 @@ impl AttemptOutput {
             record => record?,
         };
         let attempt = attempt_of(id, task.attempts, number)?;
-        // An external worker sends its output to its present node.
+        // The log of an external worker's attempt is on the last node to which that worker was connected (`via`).
         let runners = state.answer(outside::runners(&client, id)).await?;
         let via = runners.into_iter().find(|(number, _)| *number == attempt.number).map(|(_, runner)| runner.via);
         let has_result = matches!(task.state, TaskState::Done { .. });
@@ -192,7 +194,9 @@ impl AttemptOutput {
     /// Returns the next part from this position on, as soon as there is any, or the attempt has ended, or the wait has
     /// expired.
     async fn part(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
-        // A copy has only the end of a long log. For the rest, a slow node gets all of its time.
+        // If the node that ran the attempt is slow, the copy is tried, too. But the copy of a long log has only its
+        // end. So it is used early only if it contains all the requested output. Otherwise the wait for the node
+        // continues.
         let early_copy = async {
             tokio::time::sleep(wait + SLOW_AFTER).await;
             self.copy(view, offset)
@@ -231,8 +235,8 @@ impl AttemptOutput {
     /// Reads at the node that ran the attempt.
     async fn original(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
         let (Self { state, attempt, .. }, node) = (self, self.node.clone()?);
-        // A read that does not wait is completed, because an empty response would look like the end of the output so
-        // far.
+        // A stopping node cuts a waiting read short with an empty part. It completes a read without a wait, because
+        // there an empty part would mean that no further output exists.
         let stopping = async {
             if wait.is_zero() {
                 std::future::pending::<()>().await;

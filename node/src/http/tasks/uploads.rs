@@ -1,4 +1,7 @@
 //! The routes under `/v1/uploads`, by which a client sends the files of commands.
+//!
+//! The client first *announces* the hashes and sizes of its uploads, and learns which of them the cluster lacks. It
+//! then sends each missing upload in parts.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};

@@ -1,4 +1,5 @@
-//! `POST /v1/tasks:withdraw`: cancels tasks unless they have begun, as a future of an executor is cancelled.
+//! `POST /v1/tasks:withdraw`: cancels tasks unless they have begun, like `Future.cancel()` in Python's
+//! `concurrent.futures`.
 //!
 //! The cluster's purge command cancels the waiting tasks in a range of ids, so it never stops an attempt. That command
 //! needs an operator's role, because a range can contain any tasks. So the node sends it on behalf of the client, with
@@ -37,6 +38,7 @@ async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<Withd
     let waiting = never_begun(&state, &client, &ids, TaskStage::Pending).await?;
     let unrestricted = state.node.client().timeout(client.call_timeout());
     let cancel = async |range: &[TaskId]| {
+        // Both bounds of a purge are exclusive.
         let (mut next, before) = (Some(TaskId(range[0].0.saturating_sub(1))), Some(range[range.len() - 1].next()));
         while let Some(after) = next {
             let purge = Purge { filter: TaskFilter::default(), after, before, reason: reason.clone() };
@@ -47,6 +49,7 @@ async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<Withd
         }
         Ok::<_, Diagnostic>(())
     };
+    // Each range is a run of consecutive ids.
     let ranges: Vec<_> = waiting.chunk_by(|task, next| task.next() == *next).map(cancel).collect();
     try_join_all(ranges).await?;
     let cancelled = never_begun(&state, &client, &ids, TaskStage::Cancelled).await?;

@@ -86,10 +86,11 @@ async fn register(
         Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(session_ended_error)?),
         None => None,
     };
+    // In cluster version 3, a worker has no session of its own, and its slots count as the node's.
     let gets_session =
         moved.is_some() || state.answer(compat::worker_gets_session(&client, !labels.is_empty())).await?;
-    // The master ignores waiting parent tasks before version 8, so the worker need not register again after the
-    // upgrade.
+    // `knows_parents` lets the worker name, in its polls, the attempts that wait for other tasks. This is allowed even
+    // before version 8, where the master ignores them, so that the worker need not register again after the upgrade.
     let knows_parents = gets_session;
     let offer = WorkerOffer {
         label: name.unwrap_or_default(),
@@ -160,6 +161,7 @@ fn checked_resources(amounts: BTreeMap<String, u64>, ids: Vec<String>) -> Result
 
 /// Returns the attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
 async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
+    // `moves` counts the moves of the worker, so that the cluster can tell the newest one.
     let ResumedWorker { worker: id, moves, held: named, last_fence } = resumed;
     if moves == 0 || id.len() != ID_BYTES {
         return Err(Error::Invalid(
@@ -206,8 +208,9 @@ fn brought_gpus(held: &[(Grant, Options)], named: Vec<HeldAttempt>) -> Result<BT
 }
 
 impl HttpState {
-    /// Records the defaults of a worker, unless the cluster has them or is too old. This comes before each poll,
-    /// because the first one offers the slots of the worker, and the version may rise later.
+    /// Records the defaults of a worker, unless the cluster has them or is too old. The defaults are its attempt
+    /// settings for each task type. This is called before every poll: the first poll offers the worker's slots, so the
+    /// defaults must be recorded by then, and an old cluster may be upgraded before a later poll.
     pub(super) async fn declare_defaults(&self, headers: &HeaderMap, id: &str) -> Result<(), Diagnostic> {
         let workers = self.node.http_workers();
         let Some((address, defaults)) = workers.undeclared(id) else { return Ok(()) };

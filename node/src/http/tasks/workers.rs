@@ -110,8 +110,9 @@ async fn heartbeat(
         () = state.stopping.cancelled() => Vec::new(),
     };
     if !stop.is_empty() {
-        // The handlers also end when this node drops the worker, whose attempts may continue after a move. The state
-        // machine renews no lease after that, so the worker gets a 404 instead of an order to stop.
+        // Attempts also count as stopped when this node has dropped the worker. But the worker may keep them if it
+        // moves to another node, so it must not be told to stop them. This second renewal fails for a dropped worker,
+        // which then gets a 404 instead.
         state.in_time(&headers, workers.renew(&id, admission::token())).await?;
     }
     let stop = stop.into_iter().map(|fence| fence.0).collect();
@@ -197,7 +198,7 @@ async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAtt
     state.recorded(&view, attempt, has_failed(&view, attempt))
 }
 
-/// Ends an attempt whose handler waits, pauses or begins anew.
+/// Ends an attempt whose handler waits for a step, pauses its task, or restarts it with a new input.
 async fn suspend(
     state: HttpState,
     headers: HeaderMap,
@@ -242,6 +243,7 @@ async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewChec
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
+/// Records the task for which an attempt is waiting, or that it waits for none.
 async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<AttemptWait>) -> Answer<ChangedWorker> {
     let AttemptWait { fence, task, .. } = read(body, r#"{"fence": 7, "task": "t43"}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
@@ -336,8 +338,9 @@ impl HttpState {
     /// Waits until the log has accepted or refused the result of an attempt, and returns the task. Returns immediately
     /// if no result is in flight.
     ///
-    /// `pause` is the first time to wait for the end of the task, if the result is new. A failure or a suspension
-    /// rarely ends the task, so then the task is read again soon.
+    /// Each read of the task waits for its end for a limited time. `pause` is that time for the first read, or `None`
+    /// if the worker has repeated its report. Callers pass a short time for a failure or a suspension, which rarely
+    /// ends the task.
     async fn await_verdict(
         &self,
         headers: &HeaderMap,
@@ -350,11 +353,12 @@ impl HttpState {
         let (own, mut pause) = (self.node.identity().node, pause.unwrap_or_default());
         loop {
             let view = self.answer(client.wait(attempt.task, pause)).await?;
-            // An attempt that this node has, and that no worker runs, waits for the log to decide about its result or
-            // its loss.
+            // The result is in flight as long as the task is assigned under this fencing token, and no worker runs the
+            // attempt any more.
             let TaskState::Assigned { fence: present, node, .. } = view.state else { return Ok(view) };
             let runs = self.node.http_workers().runs(fence);
-            // The worker has resumed here after it sent the result, so the result has reached no handler.
+            // If the worker still holds the attempt, it has moved to this node after it sent the result. The result has
+            // then reached no handler, and must be sent again.
             let has_resumed = runs && self.held(id, attempt, fence).is_some();
             if present != fence || (runs && !has_resumed) {
                 return Ok(view);
@@ -439,7 +443,8 @@ fn polled(attempt: RelayedAttempt) -> PolledTask {
 fn add_effects(held: &RelayedAttempt, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
     let asked = Effects::default();
     gather(effects, &asked)?;
-    // Writes of one key count once, so a list that was cut while it was read can come this far.
+    // The parser truncates a list that is too long. `gather` may still accept it, because it counts several writes of
+    // one key as one effect. So the length is checked here, too.
     if effects.len() > MAX_EFFECTS {
         return Err(TaskError::mistake(format!("the report has more than {MAX_EFFECTS} effects")));
     }
@@ -448,7 +453,8 @@ fn add_effects(held: &RelayedAttempt, effects: &[Box<RawValue>]) -> Result<(), T
     gather(effects, held.cx.effects())
 }
 
-/// Adds effects in the form of the lines of `TENURE_EFFECTS`.
+/// Parses effects and adds them to `into`. Each has the JSON format of a line that a command writes to the file
+/// `TENURE_EFFECTS`.
 pub(super) fn gather(effects: &[Box<RawValue>], into: &Effects) -> Result<(), TaskError> {
     for (place, effect) in effects.iter().enumerate() {
         let wrong = |why: String| TaskError::mistake(format!("effect {place}: {why}"));

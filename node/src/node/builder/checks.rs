@@ -31,7 +31,7 @@ pub(super) struct Checked {
     pub(super) listen: SocketAddr,
     pub(super) http: Option<SocketAddr>,
     pub(super) zookeeper: Option<SocketAddr>,
-    /// True if links and gossip may reach other machines.
+    /// True if the traffic of links and gossip may leave this machine: it is encrypted, or the node is `insecure`.
     pub(super) may_leave: bool,
     advertise: Option<SocketAddr>,
     advertise_http: Option<SocketAddr>,
@@ -104,7 +104,7 @@ impl Builder {
         if !may_leave {
             self.check_unprotected(listen, reached)?;
         }
-        // Without this check, the node would first write its data directory.
+        // The start would refuse this address later, too, but only after it has written the data directory.
         if reached.ip().is_unspecified() {
             return Err(start_errors::not_reachable(reached));
         }
@@ -324,7 +324,7 @@ pub(super) fn unprotected(what: &'static str, addr: SocketAddr) -> Result<(), Di
     Err(start::not_loopback(&membership::StartError::NotLoopback { what, addr }.to_string()))
 }
 
-/// Refuses two settings with one TCP port.
+/// Refuses two settings that would bind the same TCP port. An unspecified address covers all hosts of its IP version.
 fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnostic> {
     let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
     let fixed = settings.iter().filter_map(|(name, address)| Some((*name, address.filter(|at| at.port() != 0)?)));
@@ -396,13 +396,13 @@ fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
 /// Hint for a name without an address.
 const CORRECT_NAME: &str = "correct the name, or add it to DNS or /etc/hosts";
 
-/// A larger number is a mistake.
+/// Maximum number of slots. A larger number is assumed to be a mistake.
 const SLOTS_MAX: u32 = 4096;
 
 /// Maximum length of the join list. All its addresses are asked before a cluster is created.
 const JOIN_MAX: usize = 64;
 
-/// The longest key of a zone label, in bytes. It must fit into a numbered field of the offer.
+/// The longest key of a zone label, in bytes. The encoding of the worker's offer has no space for more.
 const ZONE_LABEL_MAX: usize = 120;
 
 #[cfg(test)]

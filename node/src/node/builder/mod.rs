@@ -63,12 +63,14 @@ pub struct Builder {
     voters: Option<u8>,
     labels: BTreeMap<String, String>,
     slots: u32,
-    /// The amounts that replace the detected ones, also with zero.
+    /// The amounts of resources that were set explicitly. Each replaces the detected amount, even if it is zero.
     resources: BTreeMap<String, u64>,
     gpu_ids: Option<Vec<String>>,
     profile: Profile,
     handlers: Registry,
+    /// The application's durable actors, sharded actors and singletons.
     hosted: Vec<Hosted>,
+    /// `None` if the node runs no commands.
     exec: Option<Wrapping>,
     secret: Option<PathBuf>,
     certificates: Option<TlsFiles>,
@@ -93,7 +95,8 @@ pub struct Builder {
     reads_environment: bool,
 }
 
-/// The way in which commands are started. A wrapped command ends with this process.
+/// The way in which commands are started. A wrapped command runs under a helper process, the wrapper, which ends the
+/// command if this process ends.
 enum Wrapping {
     /// Wrapped: this process is the binary `tenure`, which can also be the wrapper.
     Own,

@@ -53,8 +53,8 @@ impl Builder {
     }
 }
 
-/// Binds a free port at the host of an address. If that fails, the address itself fails for the same reason, and gives
-/// the error that names it.
+/// Tests an address by binding a free port at its host, so that the node's real port stays untouched. If that fails,
+/// the real address fails for the same reason. It is then tried only to get an error message with the real port.
 fn at_any_port<T>(address: SocketAddr, bind: impl Fn(SocketAddr) -> Result<T, Diagnostic>) -> Result<(), Diagnostic> {
     let mut free = address;
     free.set_port(0);

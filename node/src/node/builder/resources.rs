@@ -61,7 +61,8 @@ impl Builder {
         Ok((resources, ids))
     }
 
-    /// Returns true if the offer cannot hold both the labels and the resources of a machine.
+    /// Returns true if the node's offer has no space for detected resources. In its encoding, labels and resources
+    /// share a limited number of entries.
     pub(super) fn has_too_many_labels_to_detect(&self) -> bool {
         let mut resources = Resources::from_iter([("cpus", 1), ("memory", 1), ("gpus", 1)]);
         self.resources.iter().for_each(|(name, amount)| resources.set(name, *amount));
@@ -78,7 +79,8 @@ fn detected() -> Resources {
     ])
 }
 
-/// Returns the inherited ids that a machine with `count` GPUs can have. As in CUDA, too high a number ends the list.
+/// Returns the ids from `CUDA_VISIBLE_DEVICES` that a machine with `count` GPUs can have. As in CUDA, the first number
+/// that is too high ends the list. An id that is not a number counts if the machine has any GPU.
 fn existing_gpu_ids(ids: Vec<String>, count: u64) -> Vec<String> {
     ids.into_iter().take_while(|id| id.parse::<u64>().map_or(count > 0, |number| number < count)).collect()
 }
@@ -95,7 +97,8 @@ const MIB: u64 = 1 << 20;
 const RESERVE_MIN: u64 = 256 * MIB;
 const RESERVE_MAX: u64 = 4096 * MIB;
 
-/// The number of labels that are kept free for the numbered fields of an offer, and for reporting a failing task type.
+/// The number of labels that are kept free for the other fields of an offer that are encoded like labels, and for
+/// reporting a failing task type.
 const SPARE_LABELS: usize = 5;
 
 #[cfg(test)]

@@ -8,7 +8,8 @@ use protocol::worker::Address;
 
 use super::Relayed;
 
-/// The attempts. The shares of the node count as one owner, `None`.
+/// The attempts. The owner is the worker to which an attempt is granted. Workers without a session of their own (the
+/// *shares* of the parent module) together count as one owner, `None`.
 #[derive(Default)]
 pub(super) struct RelayedAttempts {
     owners: BTreeMap<Fence, Option<Address>>,

@@ -1,4 +1,8 @@
 //! The polls with which HTTP workers fetch attempts.
+//!
+//! A poll is a long-polling request. It is *outdated* if the worker may have abandoned it, and so may never read its
+//! response: either a newer poll has arrived, or the rules in `recent_exchanges` apply. An attempt is *unanswered* if
+//! it was in a response that the worker has not read, which the worker shows by repeating the key of its poll.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -27,7 +31,8 @@ pub(crate) struct Poll<'a> {
     pub(crate) key: Option<&'a str>,
     /// The maximum number of attempts.
     pub(crate) max: usize,
-    /// True if the worker allows prefetching. Attempts whose reports are pending may then have left their slots.
+    /// True if the worker allows prefetching. The worker then tracks its free slots itself and sets `max` accordingly,
+    /// so the node does not subtract its running attempts.
     pub(crate) prefetch: bool,
 }
 
@@ -116,6 +121,7 @@ impl HttpWorkers {
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
         for relayed in attempts.of_owner_mut(worker.address()).filter(|one| one.is_running_at(id)) {
             let fence = relayed.fence();
+            // Only a worker with a session, whose attempts have an owner, can lend slots.
             let loan = relayed.owner.and(loans.get(&fence).copied()).unwrap_or(Loan::None);
             if std::mem::replace(&mut relayed.loan, loan) != loan {
                 self.tell(Input::Lend { fence, loan });

@@ -39,6 +39,7 @@ pub(crate) struct RegistrationRequest {
 pub(crate) struct Move {
     /// Its secret id.
     pub(crate) id: String,
+    /// The number of its moves. A higher number supersedes an earlier stay.
     pub(crate) moves: Incarnation,
     pub(crate) moved: Moved,
     /// The time for which each of its attempts has run.
@@ -275,6 +276,7 @@ impl HttpWorkers {
 
     /// Drains a worker when its token was revoked, until its stay ends. Removes a share that was silent for too long.
     async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<Renewals>) {
+        // This future never resolves, so that the watch continues after the revocation.
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
         let time_left =
             || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));

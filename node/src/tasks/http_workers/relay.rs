@@ -52,7 +52,8 @@ pub(crate) struct RelayedAttempt {
 pub(crate) struct RelayTiming {
     /// Set when the program has the attempt. The value is how long the attempt had already run at another node.
     pub(crate) began: SetOnce<Duration>,
-    /// Cancelled when the program knows that the attempt must stop, or cannot be told.
+    /// A one-time signal, which is set by cancelling the token: the program knows that the attempt must stop, or it
+    /// cannot be told.
     pub(crate) is_told: CancellationToken,
     /// Notified at the first order to stop, and at each heartbeat that lists the attempt as `stopping`. That delays
     /// `is_told`.
@@ -146,6 +147,7 @@ impl HttpWorkers {
 impl RawHandler for Relay {
     fn run<'a>(&'a self, cx: &'a TaskCx, payload: Bytes) -> BoxFuture<'a, Result<Bytes, TaskError>> {
         async move {
+            // Asks for the longer grace period after a stop, as a command does.
             cx.need_time();
             let is_brought = self.owner.is_some_and(|owner| self.workers.is_brought(owner, cx.fence()));
             let (previous, checkpoint) = if is_brought { (None, None) } else { past_of(cx).await };
@@ -185,7 +187,7 @@ impl RawHandler for Relay {
 }
 
 impl Relay {
-    /// Watches the attempt of a worker with a session: passes it on if it is not fetched in time, and after a stop,
+    /// Watches the attempt of a worker with a session: may hand it back if it is not fetched in time, and after a stop,
     /// waits until the program must know of it. Returns only if the attempt is stopped before the program has fetched
     /// it.
     async fn follow(&self, cx: &TaskCx) {
@@ -199,7 +201,8 @@ impl Relay {
         }
         cx.cancelled().await;
         let lease = {
-            // No poll takes a stopped attempt, but one may be about to finish.
+            // No new poll takes a stopped attempt, but a poll may be taking it at this moment. Taking the lock waits
+            // for that poll, so `began` is final afterwards.
             let table = self.workers.table.lock();
             table.at(owner).filter(|(_, worker)| worker.has_heartbeats).map(|(_, worker)| worker.ttl)
         };
@@ -232,6 +235,7 @@ impl RelayedAttempt {
         } else if offset > *known {
             log.skip(offset - *known);
         }
+        // A repeated request may contain bytes that are already in the log.
         let repeated = usize::try_from(known.saturating_sub(offset)).unwrap_or(usize::MAX);
         log.write_now(bytes.get(repeated..).unwrap_or_default());
         *known = (*known).max(offset.saturating_add(bytes.len() as u64));

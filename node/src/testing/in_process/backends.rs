@@ -17,7 +17,8 @@ use sdk::error::Error;
 
 use crate::node::LocalBackend;
 
-/// The transport of a node's client, whose guards stand still with the node.
+/// The transport of a node's client, whose guards (of locks and other primitives) are paused while the test pauses the
+/// node.
 pub(super) struct OfNode {
     pub(super) local: LocalBackend,
     pub(super) clock: Clock,

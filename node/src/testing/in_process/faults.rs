@@ -204,7 +204,7 @@ impl TestCluster {
     }
 }
 
-/// A cluster while a schedule has it.
+/// A cluster while the thread of a fault schedule owns it.
 struct Scheduled(TestCluster);
 
 impl Target for Scheduled {
@@ -281,7 +281,7 @@ impl Target for Scheduled {
         let is_healthy = |one: &InProcessNode| {
             one.running().is_some() && members.iter().all(|other| !hub.is_cut(one.node, other.node))
         };
-        // With a fault of the test, the cluster may never have a master.
+        // If a fault that the test has injected by hand remains, the cluster may never have a master, so do not wait.
         if members.iter().all(is_healthy) { self.0.all_know_a_master().await } else { Ok(()) }
     }
 }

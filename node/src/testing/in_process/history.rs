@@ -59,6 +59,7 @@ impl History {
         for (task, keep) in acknowledged {
             let view = match client.wait(task, Duration::ZERO).await {
                 Ok(view) => Some(view),
+                // A task with its own `keep` time may have expired legitimately.
                 Err(Error::NotFound) if keep != default_keep && keep <= age => continue,
                 Err(Error::NotFound) => None,
                 Err(error) => return Err(error),
@@ -225,7 +226,8 @@ impl History {
                 acts.add(task, timed(call, act));
             }
         }
-        // These tasks were submitted by a call without a response, or by another client.
+        // These tasks were submitted by a call without a response, or by another client. Their delivery guarantee is
+        // unknown, so each gets one possible submission for either guarantee.
         let orphans: Vec<TaskId> = acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
         for task in orphans {
             for delivery in [Delivery::AtLeastOnce, Delivery::AtMostOnce] {
@@ -370,6 +372,7 @@ impl UncheckedKeys {
 fn task_acts(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
     match (&call.work, &call.answer) {
         (CallWork::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
+            // A submission whose idempotency key was known creates nothing, and only names the existing task.
             let act = |delivery, task: &Submitted| if task.fresh { TaskAct::Submit(delivery) } else { TaskAct::Name };
             specs.iter().zip(tasks).map(|(spec, task)| (task.task, act(spec.delivery, task))).collect()
         }

@@ -45,12 +45,14 @@ pub(super) struct InProcessNode {
 struct NodeProcess {
     threads: Threads,
     hosts: ActorHosts,
+    /// Present while the node is paused. Dropping it resumes the node's actors.
     frozen: Option<Frozen>,
     node_runtime: NodeRuntime,
 }
 
 impl InProcessNode {
-    /// Starts a node with the data that its previous run has left.
+    /// Starts a node with the data from before its restart, if any. `own` has the settings of this node alone, in
+    /// addition to the common ones.
     pub(super) async fn start(cluster: &TestCluster, index: usize, own: &NodeSettings) -> Result<Self, StartError> {
         own.check()?;
         let (common, name, clock) = (&cluster.common, names(&[index]), cluster.clock.sibling());

@@ -37,6 +37,7 @@ impl MissingKinds {
         }
     }
 
+    /// Returns the task types that have waiting tasks but no handler. Each is returned only once.
     pub(super) async fn find_new(&self, client: &Client) -> Vec<KindView> {
         let mut kinds = client.kinds(None, KINDS_MAX).await.unwrap_or_default();
         let mut known = self.known.lock();

@@ -73,6 +73,7 @@ pub struct TestCluster {
     common: NodeSettings,
     /// The additional settings of each node.
     own: Vec<NodeSettings>,
+    /// The in-memory network between the nodes.
     hub: Hub,
     /// The clock whose date all nodes share.
     clock: Clock,
@@ -121,8 +122,8 @@ impl TestCluster {
         Ok(cluster)
     }
 
-    /// Waits until the cluster can do everything. Its version could not rise any more after the test has stopped a
-    /// node.
+    /// Waits until the cluster has reached the newest cluster version, hosts its actors, and has its archive. The test
+    /// must not begin earlier, because the version cannot rise while a node is stopped.
     async fn ready(&self) {
         for member in &self.members {
             while member.client.await_newest_version().await.is_err() {

@@ -43,7 +43,7 @@ pub(super) struct Recordings {
 /// A call about keys or tasks that can be checked.
 #[derive(Clone, Debug)]
 pub(super) struct CheckedCall {
-    /// The number of the node that executed the call. No node has the number of an external client.
+    /// The number of the node that executed the call. It is `usize::MAX` for an external client.
     pub(super) index: usize,
     pub(super) begin: u64,
     pub(super) end: u64,

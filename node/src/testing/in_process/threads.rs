@@ -17,6 +17,7 @@ pub(super) struct Threads {
     runtime: Option<Runtime>,
     /// The blocked threads continue when these senders are dropped.
     blockers: Vec<mpsc::Sender<()>>,
+    /// The number of the runtime's threads that are alive.
     running: watch::Receiver<usize>,
 }
 
@@ -78,7 +79,8 @@ impl Threads {
 }
 
 impl Drop for Threads {
-    /// The blocked threads continue only after this, when the fields are dropped.
+    /// Shuts the runtime down first. The blocked threads continue only afterwards, when `blockers` is dropped, so they
+    /// poll no further task.
     fn drop(&mut self) {
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }

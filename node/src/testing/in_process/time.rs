@@ -50,7 +50,9 @@ impl TestCluster {
         self.timeline.note(format_args!("advance the time by {}", api::parse::duration_text(duration)));
         let (mut remaining, mut stuck) = (duration, BTreeSet::new());
         let (mut master, mut outlook) = self.finish_due_work(&mut stuck).await;
-        // The time that a deposed master has skipped without committing it. The date has moved by it already.
+        // A skip moves both the date and the cluster time. If the master is deposed before the skip is committed, only
+        // the date has moved. This is the length of such a skip. The next round repeats it without moving the date
+        // again.
         let mut uncommitted = Duration::ZERO;
         while !remaining.is_zero() {
             let step = outlook.next_timer.map_or(remaining, |next| next.min(remaining));
@@ -72,7 +74,8 @@ impl TestCluster {
         SystemTime::UNIX_EPOCH + Duration::from_millis(self.clock.date().0)
     }
 
-    /// Waits until no work is due, except for work that is stuck. Returns the master and its outlook.
+    /// Waits until no work is due, except for work that is stuck. Returns the master and its outlook: the cluster time,
+    /// the due work, and the time until the next timer.
     async fn finish_due_work(&self, stuck: &mut BTreeSet<DueWork>) -> (StatusReader, Outlook) {
         let (began, mut changed, mut seen) = (Instant::now(), Instant::now(), BTreeSet::new());
         loop {

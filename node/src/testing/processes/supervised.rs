@@ -1,5 +1,8 @@
 //! Supervises the processes of a test cluster between the calls of its test, too, so that each exit is noticed and
 //! classified when it happens.
+//!
+//! The `Testbed` owns the processes. An operation of the test takes it out of a shared cell, and supervises the
+//! processes itself. At all other times, a background task checks them.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -61,6 +64,7 @@ async fn supervise(testbed: Weak<Mutex<Option<Testbed>>>) {
     }
 }
 
+/// The message of `expect` for a testbed that is missing from its cell.
 pub(super) const RETURNED: &str = "the future of the previous operation has returned the cluster";
 
 const INTERVAL: Duration = Duration::from_millis(50);

@@ -44,11 +44,11 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
     }
 
-    /// Returns a part of the first file from this bundle on.
+    /// Returns a part of the first stored file whose bundle number is `first` or higher.
     ///
-    /// If no node that responds has an intact copy, the backup gets the intact frames, or else one empty part. So a
-    /// bundle without any part is one that was removed during the backup. Releases before cluster version 11 would
-    /// refuse such a backup, so in their clusters a lost file is left out.
+    /// If no node that responds has an intact copy, the backup gets the tasks that are still readable, or one empty
+    /// part if there are none. So a bundle without any part is one that was removed during the backup. Releases before
+    /// cluster version 11 would refuse such a backup, so in their clusters a lost file is left out.
     fn part_for_backup(
         &mut self,
         read: &ArchiveRead,
@@ -92,7 +92,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.view.as_ref().is_some_and(|view| view.catalog.has_removed(name.bundle))
     }
 
-    /// Returns true if no voter has an intact copy. An old verdict does not count, because a file can be put back.
+    /// Returns true if no voter has an intact copy. Only a fetch that has just failed proves that, because an operator
+    /// may have put the file back since an older one.
     fn is_lost(&self, name: FileName) -> bool {
         let is_proven = self.fetcher.lost_since(name).is_some() || is_on(Bug::TakesSilenceForLoss);
         is_proven && self.fetcher.has_just_failed(self.now, name)

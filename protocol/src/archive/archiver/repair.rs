@@ -1,5 +1,5 @@
-//! The archiver's repair of missing and damaged files: from the other holders, from a former voter that offers its
-//! copy, and from files that an operator has put back.
+//! The archiver's repair of missing and damaged files: from the other nodes with the log, from a former voter that
+//! offers its copy, and from files that an operator has put back.
 
 use std::time::Duration;
 
@@ -61,7 +61,9 @@ impl<S: ArchiveDisk> Archiver<S> {
         copy.unreadable == 0
     }
 
-    /// Confirms the offer of a former voter if the cluster does not need its file.
+    /// Handles the offer of a former voter, which wants to delete a file. Confirms that it may do so if the catalog
+    /// does not list the file, if this node's own copy is intact, or if a fetch has already taken all that the offered
+    /// copy has. Otherwise it sends no response, and the former voter offers the file again later.
     pub(super) fn on_offer(&mut self, from: NodeId, file: FileName, effects: &mut Effects) {
         let Some(view) = self.view.take() else { return };
         let is_needless = match view.catalog.bundle(file.bundle).and_then(Bundle::file) {
@@ -81,7 +83,8 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Compares the disk with the known files, because a disk may have been swapped, and an operator may have put lost
-    /// files back. A file from a backup has another name than the lost one if tasks were removed from its bundle since.
+    /// files back. A file's name includes its number of tasks. So a file from a backup has another name than the lost
+    /// one if tasks were removed from its bundle since.
     pub(super) fn search_disk(&mut self, catalog: &Catalog) {
         if self.now < self.search_at {
             return;

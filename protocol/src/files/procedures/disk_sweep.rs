@@ -1,4 +1,8 @@
 //! A sweep: the [check](super::file_check) of all files of a node, page by page.
+//!
+//! The sweep lists the disk. For each page of files, it reads the voters and runs the check. A routine sweep then asks
+//! each file's *partner*, the node with its second copy, if it still has the file, and pauses before the next page. The
+//! *ledger* is the node's list of needed files with their partners.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -32,7 +36,8 @@ impl Procedure for DiskSweep {
         if let Some((partner, files)) = self.unconfirmed.pop_front() {
             match response {
                 Response::Locations(locations) => note_confirmations(partner, &files, locations, cx),
-                // Gossip decides about a partner that does not respond.
+                // The partner has not responded, so its other batches are skipped. It stays the partner unless gossip
+                // reports it as lost.
                 _ => self.unconfirmed.retain(|(other, _)| *other != partner),
             }
             return self.ask_next_partner();

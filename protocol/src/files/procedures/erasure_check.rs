@@ -1,4 +1,7 @@
 //! Erasures: a node follows the cluster's list of erased tasks, and deletes their outputs, logs and history.
+//!
+//! A *routine* check runs periodically, with a stale read. An *ordered* check runs at the request of a node, and must
+//! cover all erasures so far, so it reads linearizably.
 
 use super::{Next, Procedure, StepContext};
 use crate::TaskId;
@@ -65,6 +68,7 @@ impl Procedure for ErasureCheck {
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
         match response {
+            // These two are the responses to `HasAnyData`.
             Response::Answer(false) => Next::DONE,
             Response::Answer(true) => {
                 cx.erasures.is_concerned = true;
@@ -77,7 +81,9 @@ impl Procedure for ErasureCheck {
             }
             Response::Erasures(end) => {
                 self.position = cx.erasures.read;
-                // A repeated order also reaches a log that was still open the first time.
+                // A routine check deletes files only if the list has new ranges. An ordered check does so whenever the
+                // list is not empty, so that repeating an erasure also deletes a task log that was still open the first
+                // time.
                 let includes_files = self.position > if self.is_ordered() { 0 } else { cx.erasures.applied };
                 if includes_files {
                     let erased = cx.ledger.ids().into_iter().filter(|id| cx.erasures.tasks.contains(id.task()));

@@ -1,7 +1,8 @@
 //! The copies that replace those of a leaving node.
 //!
-//! After a hand-over, a file is on the leaving node and on its partner. A third node gets an ordinary copy, if one
-//! takes it, so that the next machine may be lost right after this one has left (O3).
+//! After a leaving node has handed a file over, the file is on that node and on one other, its *partner*. Once the node
+//! has left, the partner would have the only copy. So a third node gets a copy, too, if one accepts it. The file then
+//! survives even if the partner is lost right after this node has left (O3 in `docs/internals/rules.md`).
 
 use std::collections::VecDeque;
 
@@ -53,7 +54,9 @@ impl Procedure for ExtraCopies {
                 }
                 self.staying.push(voter);
             }
+            // The voter has failed to respond, or is leaving, too.
             (Some(_), _) => {}
+            // The transfers have ended.
             (None, _) => return Next::DONE,
         }
         self.ask_next_voter(cx)

@@ -1,6 +1,9 @@
 //! The comparison of some files on the disk with the records of their tasks. Needless files are deleted, evictable ones
 //! become spare, and the others enter the ledger.
 //!
+//! A *spare* file is in the directory from which any writer may evict files when the disk gets short. The *ledger* is
+//! the node's list of the files that it must keep, each with its *partner*, the place of its second copy.
+//!
 //! # Invariants
 //!
 //! * A file is deleted only after a linearizable read or an erasure, so a node that is behind or cut off deletes
@@ -15,7 +18,7 @@ use crate::state::TaskStage;
 /// The reason for checking files.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::files) enum Occasion {
-    /// The pace is slow, and the partners confirm their copies.
+    /// The periodic sweep. It pauses between pages, and also asks the partners to confirm their copies.
     Routine,
     /// Other work waits for the ledger.
     Urgent,

@@ -1,5 +1,9 @@
 //! The responses of a node to other nodes that look for a partner or count copies.
 //!
+//! A file's *partner* is the node that keeps its second copy. The caller's `Intent` says what it wants: `Look` only
+//! counts copies, `Pair` makes the two nodes each other's partner, and `Leave` hands the file over to this node because
+//! the caller is leaving. This node *confirms* a file by responding that it has the file.
+//!
 //! # Invariants
 //!
 //! * A leaving node is no partner: it takes no file and confirms none (O3).
@@ -69,14 +73,15 @@ impl Procedure for FileConfirmation {
             Response::Files(mut found) => {
                 found.retain(|local| self.files.iter().any(|file| file.id == local.id && file.bytes == local.bytes));
                 self.on_disk = found;
-                // The disk comes first. A file stays there until another voter has seen it in the store, so this node
-                // never vouches for its own upload (O4).
+                // The store is searched only for files that are not on this disk. A file stays on the disk until
+                // another voter has seen it in the store, so this node never confirms an object that it has put there
+                // itself (O4).
                 let has_store = cx.environment.store() != StoreStatus::Absent;
                 let mut files = self.files.clone();
                 files.retain(|file| has_store && !file.id.is_log() && self.usable_copy(*file, cx).is_none());
                 Next::Ask(Request::FindInStore { files, in_any_cluster: self.intent == Intent::Look })
             }
-            // The last transfers of a node that has begun to leave meanwhile might miss the files.
+            // This node may have begun to leave meanwhile. Its last hand-over might then miss the files.
             Response::Hashes(_) if self.intent != Intent::Look && cx.is_leaving() => Next::fail(LEAVING),
             Response::Hashes(stored) => self.confirm(&stored, cx),
             Response::Done if !self.unsynced.is_empty() => Next::Ask(Request::Sync(std::mem::take(&mut self.unsynced))),
@@ -144,5 +149,6 @@ impl FileConfirmation {
 
 const LEAVING: &str = "it is shutting down";
 
-/// Maximum length of the file with the end of a log, in bytes. It begins with the position of that end.
+/// Maximum length of the file with the end of a log, in bytes. The file has up to 256 KiB of the log, after 8 bytes
+/// with the offset at which that part begins.
 const LOG_MAX: u64 = (256 << 10) + 8;

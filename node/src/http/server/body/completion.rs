@@ -1,4 +1,4 @@
-//! The result of an attempt, as the node reads it.
+//! The request in which an external worker reports the result of an attempt, parsed with a bound on its effects.
 
 use std::fmt;
 
@@ -8,9 +8,10 @@ use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// A [`CompleteAttempt`](api::types::CompleteAttempt) whose effects are still text.
+/// A [`CompleteAttempt`](api::types::CompleteAttempt) whose effects are still unparsed JSON.
 ///
-/// Too many effects, or malformed ones, pause or fail the task. So the node cannot refuse the request while it reads.
+/// Too many effects, or malformed ones, must pause or fail the task, so the request has to be parsed successfully even
+/// then. The effects are checked later, when the attempt is known.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Completion {
@@ -25,7 +26,8 @@ pub(crate) struct Completion {
     pub(crate) warning: Option<String>,
 }
 
-/// Reads a list of effects up to the first one beyond the limit.
+/// Reads at most `MAX_EFFECTS + 1` effects of a list, and skips the rest. The extra effect shows the caller that the
+/// list was too long.
 pub(crate) fn first_effects<'de, D: Deserializer<'de>>(source: D) -> Result<Vec<Box<RawValue>>, D::Error> {
     source.deserialize_seq(FirstEffects)
 }

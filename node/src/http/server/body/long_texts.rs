@@ -14,16 +14,18 @@ pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {
     if json.len() <= MAX_COMMAND {
         return Ok(());
     }
-    match SkipLongStrings.deserialize(&mut serde_json::Deserializer::from_slice(json)) {
+    match RefuseLongStrings.deserialize(&mut serde_json::Deserializer::from_slice(json)) {
+        // The visitor's refusal is a data error, whereas malformed JSON is a syntax error.
         Err(error) if error.is_data() => Err(error),
         _ => Ok(()),
     }
 }
 
-/// Reads a value without long strings. Returns true if it is the name of a field for content.
-struct SkipLongStrings;
+/// Walks through a JSON value, and fails at the first string that is too long. It also reads the keys of objects, and
+/// its result matters only there: it is true if the key is in `CONTENT`, so that the field's value is not checked.
+struct RefuseLongStrings;
 
-impl<'de> DeserializeSeed<'de> for SkipLongStrings {
+impl<'de> DeserializeSeed<'de> for RefuseLongStrings {
     type Value = bool;
 
     fn deserialize<D: Deserializer<'de>>(self, source: D) -> Result<bool, D::Error> {
@@ -31,7 +33,7 @@ impl<'de> DeserializeSeed<'de> for SkipLongStrings {
     }
 }
 
-impl<'de> Visitor<'de> for SkipLongStrings {
+impl<'de> Visitor<'de> for RefuseLongStrings {
     type Value = bool;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -82,8 +84,8 @@ impl<'de> Visitor<'de> for SkipLongStrings {
     }
 }
 
-/// The fields for content. No error quotes them, and their routes cut them or have their own error for a value that is
-/// too long.
+/// The fields for content. No error quotes them, and their routes truncate them or have their own error for a value
+/// that is too long.
 const CONTENT: [&str; 12] = [
     "payload",
     "payload_text",

@@ -15,7 +15,7 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 
 /// The shape of a JSON value.
 pub(crate) enum Shape {
-    /// A value that is not built as a list or map, and an object with only such values.
+    /// A value that needs no check, because the request's type parses no list or map from it. The check skips it.
     Plain,
     /// An object, with the fields that are not plain.
     Object(&'static [(&'static str, Shape)]),
@@ -62,13 +62,13 @@ impl Shape {
 /// The result of a check so far.
 #[derive(Default)]
 struct ShapeTally {
-    /// The entries of the lists that have a limit together, by [`Count::entries`].
+    /// The number of entries so far in all lists that share a `together` limit. The key is [`Count::entries`].
     totals: BTreeMap<&'static str, usize>,
     refusal: Option<Diagnostic>,
 }
 
 impl ShapeTally {
-    /// Counts the entry with this number, from 1.
+    /// Counts one more entry, and fails if that exceeds a limit. `number` is its position in its list or map, from 1.
     fn add<E: de::Error>(&mut self, count: &Count, number: usize) -> Result<(), E> {
         let Count { most, together, entries, code } = *count;
         if number > most {
@@ -90,7 +90,7 @@ impl ShapeTally {
     }
 }
 
-/// Reads one value.
+/// Checks one JSON value against its shape.
 struct ValueWalk<'a> {
     shape: &'static Shape,
     tally: &'a mut ShapeTally,
@@ -118,14 +118,15 @@ impl<'de> Visitor<'de> for ValueWalk<'_> {
         Ok(())
     }
 
-    /// The standard error would quote the whole text.
+    /// Ignores a string in the place of a list or an object. Serde's default error would quote the whole string.
     fn visit_str<E: de::Error>(self, _: &str) -> Result<(), E> {
         Ok(())
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
         let Shape::List(count, shape) = self.shape else {
-            // The parser would take the entries for the fields of the object, in their order.
+            // Serde also parses a struct from an array, whose entries are then the fields in their order. Lists in such
+            // an array would escape the check, so only an empty array passes.
             let why = "the request has an array where an object is expected";
             return list.next_element::<IgnoredAny>()?.map_or(Ok(()), |_| self.tally.refuse(Code::Invalid, why.into()));
         };

@@ -1,4 +1,9 @@
-//! The limits on the lists and maps of each request. A test finds a list in the OpenAPI description that has none.
+//! The limits on the lists and maps of each request. A test fails if a list in the OpenAPI description has no limit
+//! here.
+//!
+//! Each constant names the JSON fields of a request that contain a list or a map. `Count::new` takes the greatest
+//! number of entries, their description for the error message, and the error code. `together` also limits the sum over
+//! all such lists of one request.
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use api::types::{JobSetting, ScheduleSetting};
@@ -14,7 +19,7 @@ use super::shape::Shape::{self, List, Map, Object, Plain, Refused};
 /// Maximum number of tasks in one request.
 pub(crate) const TASKS_MAX: usize = 1_000;
 
-/// Maximum number of resources of one task or worker: the names of the user's own, with `cpus`, `memory` and `gpus`.
+/// Maximum number of resources of one task or worker: the custom resources, plus `cpus`, `memory` and `gpus`.
 pub(crate) const RESOURCES_MAX: usize = Resources::MAX_NAMES + 3;
 
 pub(crate) const TASK: Shape = Object(&task_fields(HOOK));
@@ -111,6 +116,7 @@ pub(crate) const FENCES: Shape =
 
 pub(crate) const DEAD_LETTERS: Shape = Object(&[("ids", List(Count::new(MAX_ACTOR_STEPS, "ids", Invalid), &Plain))]);
 
+/// The request to bootstrap a cluster without some addresses of the join list.
 pub(crate) const FOUNDING: Shape =
     Object(&[("without", List(Count::new(ADDRESSES_MAX, "addresses", Invalid), &Plain))]);
 
@@ -145,6 +151,7 @@ const JOB_SETTINGS: Shape = Object(&[("on_failure", HOOK)]);
 
 const BRANCH: Shape = List(Count::new(MAX_STEPS, "steps in one branch", TooLarge), &Plain);
 
+/// A key of the tree, or a change of one, with its access control list.
 const WITH_ACCESS: Shape =
     Object(&[("access", List(Count::new(MAX_ACCESS_RULES, "rules of access", TooLarge).together(RULES_MAX), &Plain))]);
 

@@ -2,7 +2,7 @@
 //!
 //! Suppose that a client erases `t42`, which had children and a failure hook. `t42` is the *named* task, and the others
 //! are its *related* tasks, which are erased with it. A task that cannot be erased yet, for example because it is still
-//! running, is *kept*.
+//! running, is *kept*. The *runs* of an idempotency key are all tasks that were submitted with it, and their replays.
 //!
 //! # Invariants
 //!
@@ -37,12 +37,16 @@ use crate::http::tasks::task::{WAIT_MAX, parsed, task_id};
 struct ErasureProgress<'a> {
     client: &'a Client,
     search: RelatedSearch<'a>,
+    /// The name of the client, for the audit log.
     by: Option<String>,
     named: BTreeSet<TaskId>,
+    /// The number of erased named tasks.
     count: u64,
     kept: BTreeSet<TaskId>,
+    /// The number of erased related tasks.
     related: u64,
     kept_related: BTreeSet<TaskId>,
+    /// The replays of the erased named tasks. They are reported, but not erased.
     replays: BTreeSet<TaskId>,
 }
 
@@ -104,7 +108,8 @@ impl<'a> ErasureProgress<'a> {
     }
 
     async fn erase_ids(&mut self, tasks: &BTreeSet<TaskId>) -> Result<(), Error> {
-        // A task that finishes after the search may have a hook by then.
+        // Unfinished tasks are kept from the start. One that finished after the search for related tasks could have a
+        // hook that the search has missed.
         let unfinished = unfinished(self.client, tasks).await?;
         let finished = tasks - &unfinished;
         let related = self.search.related_to(&finished).await?;
@@ -124,8 +129,9 @@ impl<'a> ErasureProgress<'a> {
         Ok(())
     }
 
-    /// Erases the related tasks of those named tasks that are erased. The cluster releases the children of an erased
-    /// task in portions, so this repeats the erasure for as long as it makes progress.
+    /// Erases the related tasks of those named tasks that are erased. A child cannot be erased until the cluster has
+    /// detached it from its erased parent, which happens in batches. So this repeats the erasure for as long as it
+    /// makes progress.
     async fn erase_related(&mut self, Related { parts, replays }: Related) -> Result<(), Error> {
         let of_erased = |tasks: BTreeMap<TaskId, TaskId>| -> Vec<TaskId> {
             tasks.into_iter().filter(|(_, named)| !self.kept.contains(named)).map(|(task, _)| task).collect()
@@ -207,6 +213,7 @@ const BEFORE_UPGRADE: &str =
 
 const OF_OTHERS: &str = "related tasks whose task types lie outside the prefix of the token";
 
+/// The data that no erasure removes. The response lists it, after the two strings above if they apply.
 const REMAINS: [&str; 9] = [
     "other runs of a task that was named by its id, and the keys and independent tasks that a task has created",
     "the last error in the report about a failing worker, until that report ends",

@@ -30,6 +30,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQu
     Ok(TaskHistory::new(state.node.name_of(page.node), page))
 }
 
+/// Finds the newest task with an idempotency key.
 async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuery) -> Answer<FoundWork> {
     let key = query.key.ok_or_else(|| Diagnostic::new(Code::Usage, "the parameter `key` is missing"))?;
     let client = state.client(&headers);

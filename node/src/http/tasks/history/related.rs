@@ -1,8 +1,9 @@
-//! The search for the tasks that an erasure also removes: the runs of a key, and the tasks that derive from others.
+//! The search for the tasks that an erasure also removes: all tasks with an idempotency key (its *runs*), and the tasks
+//! that derive from the *named* tasks, which the request asks to erase.
 //!
-//! A task derives from its **source** if it is a child, a hook, an undo task or a replay of that task. The history
-//! knows the sources of all finished tasks. The records add the unfinished ones, and the tasks in the gaps of the
-//! history.
+//! A task derives from its **source** if it is a child, a hook, an undo task or a replay of that task. The task history
+//! knows the sources of finished tasks. The task records in the replicated state are searched for unfinished tasks, and
+//! for finished ones if the history has *gaps*: periods for which it lacks entries.
 //!
 //! # Invariants
 //!
@@ -114,6 +115,7 @@ impl<'a> RelatedSearch<'a> {
             let (mut in_records, mut in_history) = (TaskSearch::default(), HistorySearch::new(u32::MAX));
             in_records.sources = part.iter().map(|(task, _)| *task).collect();
             in_history.sources.clone_from(&in_records.sources);
+            // `None` sorts first, so one unknown date means that there is no lower bound.
             let since = part.iter().map(|(_, submitted)| *submitted).min().flatten();
             found.extend(self.find(&in_records, &in_history, since).await?);
         }

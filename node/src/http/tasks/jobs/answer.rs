@@ -1,4 +1,4 @@
-//! Converts a job and its members from the cluster's types into HTTP responses.
+//! Converts a job and its members (its tasks) from the cluster's types into HTTP responses.
 
 use api::types::{Job, JobState, Schema, Task, encoded, millis};
 use protocol::state::{Calendar, JobSettings, JobStop, JobView, MemberView, TaskOutcome};

@@ -38,7 +38,8 @@ pub(super) async fn list(state: HttpState, headers: HeaderMap, name: Name, query
     Ok(list)
 }
 
-/// Gives the first tasks of a page their inputs and headers, and leaves the others to the next page.
+/// Adds the inputs and headers to the tasks of a page. Inputs can be large, so `found` may cover only the first tasks.
+/// The list is then shortened to these, and the next page begins with the others.
 fn add_inputs(list: &mut JobTasks, found: Vec<Option<TaskDetails>>) {
     list.next = list.tasks.get(found.len()).map_or(list.next, |task| task.number);
     list.tasks.truncate(found.len());

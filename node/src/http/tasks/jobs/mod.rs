@@ -76,7 +76,7 @@ async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<Retr
         uploads: send.iter().map(|hash| api::tasks::uploads::hash(hash)).collect::<Result<_, _>>()?,
     };
     let job = NamedJob::new(&state, &headers, name, id);
-    // The first request of a retry is checked for all its portions.
+    // A client may split a retry into several requests with `after`. The first request checks the tasks of all of them.
     if !wanted.uploads.is_empty() && after.unwrap_or(0) == 0 {
         Box::pin(sent_files::check_retry(&job, wanted.numbers.as_ref(), &state.client(&headers))).await?;
     }
@@ -121,8 +121,8 @@ impl NamedJob {
         Ok(self.shown(view).await)
     }
 
-    /// Awaits `waiting`. A stopping node responds with the result of `plain`, so that the client can continue at
-    /// another node.
+    /// Awaits `waiting`, the long-polling form of a read. A stopping node instead responds with the result of `plain`,
+    /// the same read without a wait, so that the client can continue at another node.
     async fn waited<T>(
         &self,
         headers: &HeaderMap,

@@ -1,4 +1,7 @@
 //! The routes for the files with the outputs of a job: their delivery, and the count of their copies.
+//!
+//! A task's output is *delivered* when a client has reported that it has saved the output. The cluster may then evict
+//! the files, so only the copies of undelivered files are counted.
 
 use std::time::Duration;
 
@@ -37,6 +40,7 @@ pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): 
     if view.kinds.contains(exec::KIND) {
         let ended = view.counts.total() - view.counts.unfinished();
         let counted = tokio::time::timeout(COUNT_TIMEOUT, count_pages(&job, ended, &mut sum)).await;
+        // After a timeout, the sums cover only the tasks that were examined so far.
         sum.is_sample = counted.ok().transpose()?.is_none();
     }
     Ok(sum)

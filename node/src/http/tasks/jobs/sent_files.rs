@@ -1,4 +1,4 @@
-//! The check of a retry that sends files.
+//! The check of a job's retry that brings new uploads for the job's commands.
 //!
 //! A command that receives files runs in a private directory, which is removed afterwards. So a command that was
 //! written for a shared directory would succeed, and lose its results.
@@ -21,6 +21,7 @@ use crate::http::tasks::task::LIST_MAX;
 /// retry, or `None` for those without a result.
 pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>, client: &Client) -> Answer<()> {
     let mut tasks = retried_tasks(job, numbers).await?;
+    // If there is nothing to retry, the job's first task is checked instead.
     if tasks.is_empty() {
         tasks = retried_tasks(job, Some(&BTreeSet::from([1]))).await?;
     }
@@ -45,7 +46,7 @@ async fn retried_tasks(job: &NamedJob, numbers: Option<&BTreeSet<u64>>) -> Answe
         None => member.task.state.stage().is_final() && member.task.state.stage() != TaskStage::Done,
     };
     let next_from = |from: u64| numbers.map_or(Some(from), |numbers| numbers.range(from..).next().copied());
-    // No filter selects the cancelled members.
+    // The filter `Dead` omits cancelled members, so all members are read if the job has any cancelled ones.
     let are_all_dead = numbers.is_none() && job.answer(job.calls.status()).await?.counts.cancelled == 0;
     let filter = if are_all_dead { MemberFilter::Dead } else { MemberFilter::All };
     let (mut tasks, mut next) = (Vec::new(), next_from(1));

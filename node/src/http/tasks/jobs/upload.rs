@@ -88,6 +88,8 @@ async fn settings(state: &HttpState, set: NewJobSettings, clear: &[types::JobSet
         Some(task) => Some(Box::new(state.hook(task).await?)),
         None => None,
     };
+    // Each row has the setting's name in `clear`, true if the request sets it, and the change. If the request does not
+    // set it, that change has the value `None`, which clears the setting.
     let clearable = [
         (MaxRunning, set.max_running.is_some(), JobSetting::MaxRunning(set.max_running)),
         (MaxFailures, set.max_failures.is_some(), JobSetting::MaxFailures(set.max_failures)),

@@ -1,5 +1,7 @@
 //! The route that shows the resources that a job asks for, and the CPU time and the peak memory of its commands.
 //!
+//! A large job is sampled: its tasks (its *members*) are divided into equal parts, and one page of each part is read.
+//!
 //! # Invariants
 //!
 //! * The number of reads does not grow with the job: one page for each of [`PARTS`], at most two more, and the
@@ -50,7 +52,8 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
         sample.read(&job, range).await?;
     }
     usage.is_sample = sample.ended < view.counts.done + view.counts.failed;
-    // A sample would miss the few commands that have run out of memory. The sample of other kinds has no outputs.
+    // A sample would miss the few commands that have run out of memory, so the dead tasks are read in addition. That is
+    // also needed for a job without commands, whose sample was read without the outputs that report the usage.
     if (usage.is_sample || !has_commands) && view.counts.failed > 0 {
         failures.read(&job, MemberRange::new(1, LIST_MAX, MemberFilter::Dead)).await?;
     }
@@ -82,7 +85,8 @@ fn distribution(sample: Vec<u64>, failures: Vec<u64>) -> Option<JobDistribution>
     Some(found)
 }
 
-/// Returns the largest amount of each resource. If the tasks have too many names, the standard ones stay.
+/// Returns the largest amount of each resource. The result has at most `RESOURCES_MAX` entries, and `cpus`, `memory`
+/// and `gpus` come first.
 fn largest_requested(tasks: &[Option<TaskDetails>]) -> BTreeMap<String, u64> {
     let mut largest = Resources::default();
     for (name, amount) in tasks.iter().flatten().flat_map(|task| task.definition.options.resources.iter()) {
@@ -100,6 +104,7 @@ struct UsageSample {
     ended: u64,
     cpu_ms: Vec<u64>,
     peak_memory: Vec<u64>,
+    /// The largest memory limit that a task has exceeded.
     exceeded_limit: Option<u64>,
 }
 

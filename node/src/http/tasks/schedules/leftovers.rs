@@ -7,8 +7,9 @@ use protocol::state::{Answer, Query, ScheduleDetails, TaskFilter, TaskRange, Tas
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-/// Returns the tasks, newest first, and true if the search was completed. It cannot fail, because the removal is done.
-/// `reader` reads the details of the tasks that `client` may see.
+/// Returns the tasks, newest first, and true if the search was completed. It returns no error, because the schedule is
+/// already removed. `client` has the permissions of the request, and finds the tasks. `reader` is unrestricted, and
+/// only reads their details.
 pub(super) async fn find(client: &Client, reader: &Client, schedule: &ScheduleDetails) -> (Vec<TaskId>, bool) {
     let (mut found, limit) = (Vec::new(), TIMEOUT.min(client.call_timeout() / 2));
     let searched = tokio::time::timeout(limit, search(client, reader, schedule, &mut found)).await;

@@ -13,7 +13,8 @@ use serde::Deserialize;
 use super::{missed, overlap, timing, unknown};
 use crate::http::HttpState;
 
-/// A request whose values are converted. It can be applied again after a conflict.
+/// A request to change a schedule, with its values checked and converted. If another client changes the schedule
+/// concurrently, the same edit is applied to the newer definition.
 pub(super) struct Edit {
     set: ScheduleSettings,
     clear: Vec<ScheduleSetting>,
@@ -24,7 +25,8 @@ pub(super) struct Edit {
     hook: Option<Hook>,
 }
 
-/// The content of [`ScheduleSettings::exec`].
+/// The changes to a schedule's command, parsed from [`ScheduleSettings::exec`]. `send` and `returned` are the files
+/// that are sent with the command and returned from it.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct OrderParts {
@@ -41,6 +43,8 @@ impl Edit {
     pub(super) async fn new(state: &HttpState, request: ConfigureSchedule) -> Result<Self, Diagnostic> {
         let ConfigureSchedule { set, clear } = request;
         let ScheduleSettings { kind, payload, payload_text, delivery, options, resources, .. } = set.clone();
+        // A dummy task converts the kind, the input and the delivery. `queue` skips the check that a worker runs the
+        // kind, which would fail for an empty kind.
         let queue = set.queue || kind.is_none();
         let task =
             NewTask { kind: kind.unwrap_or_default(), payload, payload_text, delivery, queue, ..NewTask::default() };
@@ -85,6 +89,7 @@ impl Edit {
 
     fn set_task(&self, task: &mut TaskDefinition) {
         let Self { set, given, options, .. } = self;
+        // If a command becomes another task type, its old input is useless, so it is replaced even without a new one.
         let ends_command = task.spec.kind == exec::KIND && set.kind.as_ref().is_some_and(|kind| kind != exec::KIND);
         if ends_command || set.payload.is_some() || set.payload_text.is_some() {
             task.spec.payload = given.payload.clone();
@@ -111,6 +116,7 @@ impl Edit {
                 if !command.is_empty() {
                     input.command.clone_from(command);
                 }
+                // A command runs either in a given directory, or in a private one with sent and returned files.
                 if folder.is_some() {
                     (input.folder, input.preferred_folder, input.real_folder) = (folder.clone(), None, None);
                     (input.send, input.send_names, input.returned) = (Vec::new(), Vec::new(), Vec::new());
@@ -135,6 +141,7 @@ impl Edit {
         }
         if let Some(mut hook) = self.hook.clone() {
             let inherited = input.unwrap_or_default().env;
+            // The hook inherits the command's variables, and its own variables take precedence.
             edit_command(&mut hook.task, |own| {
                 let mut named = std::mem::replace(&mut own.env, inherited);
                 own.env.append(&mut named);

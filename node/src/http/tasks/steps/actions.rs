@@ -19,7 +19,8 @@ use serde_json::value::RawValue;
 use crate::http::tasks::task::{check_payloads, in_batch};
 use crate::http::tasks::workers::gather;
 
-/// A [`StoreStep`](api::types::StoreStep) whose effects are still text. As values, they take many times their size.
+/// A [`StoreStep`](api::types::StoreStep) whose effects are still unparsed JSON. As a parsed JSON tree, they would take
+/// many times their size.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Report {
@@ -33,6 +34,7 @@ pub(super) struct Report {
     error_detail: Option<String>,
     took_ms: Option<u64>,
     #[serde(default)]
+    /// True if the step stores the decision whether the task runs the new code of a deployment.
     is_patch: bool,
 }
 
@@ -73,7 +75,7 @@ pub(super) fn retry(failed: &RetryStep) -> Result<StepAction, Diagnostic> {
     Ok(StepAction::Retry { fence: Fence(failed.fence), tries: failed.tries, message, pause })
 }
 
-/// Decodes the value of a step or a signal. One that the log would refuse is not sent there.
+/// Decodes the value of a step or a signal. Fails early for a value that the cluster would refuse.
 pub(super) fn value(text: String, encoding: Option<&Encoding>) -> Result<Bytes, Diagnostic> {
     let value = given(text, encoding).map_err(invalid)?;
     StepRefusal::check_value(&value).map_err(Error::Step)?;

@@ -1,11 +1,12 @@
-//! The routes under `/v1/tasks/{id}/steps`, the signals of a task, and the end of its pause.
+//! The routes under `/v1/tasks/{id}/steps`, the signals of a task, and the resumption of a paused task.
 //!
 //! The log checks the fencing token of a request, so any node serves it, whether or not it runs the attempt.
 //!
 //! # Invariants
 //!
-//! * A request with a fencing token takes one commit, and reads no dates.
-//! * Children and undo tasks need no worker for their kind. A deployment may stop all of them, and must fail no task.
+//! * A request with a fencing token takes one commit. Its response has no dates, because they could need another query.
+//! * Children and undo tasks are accepted even if no worker runs their kind. A deployment may stop all such workers for
+//!   a while, and that must not fail the parent task.
 
 mod actions;
 mod suspension;
@@ -99,6 +100,7 @@ async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreS
     let body = body::counted(body, &shapes::STEP_OUTCOME)?.read_as();
     let report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
     let (name, action) = (report.name.clone(), actions::store(report)?);
+    // An older cluster gets a simpler form of the action.
     let action = state.answer(sdk::compat::steps::fitting(&state.client(&headers), action)).await?;
     change_for_attempt(&state, &headers, (id, name), action).await
 }
@@ -109,6 +111,7 @@ async fn retry(state: HttpState, headers: HeaderMap, id: Name, body: Body<RetryS
     change_for_attempt(&state, &headers, (id, failed.name), action).await
 }
 
+/// Records the step that is responsible if the attempt fails at this point. A replay runs that step again.
 async fn blame(state: HttpState, headers: HeaderMap, id: Name, body: Body<BlameStep>) -> Answer<ChangedStep> {
     let BlameStep { fence, name, .. } = read(body, r#"{"fence": 7, "name": "charge"}"#)?;
     change_for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
@@ -196,7 +199,8 @@ async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<Resum
     Ok(resumed)
 }
 
-/// Changes a step, and responds without dates. A node without the log would need a further round trip for them.
+/// Changes a step, and responds without dates. To convert cluster times into dates, a node without the log would need a
+/// further round trip.
 async fn change_for_attempt(
     state: &HttpState,
     headers: &HeaderMap,

@@ -1,4 +1,7 @@
 //! The report with which a worker suspends an attempt, as the node reads it.
+//!
+//! The report asks for one of three things: to wait for steps (`name` and `also`), to pause the task (`pause`), or to
+//! restart the task with a new input, which begins its next *round* (`restart`).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +15,7 @@ use serde_json::value::RawValue;
 use super::actions::invalid;
 use crate::http::server::body::first_effects;
 
-/// A [`SuspendAttempt`](api::types::SuspendAttempt) whose effects are still text.
+/// A [`SuspendAttempt`](api::types::SuspendAttempt) whose effects are still unparsed JSON.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct SuspensionReport {
@@ -23,6 +26,7 @@ pub(crate) struct SuspensionReport {
     also: Vec<String>,
     pause: Option<String>,
     #[serde(default)]
+    /// True if the pause lasts until a client resumes the task with a remedy.
     needs_resume: bool,
     pub(crate) progress: Option<LastProgress>,
     restart: Option<NextRound>,

@@ -105,9 +105,10 @@ impl ListRequest {
         }
     }
 
-    /// Uses the oldest query that has all conditions, so that as many lists as possible work during an upgrade. A
-    /// cluster with an archive gets the newest one, which has the prefix of a token, so that the files of other teams
-    /// are skipped.
+    /// Finds a page of tasks. The queries for this were added in different cluster versions. An older cluster gets the
+    /// oldest query that supports all conditions, so that as many lists as possible work during an upgrade. A cluster
+    /// with an archive (`knows_sources`) gets the newest query, `find_by_origin`. That query carries the token's
+    /// prefix, so the search skips the archive files of other teams.
     async fn find(&self, range: TaskRange, limit: u32) -> Result<SearchResult, Error> {
         let (client, filter) = (&self.client, self.search.filter.clone());
         let TaskSearch { job, schedule, parent, roots, held, .. } = &self.search;
@@ -126,7 +127,8 @@ impl ListRequest {
         }
     }
 
-    /// Reads large pages until `limit` summaries contain the text, or the time of a search has passed.
+    /// Reads large pages until `limit` tasks have `text` in their summary, the one-line description of their input, or
+    /// until the time limit of a search has passed.
     async fn page_with_command(&self, text: &str, mut range: TaskRange, limit: usize) -> Result<RowPage, Error> {
         let (needed, found) = (ClientRole::Submitter, admission::own()?.role);
         if found < needed {
